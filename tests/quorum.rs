@@ -135,4 +135,14 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     let told = String::from_utf8_lossy(&removed.stdout);
     assert!(told.contains("6 masters are left, of which 2 may fail"), "{removed:?}");
     cluster.kubectl(&["get", "configmap", "after"]).unwrap();
+
+    // The context of the removed master leads to another one.
+    let through_it = ["--context", &dead.name, "get", "configmap", "after"];
+    cluster.kubectl(&through_it).expect_err("nobody listens there");
+    for words in ["replaced by", "is unchanged"] {
+        let mut update = Command::new(env!("CARGO_BIN_EXE_barque"));
+        let updated = update.args(["kubeconfig", "--update"]).arg(cluster.kubeconfig()).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&updated.stdout).matches(words).count(), 1, "{updated:?}");
+        cluster.kubectl(&through_it).unwrap();
+    }
 }

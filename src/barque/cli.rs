@@ -39,7 +39,7 @@ pub enum Command {
     Net(NetArgs),
     /// Go to another release, a machine at a time
     Upgrade(UpgradeArgs),
-    /// Print an administrator's kubeconfig from a master's data folder
+    /// Print an administrator's kubeconfig from a master's data folder, or update the masters in one
     Kubeconfig(KubeconfigArgs),
     /// Show the release, its commit, the Kubernetes version that it speaks, and the format of its data
     Version(VersionArgs),
@@ -321,7 +321,7 @@ pub struct GatewayArgs {
     pub listen: SocketAddr,
     /// Kubeconfig with the certificate authority of the masters, and with the user that reads their list from the
     /// cluster; without it the list stays as given, and the probes accept any certificate, which your own client still
-    /// checks
+    /// checks. That the cluster was rebuilt or restored is saved beside it, in KUBECONFIG.epoch
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
 }
@@ -461,8 +461,12 @@ pub struct KubeconfigArgs {
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,
     /// API addresses to put in, separated by commas; the first is the default context
-    #[arg(long, value_delimiter = ',', required = true)]
+    #[arg(long, value_delimiter = ',', required_unless_present = "update")]
     pub servers: Vec<String>,
+    /// Print nothing, but replace the addresses of masters that have left or moved in this kubeconfig; works on any
+    /// machine, and asks the cluster at the addresses in the file and at --servers
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "name"])]
+    pub update: Option<PathBuf>,
     /// Name of the default context and its cluster, for one beside those of other clusters; the others add a number
     #[arg(long, default_value = "barque")]
     pub name: String,
@@ -509,6 +513,7 @@ mod tests {
             "barque down --dir x --purge",
             "barque status --dir x -o json",
             "barque gateway --masters https://a:1,https://b:2",
+            "barque kubeconfig --update config",
             "barque master --config f",
             "barque master remove m2",
             "barque master remove m2 --dry-run --kubeconfig f -o json",

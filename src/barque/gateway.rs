@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use crate::cli::GatewayArgs;
 use crate::kubeconfig::check_dates;
-use crate::{Error, process};
+use crate::{Error, gateway_epoch, process};
 
 /// How often the kubeconfig is looked at: it is replaced when the cluster replaces its keys.
 const KUBECONFIG_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,6 +30,9 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
         None => tls::insecure_client()?,
     };
     let mut options = gateway::Options::default();
+    if let (Some(path), Some(file)) = (&args.kubeconfig, &kubeconfig) {
+        options.epoch.raise(gateway_epoch::load(path, &file.trust));
+    }
     // The cluster gives its list of masters to authenticated users only; without one the list stays as given.
     let dates = kubeconfig.as_ref().zip(args.kubeconfig.clone()).map(|(file, path)| check_dates(file, &[path]));
     if let Some(Err(error)) = dates {
@@ -47,6 +50,8 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
     info!(listen = %args.listen, masters = ?args.masters, "gateway is listening");
     let shutdown = base::Shutdown::new();
     let mut signals = base::shutdown::signals()?;
+    let saving = gateway_epoch::keep(args.kubeconfig.clone(), options.epoch.clone(), options.epoch.get());
+    let saving = base::task::spawn("epoch", saving);
     let gateway = Gateway::with_options(endpoints, probing, options);
     let serving = base::task::spawn("gateway", gateway.clone().serve(listener, shutdown.stopping()));
     let looking = base::task::spawn("first look", report(gateway));
@@ -56,6 +61,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
     shutdown.trigger();
     looking.abort_and_join().await;
     following.abort_and_join().await;
+    saving.abort_and_join().await;
     serving.join().await;
     Ok(())
 }

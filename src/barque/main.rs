@@ -6,9 +6,11 @@ mod config;
 mod down;
 mod error;
 mod gateway;
+mod gateway_epoch;
 mod key_replacement;
 mod keys;
 mod kubeconfig;
+mod kubeconfig_update;
 mod layout;
 mod leader;
 mod location;
@@ -97,7 +99,10 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Backup(args) => backup::run(args).await,
         Command::Net(args) => net::run(args).await,
         Command::Upgrade(args) => upgrade::run(args).await,
-        Command::Kubeconfig(args) => kubeconfig::run(args),
+        Command::Kubeconfig(args) => match &args.update {
+            Some(path) => kubeconfig_update::run(path, &args.servers).await,
+            None => kubeconfig::run(args),
+        },
         Command::Version(args) => version::run(&args),
         Command::Completion(args) => manual::completion(&args),
         Command::Man(args) => manual::man(&args),

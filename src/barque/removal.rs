@@ -85,7 +85,10 @@ fn text(name: &str, dry_run: bool, voters: u64, tolerates: u64) -> String {
     if dry_run {
         return format!("Master {name} can be removed; nothing was changed. After that {left}\n");
     }
-    format!("Master {name} was removed: {left}\nDisable barque-master on its machine, and empty the folder there.\n")
+    format!(
+        "Master {name} was removed: {left}\nDisable barque-master on its machine, and empty the folder there. Where a \
+         kubeconfig names it: barque kubeconfig --update FILE\n"
+    )
 }
 
 #[cfg(test)]

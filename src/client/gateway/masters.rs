@@ -225,6 +225,14 @@ impl MasterTable {
         Some(CountedConnection { table: self.clone(), address, frozen })
     }
 
+    /// The masters that have not answered a probe yet, and are not known to be down.
+    pub(super) fn never_answered(&self) -> Vec<Address> {
+        let is_silent = |entry: &&Entry| {
+            matches!(entry.health, Health::Unknown | Health::Suspect { .. }) && entry.last_ready.is_none()
+        };
+        self.state().masters.iter().filter(is_silent).map(|entry| entry.address.clone()).collect()
+    }
+
     pub(super) fn view(&self) -> GatewayView {
         let state = self.state();
         GatewayView {

@@ -247,7 +247,9 @@ async fn connect(shared: &Shared) -> Option<(TcpStream, masters::CountedConnecti
     let end = Instant::now() + shared.options.wait_max;
     let mut changes = shared.masters.subscribe();
     loop {
-        let mut tried = Vec::new();
+        // After a rebuild or a restore, a master that has not shown its epoch may be one that was given up.
+        let mut tried =
+            if shared.options.epoch.get().is_first() { Vec::new() } else { shared.masters.never_answered() };
         while let Some(used) = shared.masters.take(&tried) {
             let address = used.address().clone();
             let connecting = TcpStream::connect((address.host(), address.port()));

@@ -324,3 +324,15 @@ async fn stopping_ends_what_is_open() {
     };
     tokio::time::timeout(Duration::from_secs(5), refused).await.expect("the port must be free again");
 }
+
+#[tokio::test]
+async fn after_a_rebuild_nothing_is_passed_to_a_master_whose_epoch_is_unknown() {
+    // It accepts connections, and answers no probe.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let options =
+        Options { probe_deadline: Duration::from_secs(600), wait_max: Duration::from_millis(200), ..options() };
+    options.epoch.raise("20-a-1".parse().unwrap());
+    let running = start_to(Endpoints::in_order([Address::from(silent.local_addr().unwrap())]).unwrap(), options).await;
+    let ended = tokio::time::timeout(Duration::from_secs(10), running.connect().await.read_u8()).await;
+    ended.expect("the connection leads nowhere").unwrap_err();
+}
