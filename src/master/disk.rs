@@ -77,7 +77,7 @@ impl Disk {
     }
 
     /// Measures the disk; `false` when that fails.
-    fn measure(&self) -> bool {
+    pub fn measure(&self) -> bool {
         let Ok(stat) = statvfs(&self.dir) else { return false };
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
         self.free.store(bytes(stat.blocks_available()), Ordering::Relaxed);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::database::make_private;
 use crate::error::Error;
+use crate::paced::PacedFile;
 
 /// Starts every file; the last byte is the format.
 const MAGIC: &[u8; 8] = b"BARQSNP\x01";
@@ -62,7 +63,7 @@ impl Snapshots {
     pub fn create(&self) -> Result<Writer, Error> {
         let path = self.temporary_path();
         let file = File::create(&path).map_err(|error| Error::from_io(&path, "creating", &error))?;
-        Writer::begin(BufWriter::with_capacity(256 << 10, file), &path)
+        Writer::begin(BufWriter::with_capacity(256 << 10, PacedFile::new(file)), &path)
     }
 
     /// Makes a temporary file the newest snapshot: checks it, syncs it, renames it, and removes all but the last two.
@@ -127,7 +128,7 @@ fn number_of(name: &str) -> Option<u64> {
 }
 
 /// Writes records, each with a checksum: a snapshot to a temporary file, or whatever else is to be read by [`Reader`].
-pub struct Writer<W: Write = BufWriter<File>> {
+pub struct Writer<W: Write = BufWriter<PacedFile>> {
     out: W,
     path: PathBuf,
     records: u64,

@@ -18,6 +18,7 @@ use jiff::Timestamp;
 use objects::Resource;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use storage::PacedFile;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
@@ -31,10 +32,8 @@ pub const SUFFIX: &str = ".backup";
 const FOLDER: &str = "backups";
 /// The file that says which backup lies elsewhere as well.
 const SENT: &str = "elsewhere.json";
-/// The lowest priority of a thread (setpriority(2)).
-const LOWEST_PRIORITY: i32 = 19;
-/// So many bytes are written before they are synced: a large file that is synced at its end would hold up the log.
-const SYNC_BYTES: usize = 1 << 20;
+/// The nice value of the thread that writes a backup: a tenth of the weight of others. With 19 it starves on a busy master.
+const NICE: i32 = 10;
 /// How much of the cluster's id is in the names of its backups.
 const CLUSTER_CHARS: usize = 8;
 
@@ -147,7 +146,7 @@ impl Backups {
         let writing = move || {
             // On Linux this is the priority of the calling thread alone: requests and heartbeats come first. Without it a backup
             // only disturbs more.
-            let _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
+            let _ = rustix::process::setpriority_process(None, NICE);
             let written = own.write();
             drop(turn);
             // The caller may have gone.
@@ -177,6 +176,7 @@ impl Backups {
             let path = self.folder.join(name);
             fs::remove_file(&path).map_err(|error| format!("removing {}: {error}", path.display()))?;
         }
+        self.disk.measure();
         if !room.suffices {
             let free = self.disk.seen().0 >> 20;
             return Err(format!("the disk has {free} MiB left, which the log needs: free space there"));
@@ -207,10 +207,14 @@ impl Backups {
     fn write_file(&self, draft: &Path, head: &Head, remains: &Remains) -> Result<(), String> {
         private::write_private(draft, b"").map_err(|error| error.to_string())?;
         let file = File::options().write(true).open(draft).map_err(|error| format!("{}: {error}", draft.display()))?;
-        let out =
-            backup::write(Synced { file, unsynced: 0, disk: Arc::clone(&self.disk) }, draft, head, &remains.state)
-                .map_err(|error| error.to_string())?;
-        out.file.sync_all().map_err(|error| format!("{}: {error}", draft.display()))
+        let out = backup::write(
+            Bounded { file: PacedFile::new(file), disk: Arc::clone(&self.disk) },
+            draft,
+            head,
+            &remains.state,
+        )
+        .map_err(|error| error.to_string())?;
+        out.file.into_inner().sync_all().map_err(|error| format!("{}: {error}", draft.display()))
     }
 
     fn head(&self, remains: &Remains, keys: String, now: Timestamp) -> Head {
@@ -286,25 +290,18 @@ impl Backups {
     }
 }
 
-/// Syncs what is written to a file in small steps, and stops when the log needs the rest of the disk.
-struct Synced {
-    file: File,
-    unsynced: usize,
+/// A file that stops growing when the log needs the rest of the disk.
+struct Bounded {
+    file: PacedFile,
     disk: Arc<Disk>,
 }
 
-impl Write for Synced {
+impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.unsynced += written;
-        if self.unsynced >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.unsynced = 0;
-            if self.disk.seen().0 < self.disk.reserve() {
-                return Err(io::Error::other("the disk has only the room left that the log needs"));
-            }
+        if self.disk.seen().0 < self.disk.reserve() {
+            return Err(io::Error::other("the disk has only the room left that the log needs"));
         }
-        Ok(written)
+        self.file.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
