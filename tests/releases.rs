@@ -89,6 +89,8 @@ fn the_folder_of_release_8ca99da_opens_whole() {
     cluster
         .kubectl(&["rollout", "status", "deployment", "--namespace", "shop", "--timeout=60s"])
         .expect("its pods run");
+    let bound = ["wait", "--for=jsonpath={.status.phase}=Bound", "pvc/data-db-0", "--namespace=shop", "--timeout=60s"];
+    cluster.kubectl(&bound).expect("the claim that has waited since that release is bound");
     chain(&cluster);
 }
 

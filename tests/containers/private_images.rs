@@ -102,9 +102,18 @@ fn content() -> Content {
         layers.map(|layer| blob(read(layer), "application/vnd.docker.image.rootfs.diff.tar.gzip")).collect();
     let media_type = "application/vnd.docker.distribution.manifest.v2+json";
     let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
-    let manifest = manifest.to_string().into_bytes();
-    for version in [digest(folder.path(), &manifest), "1".to_owned()] {
-        content.insert(format!("/v2/team/app/manifests/{version}"), (media_type, manifest.clone()));
+    // Another image, whose layer is not what its digest says.
+    let mut broken = manifest.clone();
+    let missing = digest(folder.path(), b"a layer");
+    let other = json!({"os": "linux", "rootfs": {"type": "layers", "diff_ids": [missing]}});
+    broken["config"] = blob(other.to_string().into_bytes(), "application/vnd.docker.container.image.v1+json");
+    broken["layers"] = json!([blob(b"a layer".to_vec(), "application/vnd.docker.image.rootfs.diff.tar.gzip")]);
+    content.insert(format!("/v2/team/app/blobs/{missing}"), ("application/octet-stream", b"damaged".to_vec()));
+    for (tag, manifest) in [("1", manifest), ("broken", broken)] {
+        let manifest = manifest.to_string().into_bytes();
+        for version in [digest(folder.path(), &manifest), tag.to_owned()] {
+            content.insert(format!("/v2/team/app/manifests/{version}"), (media_type, manifest.clone()));
+        }
     }
     content.insert("/v2/".to_owned(), ("application/json", b"{}".to_vec()));
     content
@@ -131,7 +140,13 @@ fn serve(stream: &TcpStream, content: &Content) {
         let (status, (kind, body)) = match content.get(path) {
             _ if !knows => ("401 Unauthorized", ("application/json", refusal)),
             Some(found) => ("200 OK", found.clone()),
-            None => ("404 Not Found", ("application/json", b"{}".to_vec())),
+            None => (
+                "404 Not Found",
+                (
+                    "application/json",
+                    br#"{"errors": [{"code": "MANIFEST_UNKNOWN", "message": "no such cargo"}]}"#.to_vec(),
+                ),
+            ),
         };
         let length = body.len();
         let head = format!(
@@ -170,13 +185,24 @@ fn a_private_image_needs_its_secret() {
     told(
         &cluster,
         "with-wrong",
-        &["in Secret \"wrong\"", "Secret \"absent\", which imagePullSecrets names, does not exist"],
+        &[
+            "ask the harbour master",
+            "in Secret \"wrong\"",
+            "Secret \"absent\", which imagePullSecrets names, does not exist",
+        ],
     );
 
     // The right one is the second of two.
     apply(&cluster, &registry.pull_secret("right", LOGIN));
     apply(&cluster, &registry.pod("with-right", "IfNotPresent", &["wrong", "right"]));
     running("with-right");
+
+    for (tag, words) in [("absent", "no such cargo"), ("broken", "digest")] {
+        let mut pod = registry.pod(tag, "IfNotPresent", &["right"]);
+        pod["spec"]["containers"][0]["image"] = json!(format!("{}/team/app:{tag}", registry.address));
+        apply(&cluster, &pod);
+        told(&cluster, tag, &[words]);
+    }
 
     // The image is on the node now, and is still nobody else's.
     apply(&cluster, &registry.pod("thief", "IfNotPresent", &[]));

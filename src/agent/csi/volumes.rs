@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::fs;
@@ -26,6 +26,8 @@ use std::time::Duration;
 /// How long a pod's start waits until its volume is attached, and how often it looks.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(60);
 const ATTACH_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The condition by which a driver's resizer leaves the rest of a claim's growth to the node.
+const RESIZE_PENDING: &str = "FileSystemResizePending";
 /// The attribute of volumes that live only as long as their pod.
 pub(crate) const EPHEMERAL: &str = "csi.storage.k8s.io/ephemeral";
 
@@ -111,9 +113,30 @@ pub(crate) async fn publish(
         };
         // It does nothing for a file system that has its size.
         let _: Empty = call(&driver.endpoint, "/csi.v1.Node/NodeExpandVolume", expand).await?;
+        if let Err(error) = report_growth(context, volume).await {
+            tracing::warn!(%error, volume = source.volume_handle, "a claim may show its former size until a pod starts next");
+        }
     }
     let takes_group = !places.is_block && !read_only && takes_group(&rules, volume, source);
     Ok(Published { path: places.target, takes_group })
+}
+
+/// Says in the status of a claim that waited for this node that its file system has the size of its volume.
+async fn report_growth(context: &Context, volume: &PersistentVolume) -> Result<(), client::Error> {
+    let Some((spec, claim)) = volume.spec.as_ref().and_then(|spec| Some((spec, spec.claim_ref.as_ref()?))) else {
+        return Ok(());
+    };
+    let [namespace, name] = [&claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
+    let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}");
+    let claim = context.client.get(&path).await?;
+    let mut conditions = claim["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    if !conditions.iter().any(|condition| condition["type"] == RESIZE_PENDING) {
+        return Ok(());
+    }
+    conditions.retain(|condition| condition["type"] != RESIZE_PENDING && condition["type"] != "Resizing");
+    let patch = json!({"metadata": {"resourceVersion": claim["metadata"]["resourceVersion"]},
+        "status": {"capacity": spec.capacity, "conditions": conditions, "allocatedResourceStatuses": null}});
+    context.client.patch(&format!("{path}/status"), client::PatchKind::Merge, &patch).await.map(drop)
 }
 
 /// Takes the volume of a driver from a pod.
@@ -148,8 +171,12 @@ pub(crate) async fn unpublish(context: &Context, pod: &str, volume: &PersistentV
 pub(crate) async fn release(context: &Context, volume: &PersistentVolume) -> Result<(), String> {
     let source = source(volume)?;
     let places = Places::with_uid(context, "", volume, source);
+    // What was never staged needs no driver, which may never have been there.
+    if fs::symlink_metadata(&places.staging).is_err() {
+        return Ok(());
+    }
     let driver = context.drivers.get(&source.driver)?;
-    if !driver.stages() || fs::symlink_metadata(&places.staging).is_err() {
+    if !driver.stages() {
         return Ok(());
     }
     let path = places.staging.display().to_string();

@@ -32,8 +32,8 @@ impl From<String> for Uncopied {
     }
 }
 
-/// Copies the file of a volume within its file system. The copy gets its name when it is complete.
-pub(super) async fn copy(source: &Path, folder: &Path, name: &str, is_used: bool) -> Result<(), Uncopied> {
+/// Copies the file of a volume within `root`, the folder of all volumes. The copy gets its name when it is complete.
+pub(super) async fn copy(root: &Path, source: &Path, folder: &Path, name: &str, is_used: bool) -> Result<(), Uncopied> {
     let (target, draft) = (path(folder, name), folder.join(format!("{name}.new")));
     let copied = async {
         let (from, to) = (source.to_owned(), draft.clone());
@@ -42,7 +42,7 @@ pub(super) async fn copy(source: &Path, folder: &Path, name: &str, is_used: bool
                 return Err(Uncopied::InUse);
             }
             let size = fs::metadata(source).map_err(|error| format!("{}: {error}", source.display()))?.blocks() * 512;
-            make_room(folder, size)?;
+            make_room(root, size)?;
             let deadline = COPY_BASE + Duration::from_secs(size / BYTES_PER_SECOND);
             let (from, to) = (source.display().to_string(), draft.display().to_string());
             // Holes stay holes.
@@ -86,7 +86,20 @@ pub(super) fn share(source: &Path, target: &Path) -> io::Result<bool> {
 }
 
 /// Gives a copy blocks of its own, so that neither it nor its source needs more room when it is written to.
-pub(super) fn reserve(file: &Path) -> io::Result<()> {
+/// Deleted volumes in `root` make way.
+pub(super) fn reserve(root: &Path, file: &Path) -> io::Result<()> {
+    // Shared blocks count as the file's already, so only the attempt tells whether there is room for them.
+    let found = fs::metadata(file)?;
+    make_room(root, found.len().saturating_sub(found.blocks() * 512)).map_err(io::Error::other)?;
+    loop {
+        match unshare(file) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && super::deleted::remove_oldest(root) => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+fn unshare(file: &Path) -> io::Result<()> {
     let file = fs::OpenOptions::new().write(true).open(file)?;
     let size = file.metadata()?.len();
     let length = i64::try_from(size).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;

@@ -3,6 +3,7 @@
 use super::{LocalVolume, image};
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -57,7 +58,15 @@ pub(super) fn restore(folder: &Path, name: &str) -> io::Result<bool> {
 /// Deletes the oldest deleted volume for good; returns whether there was one.
 pub(super) fn remove_oldest(folder: &Path) -> bool {
     let oldest = entries(&folder.join(FOLDER)).into_iter().min_by_key(|(at, _)| *at);
-    oldest.is_some_and(|(_, path)| remove(&path))
+    oldest.is_some_and(|(_, path)| {
+        // XFS frees the blocks of a removed file later, and those of a truncated one at once. A folder is only removed.
+        let file = fs::File::options().write(true).open(&path).ok();
+        let is_removed = remove(&path);
+        if let Some(file) = file.filter(|file| file.metadata().is_ok_and(|found| found.nlink() == 0)) {
+            let _ = file.set_len(0);
+        }
+        is_removed
+    })
 }
 
 /// Deletes for good what has been in a folder for a day.

@@ -91,16 +91,35 @@ pub(super) async fn extend(folder: &Path, image: &Path, volume: &LocalVolume) ->
     .await
 }
 
-/// Makes sure that so many bytes are free. Deleted volumes make way for them.
+/// The bytes that are free on the disk of a folder.
+pub(super) fn free_bytes(folder: &Path) -> Result<u64, String> {
+    let found = nix::sys::statvfs::statvfs(folder).map_err(|errno| format!("{}: {errno}", folder.display()))?;
+    Ok(found.blocks_available().saturating_mul(found.fragment_size()))
+}
+
+/// Refuses a file that is shorter than the API says: a repair or a pod would destroy what is left.
+pub(super) fn check_length(image: &Path, volume: &LocalVolume) -> Result<(), String> {
+    match fs::metadata(image) {
+        Ok(found) if found.len() < volume.recorded_bytes => Err(format!(
+            "{} has {} of its {} bytes: put a whole copy back, or delete the claim to begin without its data",
+            image.display(),
+            found.len(),
+            volume.recorded_bytes
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Makes sure that so many bytes are free in the folder of all volumes. Deleted ones make way, if that is enough.
 pub(super) fn make_room(folder: &Path, bytes: u64) -> Result<(), String> {
     // Looked up first: a reservation that fails halfway would have filled the disk for everybody.
     loop {
-        let found = nix::sys::statvfs::statvfs(folder).map_err(|errno| format!("{}: {errno}", folder.display()))?;
-        let free = found.blocks_available().saturating_mul(found.fragment_size());
+        let free = free_bytes(folder)?;
         if free > bytes {
             return Ok(());
         }
-        if !deleted::remove_oldest(folder) {
+        let deleted = allocated_bytes(&folder.join(deleted::FOLDER), |_| true);
+        if free.saturating_add(deleted) <= bytes || !deleted::remove_oldest(folder) {
             return Err(format!(
                 "the disk of {} has {} MiB left, and the volume needs {} MiB: free some room there",
                 folder.display(),
@@ -160,10 +179,6 @@ pub(super) async fn mount(
         if grows {
             // A device that somebody still has keeps the size that the file had.
             run("losetup", &["--set-capacity", &device]).await?;
-        }
-        // Discarded blocks would give the reserved room back. Containers may not write there, and then nobody discards.
-        if let Some(name) = device.strip_prefix("/dev/") {
-            let _ = fs::write(format!("/sys/block/{name}/queue/discard_max_bytes"), "0");
         }
         if volume.file_system == "ext4" {
             // A file system is resized only after a whole check.
@@ -243,9 +258,18 @@ pub(super) async fn detach(device: &str) -> Result<(), String> {
 pub(super) async fn attach(image: &Path) -> Result<String, String> {
     let path = image.display().to_string();
     let direct = run("losetup", &["--find", "--show", "--nooverlap", "--direct-io=on", &path]).await;
-    match direct {
-        Ok(device) if device.starts_with("/dev/") => Ok(device),
+    let device = match direct {
+        Ok(device) if device.starts_with("/dev/") => device,
         // Not every file system allows direct I/O.
-        _ => run("losetup", &["--find", "--show", "--nooverlap", &path]).await,
+        _ => run("losetup", &["--find", "--show", "--nooverlap", &path]).await.map_err(|reason| {
+            format!(
+                "{path} gets no loop device ({reason}): if all are in use (losetup --list), raise the kernel's max_loop"
+            )
+        })?,
+    };
+    // Discarded blocks would give the reserved room back. An agent in a container may not write there.
+    if let Some(name) = device.strip_prefix("/dev/") {
+        let _ = fs::write(format!("/sys/block/{name}/queue/discard_max_bytes"), "0");
     }
+    Ok(device)
 }

@@ -38,7 +38,7 @@ use tokio::sync::watch;
 const DATA: &str = "data";
 
 /// The folders among the volumes that are none.
-const OTHERS: [&str; 4] = [deleted::FOLDER, snapshots::FOLDER, transfer::INCOMING, transfer::SENT];
+const OTHERS: [&str; 5] = [deleted::FOLDER, snapshots::FOLDER, transfer::INCOMING, transfer::SENT, MOVED];
 
 /// The part of a disk's free space that volumes leave alone.
 const SPARE_PERCENT: u64 = 5;
@@ -161,6 +161,13 @@ impl LocalVolumes {
         let _guard = lock.lock().await;
         if !self.exist_or_restore(&volume.name)? {
             match (&volume.copy_of, &self.plain) {
+                (None, _) if volume.is_by_hand => {
+                    return Err(format!(
+                        "there is no {}, nor among the deleted volumes, and a volume that was written by hand never begins \
+                         empty: check its volumeHandle and its node",
+                        self.image(&volume.name).display()
+                    ));
+                }
                 (None, Some(_)) => self.make_folder(&volume.name).map_err(|error| error.to_string())?,
                 (None, None) => image::make(self.place.path(), volume).await?,
                 (Some(source), None) => self.make_copy(source, volume).await?,
@@ -189,6 +196,7 @@ impl LocalVolumes {
                 self.place.path().display()
             ));
         }
+        image::check_length(&image, volume)?;
         let is_in_use = !volume.is_block && is_mounted(&point);
         let (mut has_grown, mut problem) = (false, None);
         if volume.is_growing && image.is_file() && !is_in_use {
@@ -228,6 +236,7 @@ impl LocalVolumes {
         if !image.is_file() || !is_mounted(&point) && !volume.is_block {
             return Ok(false);
         }
+        image::check_length(&image, volume)?;
         image::extend(self.place.path(), &image, volume).await?;
         image::grow_mounted(&image, &point, volume).await?;
         Ok(true)
@@ -258,12 +267,30 @@ impl LocalVolumes {
                 }
             };
             if !in_use.contains(&name)
+                && !self.is_only_mounted(&name)
                 && let Err(error) = self.release(&name).await
             {
                 tracing::warn!(volume = name, error, "a volume cannot be unmounted, retrying");
             }
         }
         self.released.send_modify(|count| *count += 1);
+    }
+
+    /// Whether the file of a mounted volume was removed: its data would end with the mount.
+    fn is_only_mounted(&self, name: &str) -> bool {
+        self.plain.is_none() && !self.image(name).exists() && is_mounted(&self.mount_point(name))
+    }
+
+    /// What somebody has done to the file of a volume, for its users.
+    pub fn damage(&self, volume: &LocalVolume) -> Option<String> {
+        let image = self.image(&volume.name);
+        if self.is_only_mounted(&volume.name) {
+            return Some(format!(
+                "{} was removed. The volume stays mounted, and is lost when its node reboots: copy the data out now",
+                image.display()
+            ));
+        }
+        image::check_length(&image, volume).err()
     }
 
     async fn release(&self, name: &str) -> Result<(), String> {
@@ -285,6 +312,9 @@ impl LocalVolumes {
         self.place.check()?;
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
+        if self.is_only_mounted(&volume.name) {
+            self.release(&volume.name).await?;
+        }
         // A file system that only others still have mounted, such as an engine that is late, does not mind where its file is.
         let is_attached = || image::attached(self.place.path()).iter().any(|(_, name)| *name == volume.name);
         if is_mounted(&self.mount_point(&volume.name)) || volume.is_block && is_attached() {

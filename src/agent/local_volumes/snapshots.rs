@@ -59,14 +59,14 @@ impl LocalVolumes {
                 // An engine that is late may have something to write yet.
                 is_used = image::attached(self.place.path()).iter().any(|(_, name)| name == volume);
             }
-            copy(&source, &folder, name, is_used).await?;
+            copy(self.place.path(), &source, &folder, name, is_used).await?;
         }
-        let made = taken.clone();
+        let (root, made) = (self.place.path().to_owned(), taken.clone());
         let finish = move || -> io::Result<Taken> {
             let found = fs::metadata(&made)?;
             let at = found.modified()?;
             if reserved {
-                reserve(&made)?;
+                reserve(&root, &made)?;
                 // Only the time at which it was taken says something.
                 fs::File::options().write(true).open(&made)?.set_modified(at)?;
             }
@@ -104,10 +104,10 @@ impl LocalVolumes {
         if !file.is_file() {
             return Err(format!("the data that the volume begins with, {source}, are not on this node"));
         }
-        match copy(&file, self.place.path(), &volume.name, is_used).await {
+        match copy(self.place.path(), &file, self.place.path(), &volume.name, is_used).await {
             Ok(()) if volume.reserved => {
-                let made = self.image(&volume.name);
-                blocking(move || reserve(&made)).await
+                let (root, made) = (self.place.path().to_owned(), self.image(&volume.name));
+                blocking(move || reserve(&root, &made)).await
             }
             Ok(()) => Ok(()),
             Err(Uncopied::InUse) => Err(format!(

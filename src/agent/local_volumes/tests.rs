@@ -1,5 +1,7 @@
 //! Volumes on real loop devices. These tests need root; they do nothing otherwise.
 
+mod faults;
+
 use super::*;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
@@ -12,6 +14,8 @@ fn volume(name: &str, mib: u64, reserved: bool) -> LocalVolume {
         file_system: "ext4".to_owned(),
         reserved,
         is_made: false,
+        is_by_hand: false,
+        recorded_bytes: 0,
         is_growing: false,
         copy_of: None,
         mount_options: vec!["noatime".to_owned()],

@@ -90,7 +90,11 @@ impl LocalVolumes {
             fs::create_dir_all(folder.join(SENT)).map_err(failed)?;
             // What pods write meanwhile needs new blocks, at worst for all of the volume.
             let size = fs::metadata(&source).map_err(failed)?.len();
-            if make_room(&folder, size).is_err() || !share(&source, &next).map_err(failed)? {
+            if image::free_bytes(&folder)? <= size || !share(&source, &next).map_err(failed)? {
+                // The other node drops what it has got, so the next round is a first one.
+                if sent.exists() {
+                    fs::remove_file(&sent).map_err(failed)?;
+                }
                 return Ok(None);
             }
             let round = round(&next, (!is_first).then_some(&sent)).map_err(failed)?;
@@ -146,6 +150,11 @@ impl LocalVolumes {
         }
     }
 
+    /// Whether the state of the last round is still here: without it the next round is a first one.
+    pub fn has_sent(&self, name: &str) -> bool {
+        self.sent(name).is_file()
+    }
+
     /// Forgets which state was sent.
     pub fn forget_sent(&self, name: &str) {
         let _ = fs::remove_file(self.sent(name));
@@ -176,18 +185,19 @@ impl LocalVolumes {
         }
         let folder = self.place.path().join(INCOMING);
         let (draft, target) = (image::path(&folder, &volume.name), self.image(&volume.name));
-        let (path, reserved) = (draft.clone(), volume.reserved);
+        let (path, root, reserved) = (draft.clone(), self.place.path().to_owned(), volume.reserved);
         let file = blocking(move || {
             fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
             let mut options = fs::OpenOptions::new();
             options.write(true).mode(0o600);
             if is_first {
-                make_room(&folder, if reserved { size } else { 0 })?;
                 options.create(true).truncate(true);
             }
             let file = options.open(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             let has = file.metadata().map_err(|error| error.to_string())?.len();
             if is_first {
+                // An earlier draft has given its room back by now.
+                make_room(&root, if reserved { size } else { 0 })?;
                 set_size(&file, size, reserved).map_err(|error| error.to_string())?;
             } else if has != size {
                 return Err(format!("the data that were received have {has} bytes, not {size}"));

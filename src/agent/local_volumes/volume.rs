@@ -18,6 +18,10 @@ pub(crate) struct LocalVolume {
     pub reserved: bool,
     /// Whether its data were made before.
     pub is_made: bool,
+    /// Whether a person has written it, to get at data that exist.
+    pub is_by_hand: bool,
+    /// The size that its file has had; 0 before its data are made.
+    pub recorded_bytes: u64,
     /// Whether its file system is smaller than it is to be.
     pub is_growing: bool,
     /// The snapshot or volume that it begins as a copy of.
@@ -46,6 +50,8 @@ impl LocalVolume {
             file_system: source.fs_type.clone().filter(|kind| !kind.is_empty()).unwrap_or_else(|| "ext4".to_owned()),
             reserved: claims::reserved_bytes(volume) > 0,
             is_made: annotations.is_some_and(|all| all.contains_key(claims::MADE)),
+            is_by_hand: annotations.is_none_or(|all| !all.contains_key("pv.kubernetes.io/provisioned-by")),
+            recorded_bytes: annotations.and_then(|all| all.get(claims::SIZE)?.parse().ok()).unwrap_or(0),
             is_growing: claims::is_growing(volume),
             copy_of: source.volume_attributes.as_ref().and_then(|all| all.get(claims::COPY_OF)).cloned(),
             mount_options: spec.mount_options.clone().unwrap_or_default(),

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::csi::messages::{
-    Capabilities, Capability, CapabilityRpc, Empty, NodeInfo, PluginInfo, PublishVolume, RegistrationStatus,
-    ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology,
+    Capabilities, Capability, CapabilityRpc, EXPAND_VOLUME, Empty, ExpandVolume, NodeInfo, PluginInfo, PublishVolume,
+    RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -100,9 +100,11 @@ impl Driver {
                 unary(request, move |_: Empty| Ok(info.clone())).await
             }
             "NodeGetCapabilities" => {
-                let stage = Capability { rpc: Some(CapabilityRpc { kind: STAGE_UNSTAGE_VOLUME }) };
-                unary(request, move |_: Empty| Ok(Capabilities { all: vec![stage.clone()] })).await
+                let all =
+                    [STAGE_UNSTAGE_VOLUME, EXPAND_VOLUME].map(|kind| Capability { rpc: Some(CapabilityRpc { kind }) });
+                unary(request, move |_: Empty| Ok(Capabilities { all: all.to_vec() })).await
             }
+            "NodeExpandVolume" => unary(request, |_: ExpandVolume| Ok(Empty {})).await,
             "NodeStageVolume" => {
                 unary(request, |call: StageVolume| {
                     let is_complete = call.secrets["password"] == "hush" && call.publish_context["device"] == "/dev/x";
@@ -191,6 +193,31 @@ fn prepare(cluster: &Cluster) {
     );
 }
 
+fn attach(cluster: &Cluster) {
+    // As the leader and the driver's attacher do it.
+    let name = claims::attachment_name("d.example.com", "handle", "n");
+    let attached = json!({"attached": true, "attachmentMetadata": {"device": "/dev/x"}});
+    let spec = json!({"attacher": "d.example.com", "nodeName": "n", "source": {"persistentVolumeName": "pv"}});
+    cluster.put(
+        &format!("/apis/storage.k8s.io/v1/volumeattachments/{name}"),
+        json!({"metadata": {"name": name}, "spec": spec, "status": attached}),
+    );
+}
+
+async fn delete(cluster: &Cluster, name: &str) {
+    let path = format!("/api/v1/namespaces/ns/pods/{name}");
+    cluster.change(&path, |pod| {
+        pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        pod["metadata"]["deletionGracePeriodSeconds"] = json!(1);
+    });
+    eventually("the pod is gone", async || cluster.get(&path).is_none().then_some(())).await;
+}
+
+async fn told(cluster: &Cluster, words: &str) {
+    let has_them = |event: &Value| event["message"].to_string().contains(words);
+    eventually(words, async || cluster.all("/events/").iter().any(has_them).then_some(())).await;
+}
+
 async fn phase(cluster: &Cluster, pod: &str, wanted: &str) {
     let path = format!("/api/v1/namespaces/ns/pods/{pod}");
     eventually(&format!("{pod} {wanted}"), async || (cluster.get(&path)?["status"]["phase"] == wanted).then_some(()))
@@ -206,11 +233,7 @@ async fn a_driver_is_called_in_order() {
     let kubelet = dir.path().join("kubelet");
     eventually("the folder for registrations", async || kubelet.join("plugins_registry").is_dir().then_some(())).await;
     cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
-    eventually("a word about the missing driver", async || {
-        let mut events = cluster.all("/events/").into_iter();
-        events.any(|event| event["message"].to_string().contains("d.example.com not found in the list")).then_some(())
-    })
-    .await;
+    told(&cluster, "d.example.com not found in the list").await;
 
     let driver = Driver::default();
     let serving = driver.serve(&kubelet);
@@ -223,14 +246,7 @@ async fn a_driver_is_called_in_order() {
     );
     assert_eq!(cluster.get("/api/v1/nodes/n").unwrap()["metadata"]["labels"]["d.example.com/zone"], "z");
 
-    // As the leader and the driver's attacher do it.
-    let name = claims::attachment_name("d.example.com", "handle", "n");
-    let attached = json!({"attached": true, "attachmentMetadata": {"device": "/dev/x"}});
-    let spec = json!({"attacher": "d.example.com", "nodeName": "n", "source": {"persistentVolumeName": "pv"}});
-    cluster.put(
-        &format!("/apis/storage.k8s.io/v1/volumeattachments/{name}"),
-        json!({"metadata": {"name": name}, "spec": spec, "status": attached}),
-    );
+    attach(&cluster);
     phase(&cluster, "a", "Running").await;
     let in_use = json!(["kubernetes.io/csi/d.example.com^handle"]);
     eventually("the volume in the node's status", async || {
@@ -245,12 +261,7 @@ async fn a_driver_is_called_in_order() {
     agent.stop().await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     for name in ["a", "b"] {
-        let path = format!("/api/v1/namespaces/ns/pods/{name}");
-        cluster.change(&path, |pod| {
-            pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-            pod["metadata"]["deletionGracePeriodSeconds"] = json!(1);
-        });
-        eventually("the pod is gone", async || cluster.get(&path).is_none().then_some(())).await;
+        delete(&cluster, name).await;
     }
     {
         let known = driver.0.lock().unwrap();
@@ -272,4 +283,82 @@ async fn a_driver_is_called_in_order() {
     })
     .await;
     agent.stop().await;
+}
+
+/// An agent with the pod `a`, which waits for the driver.
+struct Waiting {
+    dir: tempfile::TempDir,
+    cluster: Arc<Cluster>,
+    master: Master,
+    agent: Agent,
+}
+
+impl Waiting {
+    async fn start(change: impl FnOnce(&Cluster)) -> Self {
+        let (dir, cluster) = (tempfile::tempdir().unwrap(), Cluster::at(10));
+        let master = Master::start(&cluster).await;
+        prepare(&cluster);
+        attach(&cluster);
+        change(&cluster);
+        let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
+        cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
+        told(&cluster, "d.example.com not found in the list").await;
+        Self { dir, cluster, master, agent }
+    }
+
+    /// Starts a driver that loses no answer, and waits until the pod runs.
+    async fn install_driver(&self) -> Driver {
+        let driver = Driver::default();
+        driver.0.lock().unwrap().answered = ["stage", "publish", "unpublish", "unstage"].map(str::to_owned).into();
+        driver.serve(&self.dir.path().join("kubelet"));
+        phase(&self.cluster, "a", "Running").await;
+        driver
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_whose_driver_never_came_can_be_deleted() {
+    let waiting = Waiting::start(|_| {}).await;
+    delete(&waiting.cluster, "a").await;
+    waiting.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn w18_after_a_reboot_no_pod_starts_on_an_unpublished_folder() {
+    let waiting = Waiting::start(|_| {}).await;
+    let driver = waiting.install_driver().await;
+    waiting.agent.stop().await;
+    driver.0.lock().unwrap().published.clear();
+    // The agent cannot read the claim, and goes by its record.
+    waiting.cluster.remove(CLAIM);
+    let rebooted = sim();
+    let agent = Agent::start(waiting.dir.path(), &rebooted, &[waiting.master.address]).await;
+    eventually("a container", async || running(&rebooted).await.pop()).await;
+    assert_eq!(driver.0.lock().unwrap().published.len(), 1);
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn w7_pods_that_bypass_the_scheduler_take_turns_with_read_write_once_pod() {
+    let single = |volume: &mut Value| volume["spec"]["accessModes"] = json!(["ReadWriteOncePod"]);
+    let waiting = Waiting::start(|cluster| cluster.change(VOLUME, single)).await;
+    waiting.install_driver().await;
+    waiting.cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
+    told(&waiting.cluster, "ReadWriteOncePod allows no second one").await;
+    delete(&waiting.cluster, "a").await;
+    phase(&waiting.cluster, "b", "Running").await;
+    waiting.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn w11_a_claim_shows_the_size_to_which_its_driver_has_grown_it() {
+    let pending = |claim: &mut Value| {
+        claim["status"]["capacity"] = json!({"storage": "512Mi"});
+        claim["status"]["conditions"] = json!([{"type": "FileSystemResizePending", "status": "True"}]);
+    };
+    let waiting = Waiting::start(|cluster| cluster.change(CLAIM, pending)).await;
+    waiting.install_driver().await;
+    let status = waiting.cluster.get(CLAIM).unwrap()["status"].take();
+    assert_eq!((&status["capacity"]["storage"], &status["conditions"]), (&json!("1Gi"), &json!([])));
+    waiting.agent.stop().await;
 }

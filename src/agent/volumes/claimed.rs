@@ -56,6 +56,17 @@ impl ClaimedVolumes {
         Ok(all.iter().flat_map(|pod| pod.0.values()).filter_map(|one| claims::volume_in_use(&one.volume)).collect())
     }
 
+    /// Whether another pod of this node than `uid` has the volume of this name.
+    pub fn has_other_user(folder: &DataFolder, uid: &str, name: &str) -> io::Result<bool> {
+        let all = Self::read_all(folder, Some(uid))?;
+        // Volumes that pods describe themselves have no claim, and any name.
+        let is_it = |volume: &PersistentVolume| {
+            volume.metadata.name.as_deref() == Some(name)
+                && volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some())
+        };
+        Ok(all.iter().flat_map(|pod| pod.0.values()).any(|one| is_it(&one.volume)))
+    }
+
     /// Whether some of them lie on servers, or belong to drivers.
     pub fn are_remote(&self) -> bool {
         let is_remote = |claimed: &ClaimedVolume| {

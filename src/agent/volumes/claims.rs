@@ -68,11 +68,11 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
     }
     // Recorded before anything is mounted, so that a volume in use is never taken for an unused one.
     save(context, &pod_ref, &claimed).await?;
-    // A volume may have begun to leave meanwhile. Either this pod sees that now, or its node sees the record.
+    // A volume may have begun to leave meanwhile. Either this pod sees that now, or its node sees the record. In the
+    // same way, of two pods that come at once at least one sees the other.
     for (name, claimed) in claimed.0.iter().filter(|(name, _)| is_fresh && !recorded.0.contains_key(*name)) {
-        if claims::is_local(&claimed.volume)
-            && let Err(reason) = check_still_here(context, &claimed.volume).await
-        {
+        let is_free = check_only_user(context, &pod_ref, &claimed.volume).await;
+        if let Err(reason) = is_free.and(check_still_here(context, &claimed.volume).await) {
             save(context, &pod_ref, &recorded).await?;
             return Err(format!("MountVolume.SetUp failed for volume {name:?} : {reason}"));
         }
@@ -157,8 +157,24 @@ pub(crate) async fn report_attached(context: &Context) {
     }
 }
 
+/// Refuses a second pod with ReadWriteOncePod: one that names its node itself is not planned by the scheduler.
+async fn check_only_user(context: &Context, pod: &PodRef, volume: &PersistentVolume) -> Result<(), String> {
+    let modes = volume.spec.as_ref().and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+    let (folder, uid, name) =
+        (context.data_folder.clone(), pod.uid.clone(), volume.metadata.name.clone().unwrap_or_default());
+    if modes == ["ReadWriteOncePod"] && blocking(move || ClaimedVolumes::has_other_user(&folder, &uid, &name)).await? {
+        return Err(
+            "another pod of this node uses it, and its access mode ReadWriteOncePod allows no second one".to_owned()
+        );
+    }
+    Ok(())
+}
+
 /// As [`check_move`], by the newest state of the volume.
 async fn check_still_here(context: &Context, volume: &PersistentVolume) -> Result<(), String> {
+    if !claims::is_local(volume) {
+        return Ok(());
+    }
     let path = format!("/api/v1/persistentvolumes/{}", volume.metadata.name.as_deref().unwrap_or_default());
     let found = context.client.get(&path).await.map_err(|error| error.to_string())?;
     let found: PersistentVolume = serde_json::from_value(found).map_err(|error| error.to_string())?;

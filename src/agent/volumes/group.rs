@@ -29,9 +29,8 @@ pub(super) fn give_to_group(root: &Path, pod: &Pod) -> io::Result<()> {
         return Ok(());
     }
     let opened: OwnedFd = fs::File::open(root)?.into();
-    give(&opened, group)?;
     // One descriptor for each folder on the way down.
-    let mut folders = vec![(entries(&opened)?, opened)];
+    let mut folders = vec![(entries(&opened)?, opened.try_clone()?)];
     while let Some((names, folder)) = folders.last_mut() {
         let Some(name) = names.pop() else {
             folders.pop();
@@ -48,7 +47,8 @@ pub(super) fn give_to_group(root: &Path, pod: &Pod) -> io::Result<()> {
             folders.push((names, entry));
         }
     }
-    Ok(())
+    // The root comes last: it says that all is done, also to an agent that was killed on the way.
+    give(&opened, group).map(drop)
 }
 
 /// Changes group and mode of an opened entry; returns whether it is a folder.

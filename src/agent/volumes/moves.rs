@@ -54,6 +54,7 @@ pub(crate) async fn move_volumes(context: Arc<Context>, volumes: Reflector<Persi
         if list.synced {
             let names = moving.iter().filter_map(|volume| Some(LocalVolume::of(volume)?.ok()?.name)).collect();
             context.local_volumes.keep_sent(&names);
+            sent.retain(|name, _| names.contains(name));
         }
         // The namespaces of volumes that cannot go yet: others of the same pods stay with them.
         let mut failed: BTreeSet<Option<String>> = BTreeSet::new();
@@ -154,7 +155,7 @@ async fn copy(
         };
     }
     for _ in 0..ROUNDS_MAX {
-        let is_first = sent.get(&local.name).is_none_or(|known| known != to);
+        let is_first = is_first_round(context, sent, local, to);
         let Some(next) = context.local_volumes.next_round(&local.name, is_first).await? else {
             let question = context.local_volumes.empty_round(&local.name)?;
             return send(context, volume, to, question, (true, false)).await;
@@ -172,6 +173,11 @@ async fn copy(
     Ok(())
 }
 
+/// Whether all data have to be sent: the other node has none, or this one cannot tell what has changed since.
+fn is_first_round(context: &Context, sent: &Sent, local: &LocalVolume, to: &str) -> bool {
+    sent.get(&local.name).is_none_or(|known| known != to) || !context.local_volumes.has_sent(&local.name)
+}
+
 /// Sends the rest of a volume that no pod uses any longer. A pod that comes now sees that the volume leaves.
 async fn finish(
     context: &Context,
@@ -186,7 +192,7 @@ async fn finish(
     }
     release_claims(context).await;
     if local.is_made || context.local_volumes.names().contains(&local.name) {
-        let is_first = sent.get(&local.name).is_none_or(|known| known != to);
+        let is_first = is_first_round(context, sent, local, to);
         let rest = context.local_volumes.last_round(&local.name, is_first).await?;
         send(context, volume, to, rest, (is_first, true)).await?;
     }
@@ -222,7 +228,13 @@ async fn write_state(context: &Context, volume: &PersistentVolume, state: MoveSt
 }
 
 /// Records an event at the claim of a volume.
-fn record(context: &Context, volume: &PersistentVolume, warning: bool, reason: &'static str, message: String) {
+pub(super) fn record(
+    context: &Context,
+    volume: &PersistentVolume,
+    warning: bool,
+    reason: &'static str,
+    message: String,
+) {
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone()).unwrap_or_default();
     let text = |value: Option<String>| value.unwrap_or_default();
     let object = Involved {

@@ -79,7 +79,8 @@ pub(crate) fn mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(points.map(unescape).filter(|point| point.starts_with(folder)).collect())
 }
 
-fn is_listed(point: &Path) -> io::Result<bool> {
+/// Whether something is mounted at this path, by the same list.
+pub(super) fn is_listed(point: &Path) -> io::Result<bool> {
     Ok(mounts_below(point)?.iter().any(|known| known == point))
 }
 

@@ -48,8 +48,8 @@ pub(super) async fn provide(
         return Ok(Provided { path: point, takes_group: false });
     }
     if spec.csi.is_some() {
-        // It is published already, and no master can say more.
-        if !is_fresh && !claimed.path.as_os_str().is_empty() {
+        // It is published already, and no master can say more. After a reboot the path is only an empty folder.
+        if !is_fresh && nfs::is_listed(&claimed.path).unwrap_or(false) {
             return Ok(Provided { path: claimed.path.clone(), takes_group: false });
         }
         let lock = context.drivers.locks.of(&claims::volume_in_use(&claimed.volume).unwrap_or_default());

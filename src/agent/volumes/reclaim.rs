@@ -42,6 +42,9 @@ pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<Persiste
         }
         for volume in list.objects.values() {
             let name = volume.metadata.name.as_deref().unwrap_or_default();
+            if let Some(damage) = LocalVolume::of(volume).and_then(|local| context.local_volumes.damage(&local.ok()?)) {
+                super::moves::record(&context, volume, true, "VolumeDamaged", damage);
+            }
             if let Err(reason) = grow(&context, volume).await {
                 tracing::debug!(
                     volume = name,

@@ -178,6 +178,8 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         ("", "secrets" | "configmaps" | "serviceaccounts" | "persistentvolumeclaims", "", "get") => {
             NodeDecision::IfRelated
         }
+        // It says when the file system of a driver's volume has grown.
+        ("", "persistentvolumeclaims", "status", "patch") => NodeDecision::IfRelated,
         // A node looks for its own local volumes that are being deleted. Admission checks what it changes in them.
         ("", "persistentvolumes", "", "get" | "list" | "watch") => NodeDecision::Allow,
         ("", "persistentvolumes", "", "update" | "patch") => NodeDecision::IfRelated,
@@ -296,6 +298,8 @@ mod tests {
             ("delete", "certificatesigningrequests", "", "c", "none"),
             ("watch", "persistentvolumes", "", "", "allow"),
             ("patch", "persistentvolumes", "", "v", "related"),
+            ("patch", "persistentvolumeclaims/status", "d", "c", "related"),
+            ("patch", "persistentvolumeclaims", "d", "c", "none"),
             ("delete", "persistentvolumes", "", "v", "none"),
             ("watch", "volumesnapshotcontents", "", "", "allow"),
             ("patch", "volumesnapshotcontents/status", "", "c", "related"),

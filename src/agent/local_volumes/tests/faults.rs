@@ -1,0 +1,109 @@
+//! Volumes on disks that run short, and files that somebody has changed by hand.
+
+use super::*;
+use serde_json::json;
+
+/// Volumes on a disk of 1 GiB, which is unmounted after them.
+async fn on_small_disk() -> Option<(World, Xfs)> {
+    let disk = Xfs::new()?;
+    let volumes = LocalVolumes::open(Place::own(&disk.point), None, 1, true).await;
+    Some((World { _dir: tempfile::tempdir().unwrap(), volumes }, disk))
+}
+
+/// The volume `one` as the API has it.
+fn from_api(annotations: &serde_json::Value, mode: &str) -> LocalVolume {
+    let volume = json!({"metadata": {"annotations": annotations}, "spec": {"capacity": {"storage": "32Mi"},
+        "volumeMode": mode, "csi": {"driver": claims::DRIVER, "volumeHandle": "one"}}});
+    LocalVolume::of(&serde_json::from_value(volume).unwrap()).unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_volumes() {
+    let Some(both) = on_small_disk().await else { return };
+    let volumes = &both.0.volumes;
+    volumes.make(&volume("one", 300, true)).await.unwrap();
+    assert!(volumes.next_round("one", true).await.unwrap().is_some());
+    let other = volume("other", 500, true);
+    volumes.make(&other).await.unwrap();
+    // The other node now gets an empty first round, and drops what it has.
+    assert!(volumes.next_round("one", false).await.unwrap().is_none());
+    volumes.last_round("one", false).await.expect_err("only changes would be sent");
+    put_away(volumes, &other).await;
+    volumes.next_round("one", true).await.unwrap();
+    assert!(volumes.exist_or_restore("other").unwrap(), "a move can do without a clone");
+}
+
+#[tokio::test]
+async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
+    let Some(both) = on_small_disk().await else { return };
+    let (volumes, old, new) = (&both.0.volumes, volume("old", 600, true), volume("new", 600, true));
+    volumes.make(&old).await.unwrap();
+    put_away(volumes, &old).await;
+    for _ in 0..2 {
+        volumes.receive(&new, new.bytes, (true, false), futures::stream::empty()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
+    let Some(both) = on_small_disk().await else { return };
+    let (volumes, old) = (&both.0.volumes, volume("old", 500, true));
+    volumes.make(&old).await.unwrap();
+    put_away(volumes, &old).await;
+    volumes.make(&volume("huge", 5_000, true)).await.unwrap_err();
+    assert!(volumes.exist_or_restore("old").unwrap(), "its room would not have helped");
+    put_away(volumes, &old).await;
+    volumes.make(&volume("one", 300, true)).await.unwrap();
+    volumes.take_snapshot("one", "snapshot-s", || Ok(BTreeSet::new()), true).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_file_that_was_cut_is_not_used() {
+    for mode in ["Block", "Filesystem"] {
+        let Some(world) = World::new(true).await else { return };
+        world.volumes.make(&LocalVolume { is_block: mode == "Block", ..volume("one", 32, true) }).await.unwrap();
+        fs::File::options().write(true).open(world.volumes.image("one")).unwrap().set_len(8 << 20).unwrap();
+        let known = from_api(&json!({claims::MADE: "then", claims::SIZE: (32 << 20).to_string()}), mode);
+        let refused = world.volumes.mount(&known).await.unwrap_err();
+        assert!(refused.contains("one.img has 8388608 of its 33554432 bytes"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_whose_file_was_removed_stays_mounted_until_it_is_deleted() {
+    let Some(world) = World::new(true).await else { return };
+    let (volumes, one) = (&world.volumes, volume("one", 32, true));
+    volumes.make(&one).await.unwrap();
+    let row = volumes.mount(&one).await.unwrap().path.join("row");
+    fs::write(&row, "1").unwrap();
+    fs::remove_file(volumes.image("one")).unwrap();
+    volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
+    assert!(row.exists(), "the mount is all that is left of the data");
+    put_away(volumes, &one).await;
+    assert!(!row.exists());
+}
+
+#[tokio::test]
+async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
+    let Some(world) = World::new(true).await else { return };
+    let (volumes, rescued) = (&world.volumes, from_api(&json!({}), "Filesystem"));
+    let refused = volumes.make(&rescued).await.unwrap_err();
+    assert!(refused.contains("check its volumeHandle"), "{refused}");
+    volumes.make(&volume("one", 32, true)).await.unwrap();
+    put_away(volumes, &rescued).await;
+    assert_eq!(volumes.make(&rescued).await, Ok(32 << 20));
+}
+
+#[tokio::test]
+async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
+    let Some(world) = World::new(true).await else { return };
+    let (volumes, disk) = (&world.volumes, LocalVolume { is_block: true, ..volume("disk", 32, true) });
+    volumes.make(&disk).await.unwrap();
+    let device = volumes.mount(&disk).await.unwrap().path;
+    // The kernel keeps the setting of an earlier volume with the device; not every kernel lets it be undone.
+    let queue = Path::new("/sys/block").join(device.file_name().unwrap()).join("queue");
+    let _ = fs::write(queue.join("discard_max_bytes"), (1 << 30).to_string());
+    volumes.mount(&disk).await.unwrap();
+    Command::new("blkdiscard").arg(&device).output().unwrap();
+    assert!(fs::metadata(volumes.image("disk")).unwrap().blocks() * 512 >= 32 << 20);
+}
