@@ -39,7 +39,7 @@ impl<'a> Demand<'a> {
     pub fn of(pod: &PodInfo, snapshot: &'a Snapshot) -> Result<Self, Reason> {
         let storage = &snapshot.storage;
         let mut needs = Vec::new();
-        for UsedClaim { name, is_ephemeral } in &pod.claims {
+        for UsedClaim { name, is_ephemeral, .. } in &pod.claims {
             let key = (pod.namespace.clone(), name.clone());
             let Some((known, claim)) = storage.claims.get_key_value(&key) else {
                 return Err(if *is_ephemeral {
@@ -250,12 +250,14 @@ fn only_with(
 ) -> Result<Option<String>, Reason> {
     let modes: Vec<&str> =
         claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).map(String::as_str).collect();
-    if modes.iter().any(|mode| mode.ends_with("Many")) {
+    // With ReadOnlyMany beside ReadWriteOnce, readers may be anywhere and writers on one node.
+    let counts =
+        |claim: &claims::UsedClaim| claim.name == key.1 && !(claim.is_read_only && modes.contains(&"ReadOnlyMany"));
+    if modes.contains(&"ReadWriteMany") || modes == ["ReadOnlyMany"] || !pod.claims.iter().any(counts) {
         return Ok(None);
     }
-    let uses = |other: &&Arc<PodInfo>| {
-        other.uid != pod.uid && other.namespace == key.0 && other.claims.iter().any(|claim| claim.name == key.1)
-    };
+    let uses =
+        |other: &&Arc<PodInfo>| other.uid != pod.uid && other.namespace == key.0 && other.claims.iter().any(counts);
     let user = snapshot.nodes.iter().find_map(|node| Some((node, node.pods.iter().find(uses)?)));
     match user {
         Some((_, other)) if modes.contains(&"ReadWriteOncePod") => Err(format!(
@@ -279,15 +281,8 @@ fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -
             on + "which is not in the cluster: start its agent, or delete claim and pod to begin without them.",
         );
     };
-    let conditions = node.node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
-    if ready.is_none_or(|ready| ready.status != "True") {
-        let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-        let since = since.map_or_else(String::new, |time| format!(" since {}", time.0));
-        return Some(format!(
-            "{on}which has not answered{since}: bring it back. To begin without them, delete the node {}, the claim and the pod.",
-            node.name
-        ));
+    if let Some(silence) = claims::data_on_silent_node(claim, &node.node) {
+        return Some(format!(" {silence}"));
     }
     node.is_cordoned().then(|| {
         let (name, wish) = (&node.name, claims::MOVE_ON_DRAIN);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Taint, Toleration};
 use objects::{Key, Resource, conditions};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
@@ -69,6 +69,14 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     fit::toleration_matches(toleration, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
 }
 
+/// Whether a claim is bound to a local volume.
+fn is_local(namespace: &str, claim: &str, state: &State) -> bool {
+    let claim = state.get(&Key::new("persistentvolumeclaims", namespace, claim));
+    let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
+    let volume = claim.and_then(|claim| state.get(&Key::new("persistentvolumes", "", ::claims::bound_volume(&claim)?)));
+    volume.is_some_and(|volume| volume.meta().label(::claims::NODE_LABEL).is_some())
+}
+
 impl TaintEviction {
     pub fn new(context: Context, health: Arc<NodeHealth>) -> Self {
         Self { context, health, began: Instant::now() }
@@ -106,7 +114,15 @@ impl TaintEviction {
             {
                 Ok(Requeue::After(self.health.grace.saturating_sub(self.began.elapsed())))
             }
-            Stay::Until(_) | Stay::No => self.evict(stored, node, now).await.map(|()| Requeue::Never),
+            Stay::Until(_) | Stay::No => {
+                self.evict(stored, node, now).await?;
+                // The pod of a StatefulSet has no successor to which the scheduler could say it.
+                let local = ::claims::of_pod(&pod).find(|claim| is_local(&key.namespace, &claim.name, &state));
+                if let Some(message) = local.and_then(|claim| ::claims::data_on_silent_node(&claim.name, &typed)) {
+                    self.context.record_event(COMPONENT, stored, true, "VolumeNodeUnreachable", message);
+                }
+                Ok(Requeue::Never)
+            }
         }
     }
 

@@ -157,3 +157,52 @@ async fn a_drivers_volume_is_attached_where_its_pod_is_and_detached_after_it() {
     world.until("detached", |world| attachments(world).is_empty()).await;
     world.stop().await;
 }
+
+/// A running pod on n1 with a local volume for each of these claims.
+async fn pod_with_local_volumes(world: &World, names: &[&str]) -> Key {
+    for name in names {
+        let mut local = volume(name, name, "Retain");
+        local["spec"].as_object_mut().unwrap().remove("hostPath");
+        local["spec"]["csi"] = json!({"driver": ::claims::DRIVER, "volumeHandle": name});
+        ::claims::give_to(&mut local, "n1");
+        world.create(local);
+        let wanted = world.create(claim(name, Some(name)));
+        world.until("bound", |world| phase(&world.value(&wanted)) == "Bound").await;
+    }
+    let volumes: Vec<Value> =
+        names.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
+    let briefly = json!([{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0}]);
+    let pod = world.create(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"},
+        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "a"}], "volumes": volumes, "tolerations": briefly}}));
+    world.until("the pod runs", |world| phase(&world.value(&pod)) == "Running").await;
+    pod
+}
+
+#[tokio::test]
+async fn the_volumes_of_a_pod_stay_together_when_a_move_is_cancelled() {
+    let world = World::start(&["n1", "n2"]).await;
+    pod_with_local_volumes(&world, &["data", "wal"]).await;
+    let volumes = ["data", "wal"].map(|name| Key::new("persistentvolumes", "", name));
+    volumes.iter().for_each(|key| world.edit(key, |value| ::claims::begin_move(value, "n2")));
+    let data = Key::new("persistentvolumeclaims", "default", "data");
+    world.edit(&data, |value| value["metadata"]["annotations"][::claims::MOVE_TO] = json!("n1"));
+    let stays = |key: &Key| world.value(key).unwrap()["metadata"]["annotations"][::claims::MOVES_TO].is_null();
+    world.until("the end of the move", |_| stays(&volumes[0])).await;
+    assert!(stays(&volumes[1]));
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn w20_a_pod_on_a_silent_node_says_where_its_data_are_until_that_is_out_of_service() {
+    let world = World::start(&["n1", "n2", "n3"]).await;
+    let pod = pod_with_local_volumes(&world, &["data"]).await;
+    let node = Key::new("nodes", "", "n1");
+    world.edit(&node, |value| value["metadata"]["labels"]["dead"] = json!("true"));
+    let tells = |event: &Value| event["message"].to_string().contains("on n1 only, which has not answered since");
+    world.until("a word about its data", |world| world.list("events", "default").iter().any(tells)).await;
+    assert!(world.value(&pod).is_some(), "it may still run");
+    let taint = json!({"key": crate::node::OUT_OF_SERVICE, "effect": "NoExecute"});
+    world.edit(&node, |value| value["spec"]["taints"].as_array_mut().unwrap().push(taint.clone()));
+    world.until("the pod is gone", |world| world.value(&pod).is_none()).await;
+    world.stop().await;
+}

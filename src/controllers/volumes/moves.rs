@@ -1,6 +1,7 @@
 //! Moves of local volumes: ends the pods that use one when its node is ready for that, and gives it to the other node once that
 //! has all data. The scheduler begins moves, for it promises the room (`scheduler/grants/moves.rs`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::claims::{MOVE_TO, MoveState};
@@ -62,12 +63,19 @@ impl VolumeMoves {
         let claim = claim_key(&volume).and_then(|key| state.get(&key));
         let metadata = claim.map(|claim| value_of(claim)).transpose()?;
         let wanted = metadata.as_ref().and_then(|claim| claim["metadata"]["annotations"][MOVE_TO].as_str());
-        let step = decide(&volume, wanted, |node| state.get(&Key::new("nodes", "", node)).is_some());
+        let others = claim.map(|claim| companions(&claim.key, &state)).unwrap_or_default();
+        // Once one of them has arrived, all follow it. The claim's wish then brings them back together.
+        let to = ::claims::move_of(&volume).map(|(to, _)| to);
+        let is_too_late = to.is_some_and(|to| others.iter().any(|other| has_arrived(other, to)));
+        let step =
+            decide(&volume, wanted.filter(|_| !is_too_late), |node| state.get(&Key::new("nodes", "", node)).is_some());
         let mut draft = Draft::new();
         let told = match step {
             Step::Nothing => return Ok(Requeue::Never),
             Step::End(reason) => {
-                draft.edit(stored, ::claims::end_move)?;
+                for moving in others.into_iter().filter(|other| is_moving(other)).chain([stored]) {
+                    draft.edit(moving, ::claims::end_move)?;
+                }
                 EventText::new(true, "VolumeMoveEnded", format!("The volume stays on its node: {reason}"))
             }
             Step::Stop => {
@@ -118,6 +126,25 @@ fn users<'a>(claim: &'a Key, state: &'a State) -> impl Iterator<Item = &'a Arc<S
     state.list_in(&"pods".into(), &claim.namespace).filter(|stored| {
         !stored.meta().field("spec.nodeName").is_empty()
             && stored.typed::<Pod>().is_ok_and(|pod| ::claims::of_pod(&pod).any(|used| used.name == *claim.name))
+    })
+}
+
+/// The other volumes of the pods that name a claim: local ones have to be on one node.
+fn companions<'a>(claim: &Key, state: &'a State) -> Vec<&'a Arc<Stored>> {
+    let pods = state.list_in(&"pods".into(), &claim.namespace).filter_map(|pod| pod.typed::<Pod>().ok());
+    let named = pods.map(|pod| ::claims::of_pod(&pod).map(|used| used.name).collect::<BTreeSet<_>>());
+    let names: BTreeSet<String> = named.filter(|names| names.contains(&*claim.name)).flatten().collect();
+    let volume = |name: &String| {
+        let other = state.get(&Key::new(CLAIMS, &claim.namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
+        state.get(&Key::new(VOLUMES, "", ::claims::bound_volume(&other)?))
+    };
+    names.iter().filter(|name| ***name != *claim.name).filter_map(volume).collect()
+}
+
+/// Whether a node has all data of a volume.
+fn has_arrived(stored: &Stored, node: &str) -> bool {
+    stored.typed::<PersistentVolume>().is_ok_and(|volume| {
+        ::claims::local_node(&volume) == Some(node) || ::claims::move_of(&volume) == Some((node, MoveState::Copied))
     })
 }
 

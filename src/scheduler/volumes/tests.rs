@@ -86,7 +86,14 @@ const ONCE: &[&str] = &["ReadWriteOnce"];
 fn a_pod_that_cannot_have_its_volumes_says_why() {
     let mut copying = claim("copying", "local", "1Gi", ONCE);
     copying["spec"]["dataSourceRef"] = json!({"kind": "PersistentVolumeClaim", "name": "other"});
+    let mut restoring = claim("restoring", "local", "1Gi", ONCE);
+    restoring["spec"]["dataSourceRef"] =
+        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "s"});
+    let mut deleted = claim("deleted", "local", "1Gi", ONCE);
+    deleted["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     let claims = [
+        restoring,
+        deleted,
         claim("fits", "local", "5Gi", ONCE),
         claim("huge", "local", "50Gi", ONCE),
         claim("shared", "local", "1Gi", &["ReadWriteMany"]),
@@ -111,6 +118,8 @@ fn a_pod_that_cannot_have_its_volumes_says_why() {
         ("by-hand", &["3 node(s) didn't find available persistent volumes to bind"]),
         ("cloud", &["waiting for disks.example.com to make a volume for claim \"cloud\" on "]),
         ("copying", &["persistentvolumeclaim \"other\" not found"]),
+        ("restoring", &["volumesnapshot \"s\" not found"]),
+        ("deleted", &["persistentvolumeclaim \"deleted\" is being deleted"]),
         ("none", &["pod has unbound immediate PersistentVolumeClaims"]),
         ("lost", &["bound to non-existent persistentvolume \"gone\""]),
         ("absent", &["persistentvolumeclaim \"absent\" not found"]),
@@ -193,9 +202,13 @@ fn a_volume_that_is_kept_for_a_claim_is_never_replaced_by_a_new_one() {
 #[test]
 fn one_writer_unless_the_user_asks_for_more() {
     let user = using("writer", &["data"]);
-    for (modes, expected) in
-        [(&["ReadWriteOnce"][..], Some("n1")), (&["ReadWriteMany"], Some("n2")), (&["ReadWriteOncePod"], None)]
-    {
+    for (modes, expected) in [
+        (&["ReadWriteOnce"][..], Some("n1")),
+        (&["ReadWriteMany"], Some("n2")),
+        (&["ReadWriteOncePod"], None),
+        (&["ReadWriteOnce", "ReadOnlyMany"], Some("n1")),
+        (&["ReadOnlyMany"], Some("n2")),
+    ] {
         let claims = [bound("data", "v", modes)];
         let mut nodes = vec![roomy("n1", 0), roomy("n2", 0)];
         nodes[0].add(Arc::clone(&user));

@@ -159,14 +159,17 @@ impl Snapshots {
 
 /// Lets a claim go unless another snapshot of it is still being taken.
 fn release(draft: &mut Draft, claim: &Stored, snapshot: &Key, state: &State) -> Result<(), Error> {
-    let others = state.list_in(&SNAPSHOTS.into(), &claim.key.namespace).filter(|other| other.key != *snapshot);
-    let mut others = others.filter_map(|other| value_of(other).ok());
+    let mut others = state.list_in(&SNAPSHOTS.into(), &claim.key.namespace).filter(|other| other.key != *snapshot);
     let is_taken = |other: &Value| {
         other["spec"]["source"]["persistentVolumeClaimName"] == *claim.key.name
             && other["status"]["boundVolumeSnapshotContentName"].is_string()
             && other["status"]["readyToUse"] != true
+            && other["metadata"]["finalizers"].as_array().is_some_and(|all| all.iter().any(|one| one == BOUND))
     };
-    if !others.any(|other| is_taken(&other)) {
+    if let Some(other) = others.find(|other| value_of(other).is_ok_and(|other| is_taken(&other))) {
+        // Two that end at the same time must not leave the claim to each other.
+        draft.require_unchanged(other);
+    } else {
         draft.edit(claim, |value| finalizers::remove(value, SOURCE))?;
     }
     Ok(())
@@ -193,7 +196,9 @@ fn copies(volume: &Arc<Stored>) -> Option<String> {
     let volume = volume.typed::<k8s_openapi::api::core::v1::PersistentVolume>().ok()?;
     let is_made = volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MADE));
     let attributes = volume.spec.as_ref()?.csi.as_ref()?.volume_attributes.as_ref()?;
-    attributes.get(COPY_OF).filter(|_| !is_made).cloned()
+    // Without a claim no pod comes for which it would be made.
+    let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
+    attributes.get(COPY_OF).filter(|_| !is_made && !is_released).cloned()
 }
 
 fn claim_key(snapshot: &Value) -> Option<Key> {
