@@ -1,4 +1,6 @@
-//! Errors of starting and driving clusters. What a cluster does wrong is no error but a finding.
+//! Errors of starting and driving clusters. What a cluster does wrong is a finding.
+
+use crate::check::Finding;
 
 /// What the programs and tests can meet.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +36,9 @@ pub enum Error {
     /// The cluster's answer is not understood.
     #[error("unexpected answer: {0}")]
     Answer(String),
+    /// The cluster broke a rule, after which a campaign cannot go on.
+    #[error("{0}")]
+    Broken(Finding),
     /// The API.
     #[error(transparent)]
     Client(#[from] client::Error),
@@ -46,6 +51,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// A broken rule.
+    pub fn broken(rule: &'static str, text: impl Into<String>) -> Self {
+        Self::Broken(Finding { rule, text: text.into(), excerpt: Vec::new() })
+    }
+
+    /// For `map_err` on waits: what does not come about breaks this rule.
+    pub fn breaks(rule: &'static str) -> impl FnOnce(Self) -> Self {
+        move |error| if matches!(error, Self::Late { .. }) { Self::broken(rule, error.to_string()) } else { error }
+    }
+
     /// For `map_err` on calls to the system.
     pub fn system(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let action = action.into();

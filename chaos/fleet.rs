@@ -1,6 +1,7 @@
 //! Masters as processes, each in a network namespace of its own and on a disk that can lose its power.
 
 mod members;
+mod recovery;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use identity::{ReloadableCert, ReloadableTrust, tls};
+use identity::{Credential, ReloadableCert, ReloadableTrust, tls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -87,6 +88,8 @@ struct Seat {
     /// Whether it runs the other release.
     is_other: bool,
     clock: Option<Clock>,
+    /// Its port for other masters, which changes when it moves.
+    peer_port: u16,
     // Dropped last: it unmounts.
     disk: Disk,
 }
@@ -102,6 +105,7 @@ pub struct Fleet {
     timers: Timers,
     seats: Vec<Seat>,
     nodes: Vec<Child>,
+    gateway: Option<Child>,
     kubeconfig: PathBuf,
     access: Option<Access>,
 }
@@ -128,7 +132,7 @@ impl Fleet {
         let seats = (0..masters)
             .map(|number| {
                 let disk = Disk::mount_with(&seat_dir(folder, number), SYNC)?;
-                Ok(Seat { child: None, frozen: false, is_other: false, clock: None, disk })
+                Ok(Seat { child: None, frozen: false, is_other: false, clock: None, peer_port: PEER_PORT, disk })
             })
             .collect::<Result<_, Error>>()?;
         let kubeconfig = folder.join("kubeconfig");
@@ -142,6 +146,7 @@ impl Fleet {
             timers,
             seats,
             nodes: Vec::new(),
+            gateway: None,
             kubeconfig,
             access: None,
         };
@@ -163,8 +168,9 @@ impl Fleet {
             let path = fleet.folder.join(format!("token-{host}"));
             std::fs::write(&path, token).map_err(Error::system("write a token"))?;
             fleet.configure(host, Some(&path))?;
-            fleet.launch(host)?;
         }
+        // All join through the first one: a follower with a planted stale read would not know their tokens.
+        (1..masters).try_for_each(|host| fleet.launch(host))?;
         fleet.all_ready().await?;
         Ok(fleet)
     }
@@ -174,7 +180,7 @@ impl Fleet {
     /// # Errors
     /// [`Error::Late`] when one does not get Ready.
     pub async fn add_nodes(&mut self, nodes: usize) -> Result<(), Error> {
-        let masters = (0..self.seats.len()).map(|host| Self::address(host).to_string()).collect::<Vec<_>>().join(",");
+        let masters = self.addresses();
         for number in 1..=nodes {
             let (name, token) = (format!("node-{number}"), self.token("node")?);
             let dir = self.folder.join(&name);
@@ -220,20 +226,45 @@ impl Fleet {
         (World::address(host), API_PORT).into()
     }
 
+    /// The API addresses of all masters, as flags take them.
+    fn addresses(&self) -> String {
+        (0..self.len()).map(|host| Self::address(host).to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    fn peer_address(&self, host: usize) -> String {
+        format!("{}:{}", World::address(host), self.seats[host].peer_port)
+    }
+
+    /// All masters but this one.
+    pub fn others(&self, host: usize) -> Vec<usize> {
+        (0..self.len()).filter(|other| *other != host).collect()
+    }
+
     /// A client of one master only.
     ///
     /// # Errors
     /// [`Error::Client`] when the kubeconfig cannot be used.
     pub fn client(&self, host: usize) -> Result<Client, Error> {
+        self.connect(&Self::address(host).to_string(), None)
+    }
+
+    /// The same with another certificate.
+    ///
+    /// # Errors
+    /// As [`Fleet::client`].
+    pub fn client_as(&self, host: usize, credential: Credential) -> Result<Client, Error> {
+        self.connect(&Self::address(host).to_string(), Some(ReloadableCert::new(credential)?))
+    }
+
+    fn connect(&self, address: &str, own: Option<Arc<ReloadableCert>>) -> Result<Client, Error> {
         let access = self.access.as_ref().ok_or_else(|| Error::Answer("there is no kubeconfig yet".into()))?;
-        let only: Address = Self::address(host).to_string().parse()?;
-        let tls = tls::api_client(&access.trust, Some(Arc::clone(&access.own)))?;
-        Ok(Client::new(Endpoints::in_order([only])?, tls))
+        let tls = tls::api_client(&access.trust, own.or_else(|| Some(Arc::clone(&access.own))))?;
+        Ok(Client::new(Endpoints::in_order([address.parse::<Address>()?])?, tls))
     }
 
     /// Prints a kubeconfig on the first master; all clients use it from now on.
     fn print_kubeconfig(&mut self) -> Result<(), Error> {
-        let servers = (0..self.seats.len()).map(|host| Self::address(host).to_string()).collect::<Vec<_>>().join(",");
+        let servers = self.addresses();
         let mut print = Command::new(&self.barque);
         print.args(["kubeconfig", "--servers", &servers, "--dir"]).arg(seat_dir(&self.folder, 0));
         std::fs::write(&self.kubeconfig, run(&mut print)?).map_err(Error::system("write the kubeconfig"))?;
@@ -265,7 +296,7 @@ impl Fleet {
         let mut command = self.world.command(host, &program.path);
         command.args(&program.arguments).arg("--config").arg(self.config_path(host));
         seat.clock.iter().for_each(|clock| clock.attach(&mut command));
-        let child = self.spawn(command, &format!("master-{}", host + 1))?;
+        let child = self.spawn(command, &name_of(host))?;
         self.seats[host].child = Some(child);
         Ok(())
     }
@@ -444,17 +475,32 @@ impl Fleet {
             let answer = client.request_to(&master, Call::get("/readyz").deadline(QUESTION)).await?;
             Ok(answer.status.is_success().then_some(()))
         });
-        ready.await.map_err(|error| {
-            let log = std::fs::read_to_string(self.log_path(&format!("master-{}", host + 1))).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            let tail = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-            match error {
-                Error::Late { what, seconds, detail } => {
-                    Error::Late { what, seconds, detail: format!("{detail}; its log ends:\n{tail}") }
-                }
-                other => other,
+        ready.await.map_err(|error| match error {
+            Error::Late { what, seconds, detail } => {
+                Error::Late { what, seconds, detail: format!("{detail}; its log ends:\n{}", self.log_tail(host)) }
             }
+            other => other,
         })
+    }
+
+    /// Checks that no master has ended by itself.
+    ///
+    /// # Errors
+    /// [`Error::Broken`] with the end of the log of one that has.
+    pub fn none_ended(&mut self) -> Result<(), Error> {
+        for host in 0..self.len() {
+            if self.reap(host)? {
+                let text = format!("{} has ended by itself; its log ends:\n{}", name_of(host), self.log_tail(host));
+                return Err(Error::broken("processes", text));
+            }
+        }
+        Ok(())
+    }
+
+    fn log_tail(&self, host: usize) -> String {
+        let log = std::fs::read_to_string(self.log_path(&name_of(host))).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
     }
 
     /// Log of a process.
@@ -467,10 +513,15 @@ impl Fleet {
     }
 
     fn configure(&self, host: usize, token: Option<&Path>) -> Result<(), Error> {
+        let text = self.configuration(host, token).to_string();
+        std::fs::write(self.config_path(host), text).map_err(Error::system("write a configuration"))
+    }
+
+    fn configuration(&self, host: usize, token: Option<&Path>) -> Value {
         let address = World::address(host);
         let mut file = json!({
-            "name": format!("master-{}", host + 1), "dir": seat_dir(&self.folder, host),
-            "api": {"listen": format!("{address}:{API_PORT}")}, "peers": {"listen": format!("{address}:{PEER_PORT}")},
+            "name": name_of(host), "dir": seat_dir(&self.folder, host),
+            "api": {"listen": format!("{address}:{API_PORT}")}, "peers": {"listen": self.peer_address(host)},
             "timers": {
                 "heartbeatMs": self.timers.heartbeat, "electionMsMin": self.timers.election_min,
                 "electionMsMax": self.timers.election_max, "snapshotEvery": SNAPSHOT_EVERY,
@@ -481,7 +532,7 @@ impl Fleet {
             let masters: Vec<String> = others.map(|other| Self::address(other).to_string()).collect();
             file["join"] = json!({"masters": masters, "tokenFile": token});
         }
-        std::fs::write(self.config_path(host), file.to_string()).map_err(Error::system("write a configuration"))
+        file
     }
 
     fn token(&self, role: &str) -> Result<String, Error> {
@@ -508,12 +559,16 @@ impl Fleet {
 impl Drop for Fleet {
     fn drop(&mut self) {
         let seats = self.seats.iter_mut().filter_map(|seat| seat.child.take());
-        for mut child in seats.chain(self.nodes.drain(..)) {
+        for mut child in seats.chain(self.nodes.drain(..)).chain(self.gateway.take()) {
             // It may have ended by itself; either way nothing is left.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
+}
+
+fn name_of(host: usize) -> String {
+    format!("master-{}", host + 1)
 }
 
 fn seat_dir(folder: &Path, host: usize) -> PathBuf {

@@ -41,6 +41,12 @@ enum What {
         /// Program of another release, to which masters go at a restart, and back
         #[arg(long)]
         other: Option<PathBuf>,
+        /// Only the faults whose name contains this, such as `rebuilt`
+        #[arg(long, default_value = "")]
+        only: String,
+        /// Average pause of each client between two operations; longer ones let several campaigns share a machine
+        #[arg(long, default_value_t = campaign::PAUSE_MS, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+        pause_ms: u64,
     },
     /// Leaders are frozen in the middle of a rollout, replaced and thawed
     Rollout {
@@ -50,7 +56,7 @@ enum What {
     },
     /// Masters with a planted fault: it has to be found
     Planted {
-        /// stale-read, early-acknowledgement, trusted-clock, unfenced-duty or slow-duty; all of them when absent
+        /// Such as stale-read (docs/chaos.md lists them); all of them when absent
         flaw: Option<Flaw>,
         /// Seed of the campaign
         #[arg(long)]
@@ -164,10 +170,12 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let apart = matches!(
         cli.what,
-        None | Some(What::Campaign { .. } | What::Rollout { .. } | What::Planted { .. } | What::Timers)
+        None | Some(
+            What::Campaign { .. } | What::Rollout { .. } | What::Planted { .. } | What::Timers | What::Database { .. }
+        )
     );
     let outcome = network(cli.what.as_ref()).and_then(|held| {
-        // Containers are out of reach from a world of its own: what needs them comes before.
+        // The machine's engine is out of reach from a world of its own: what needs it comes before.
         if !held || matches!(cli.what, Some(What::Network(_))) {
             return Ok(held);
         }
@@ -202,11 +210,22 @@ fn network(what: Option<&What>) -> Result<bool, Error> {
 /// Whether every invariant held.
 async fn run(what: Option<What>) -> Result<bool, Error> {
     let Some(what) = what else {
-        let held = campaign(5.0, None, MASTERS, None).await? & rollout(3).await? & planted(None, None).await?;
+        let held = campaign(&Plan::new(minutes_long(5.0), drawn(None))?).await?
+            & rollout(3).await?
+            & planted(None, None).await?;
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
-        What::Campaign { minutes, seed, masters, other } => campaign(*minutes, *seed, *masters, other.clone()).await,
+        What::Campaign { minutes, seed, masters, other, only, pause_ms } => {
+            let mut plan = Plan::new(minutes_long(*minutes), drawn(*seed))?;
+            (plan.masters, plan.pause) = (usize::from(*masters), Duration::from_millis(*pause_ms));
+            plan.other = other.clone().map(Program::barque);
+            plan.faults.retain(|fault| fault.to_string().contains(only) && !(other.is_some() && fault.begins_epoch()));
+            if plan.faults.is_empty() {
+                return Err(Error::Answer(format!("no fault of this campaign has {only:?} in its name")));
+            }
+            campaign(&plan).await
+        }
         What::Rollout { rounds } => rollout(*rounds).await,
         What::Planted { flaw, seed } => planted(*flaw, *seed).await,
         What::Informers { minutes, seed } => {
@@ -244,12 +263,11 @@ async fn busy(minutes: f64, loops: usize) -> Result<bool, Error> {
     kept(&cluster, busy::measure(&cluster, minutes_long(minutes), loops).await)
 }
 
-async fn campaign(minutes: f64, seed: Option<u64>, masters: u8, other: Option<PathBuf>) -> Result<bool, Error> {
-    let seed = drawn(seed);
-    eprintln!("A campaign of {minutes} minutes, seed {seed}.");
-    let masters = usize::from(masters);
-    let plan = Plan { masters, other: other.map(Program::barque), ..Plan::new(minutes_long(minutes), seed)? };
-    let report = campaign::run(&plan).await?;
+async fn campaign(plan: &Plan) -> Result<bool, Error> {
+    let build = std::process::Command::new(&plan.program.path).arg("version").output();
+    let build = String::from_utf8_lossy(&build.map_err(Error::system("run barque"))?.stdout).into_owned();
+    eprintln!("A campaign of {} minutes, seed {}, with {}", plan.lasting.as_secs_f64() / 60.0, plan.seed, build.trim());
+    let report = campaign::run(plan).await?;
     println!("{}", report.shown());
     Ok(report.passed())
 }

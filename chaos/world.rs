@@ -35,6 +35,8 @@ pub fn enter() -> Result<(), Error> {
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")
+        // Where an engine of this world listens.
+        .env("DOCKER_HOST", "unix:///run/docker.sock")
         .exec();
     Err(Error::System { action: "run unshare (of util-linux, as root)".into(), source: refused })
 }

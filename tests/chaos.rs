@@ -52,3 +52,48 @@ fn a_thawed_leader_without_the_tenure_check_is_found() {
 fn a_thawed_leader_within_the_tenure_check_does_no_harm() {
     chaos(&["planted", "slow-duty"]);
 }
+
+#[test]
+fn the_planted_hidden_quorum_loss_is_found() {
+    chaos(&["planted", "hidden-quorum-loss"]);
+}
+
+#[test]
+fn the_planted_early_level_is_found() {
+    chaos(&["planted", "early-level"]);
+}
+
+#[test]
+fn the_planted_kept_member_is_found() {
+    chaos(&["planted", "kept-member"]);
+}
+
+#[test]
+fn the_planted_kept_keys_is_found() {
+    chaos(&["planted", "kept-keys"]);
+}
+
+#[test]
+fn the_planted_ignored_hints_is_found() {
+    chaos(&["planted", "ignored-hints"]);
+}
+
+#[test]
+fn the_planted_short_log_is_found() {
+    chaos(&["planted", "short-log"]);
+}
+
+#[test]
+fn the_planted_older_backup_is_found() {
+    chaos(&["planted", "older-backup"]);
+}
+
+#[test]
+fn the_planted_same_epoch_is_found() {
+    chaos(&["planted", "same-epoch"]);
+}
+
+#[test]
+fn the_planted_forgotten_epoch_is_found() {
+    chaos(&["planted", "forgotten-epoch"]);
+}

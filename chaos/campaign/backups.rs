@@ -1,27 +1,33 @@
 //! Backups in a campaign: what is in one is judged like a list, so it has to be one moment of the history.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use client::Call;
 use http::Method;
 
-use super::subject::{CONFIG_MAPS, is_ours};
+use super::subject::{CONFIG_MAPS, Items, is_ours};
 use super::traffic::Traffic;
 use crate::{Error, Fleet};
 
 /// How long one may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 
+/// A backup on the disk of a master.
+pub struct Backup {
+    pub path: PathBuf,
+    pub revision: u64,
+    pub items: Items,
+}
+
 /// Has a master make a backup, and notes what is in it.
-pub async fn make(fleet: &Fleet, host: usize, traffic: &Traffic) -> Result<(), Error> {
+pub async fn make(fleet: &Fleet, host: usize, traffic: &Traffic) -> Result<Backup, Error> {
     let call = Call::new(Method::POST, "/barque/v1/backups").deadline(DEADLINE);
     let made = fleet.client(host)?.json(call).await?;
     let name = made["name"].as_str().ok_or_else(|| Error::Answer(format!("a backup has no name: {made}")))?;
     let path = fleet.dir(host).join("backups").join(name);
-    let reading = tokio::task::spawn_blocking(move || master::backups::read(&path, None)).await;
-    let (_, remains) = reading
-        .map_err(|error| Error::Answer(error.to_string()))?
+    let (_, remains) = tokio::task::block_in_place(|| master::backups::read(&path, None))
         .map_err(|error| Error::Answer(format!("a backup cannot be read: {error}")))?;
     let mut items = BTreeMap::new();
     for stored in remains.state.list(&"configmaps".into()) {
@@ -30,6 +36,7 @@ pub async fn make(fleet: &Fleet, host: usize, traffic: &Traffic) -> Result<(), E
             items.insert(stored.key.name.to_string(), (value, stored.revision.0));
         }
     }
-    traffic.note_copy(host, remains.state.revision().0, items).await;
-    Ok(())
+    let revision = remains.state.revision().0;
+    traffic.note_copy(host, revision, items.clone()).await;
+    Ok(Backup { path, revision, items })
 }

@@ -10,8 +10,9 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
-use super::backups;
+use super::recovery::{self, Remains};
 use super::traffic::Traffic;
+use super::{Flaw, backups, promises};
 use crate::figures::Samples;
 use crate::{Error, Fleet, Trouble};
 
@@ -80,11 +81,21 @@ pub enum Fault {
     ClockSetAhead,
     /// The clocks of all masters drift apart.
     ClocksDrift,
+    /// A dead follower is removed, comes back and ends, and joins again.
+    RemoveDead,
+    /// A master is restarted at another address.
+    MoveMaster,
+    /// All masters are restarted at other addresses at once.
+    MoveAll,
+    /// The cluster is rebuilt from one master, and the others come back.
+    Rebuild,
+    /// All disks are lost, and a backup is restored.
+    Restore,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 31] = [
         Self::KillLeader,
         Self::LoseLeader,
         Self::LoseFollower,
@@ -111,6 +122,11 @@ impl Fault {
         Self::ClockSetBack,
         Self::ClockSetAhead,
         Self::ClocksDrift,
+        Self::RemoveDead,
+        Self::MoveMaster,
+        Self::MoveAll,
+        Self::Rebuild,
+        Self::Restore,
     ];
 
     /// Whether masters need clocks of their own.
@@ -120,7 +136,17 @@ impl Fault {
 
     /// Whether masters leave or join.
     pub fn changes_members(self) -> bool {
-        matches!(self, Self::ReplaceMaster | Self::RemoveLeader)
+        matches!(self, Self::ReplaceMaster | Self::RemoveLeader | Self::RemoveDead)
+    }
+
+    /// Whether the cluster begins another epoch, from which there is no way back to an earlier release.
+    pub fn begins_epoch(self) -> bool {
+        matches!(self, Self::Rebuild | Self::Restore)
+    }
+
+    /// Whether all masters must run this release.
+    pub fn needs_this_release(self) -> bool {
+        matches!(self, Self::RemoveLeader | Self::RemoveDead | Self::ReplaceKeys | Self::MoveMaster | Self::MoveAll)
     }
 }
 
@@ -153,6 +179,11 @@ impl fmt::Display for Fault {
             Self::ClockSetBack => "follower cut off, its clock set back",
             Self::ClockSetAhead => "leader's clock set ahead",
             Self::ClocksDrift => "clocks drift",
+            Self::RemoveDead => "dead master removed, comes back",
+            Self::MoveMaster => "master at a new address",
+            Self::MoveAll => "all masters at new addresses",
+            Self::Rebuild => "rebuilt from one master",
+            Self::Restore => "restored from a backup",
         })
     }
 }
@@ -164,18 +195,23 @@ pub fn shuffled(faults: &[Fault], random: &mut StdRng) -> Vec<Fault> {
     hand
 }
 
-/// Lets a fault happen and last. Returns the moment from which the cluster may recover.
+/// Lets a fault happen and last. Returns the moment from which the cluster may recover, and what it is to go
+/// on from in another epoch.
 pub async fn inflict(
     fault: Fault,
     fleet: &mut Fleet,
     traffic: &Traffic,
     random: &mut StdRng,
-) -> Result<Instant, Error> {
+    flaw: Option<Flaw>,
+) -> Result<(Instant, Option<Remains>), Error> {
     let (leader, _) = fleet.leader().await?;
-    let others: Vec<usize> = (0..fleet.len()).filter(|host| *host != leader).collect();
+    let others = fleet.others(leader);
     let follower = others[random.random_range(0..others.len())];
     let lasting = Duration::from_millis(random.random_range(1_500..4_500));
     let last = async || tokio::time::sleep(lasting).await;
+    let any = random.random_range(0..fleet.len());
+    let dry_run_if = |planted: Flaw| if flaw == Some(planted) { &["--dry-run"][..] } else { &[] };
+    let mut remains = None;
     match fault {
         Fault::KillLeader => fleet.kill(leader)?,
         Fault::LoseLeader => {
@@ -190,6 +226,9 @@ pub async fn inflict(
             let dead = others.iter().take(fleet.len() / 2).chain([&leader]);
             dead.copied().try_for_each(|host| fleet.kill(host))?;
             last().await;
+            if let Some(left) = others.last().filter(|host| !fleet.runs_other(**host)) {
+                promises::no_quorum_is_told(fleet, *left).await?;
+            }
         }
         Fault::FreezeLeader => {
             fleet.freeze(leader)?;
@@ -236,6 +275,8 @@ pub async fn inflict(
         Fault::FullFollowerDisk => {
             fleet.trouble(follower, Trouble::Full);
             last().await;
+            // A storage error ends a master.
+            fleet.reap(follower)?;
         }
         Fault::FailingLeaderDisk => {
             fleet.trouble(leader, Trouble::FailSync);
@@ -258,17 +299,36 @@ pub async fn inflict(
             fleet.cut_power(&all)?;
         }
         Fault::ReplaceMaster => {
-            let host = random.random_range(0..fleet.len());
-            fleet.kill(host)?;
+            fleet.kill(any)?;
             last().await;
+            fleet.replace(any).await?;
+        }
+        Fault::ReplaceKeys => {
+            // One that is away all the time is locked out.
+            promises::agent_follows(fleet).await?;
+            let (_, former) =
+                master::administrator(&fleet.dir(any)).map_err(|error| Error::Answer(error.to_string()))?;
+            let delay = Duration::from_millis(random.random_range(0..REPLACED_WITHIN_MS));
+            fleet.replace_keys(leader, delay, dry_run_if(Flaw::KeptKeys)).await?;
+            promises::former_keys_are_refused(fleet, &former).await?;
+            promises::secret_opens(fleet).await?;
+            promises::agent_follows(fleet).await?;
+        }
+        Fault::RemoveLeader | Fault::RemoveDead => {
+            let host = if fault == Fault::RemoveLeader { leader } else { follower };
+            if fault == Fault::RemoveDead {
+                fleet.kill(host)?;
+            }
+            fleet.remove(host, dry_run_if(Flaw::KeptMember)).await.map_err(Error::breaks("removal"))?;
             fleet.replace(host).await?;
         }
-        // A release that can do neither may be among them.
-        Fault::RemoveLeader | Fault::ReplaceKeys if (0..fleet.len()).any(|host| fleet.runs_other(host)) => {}
-        Fault::ReplaceKeys => {
-            fleet.replace_keys(leader, Duration::from_millis(random.random_range(0..REPLACED_WITHIN_MS))).await?;
+        Fault::MoveMaster => fleet.move_masters(&[any], false).await.map_err(Error::breaks("addresses"))?,
+        Fault::MoveAll => {
+            let all: Vec<usize> = (0..fleet.len()).collect();
+            fleet.move_masters(&all, flaw != Some(Flaw::IgnoredHints)).await.map_err(Error::breaks("addresses"))?;
         }
-        Fault::RemoveLeader => fleet.remove(leader).await?,
+        Fault::Rebuild => remains = Some(recovery::save_disk(fleet, any, traffic, flaw).await?),
+        Fault::Restore => remains = Some(recovery::save_backup(fleet, any, traffic, flaw).await?),
         Fault::Restart => {
             let some = random.random_range(1..=fleet.len());
             for host in others.into_iter().chain([leader]).take(some) {
@@ -300,13 +360,14 @@ pub async fn inflict(
             last().await;
         }
     }
+    fleet.none_ended()?;
     let mended = Instant::now();
     if matches!(fault, Fault::KillLeader | Fault::LeaderPower | Fault::PowerCut) {
         // The first thing that each master shows afterwards must hold everything that was acknowledged.
         fleet.mend()?;
         traffic.first_reads().await?;
     }
-    Ok(mended)
+    Ok((mended, remains))
 }
 
 /// How often each fault happened, and how long the cluster took to be whole again.

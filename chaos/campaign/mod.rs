@@ -1,10 +1,12 @@
-//! Campaigns: traffic on three masters under one fault after the other, and at the end a check of everything that was
-//! recorded.
+//! Campaigns: traffic on three masters under one fault after the other, and at the end of each epoch a check of
+//! everything that was recorded.
 
 mod backups;
 mod faults;
 mod informers;
 mod planted;
+mod promises;
+mod recovery;
 mod rollout;
 mod subject;
 mod sweep;
@@ -14,18 +16,19 @@ mod worker;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use crate::check::{self, Finding, Verdict, Wanted};
 use crate::figures::table;
 use crate::fleet::{Program, Timers};
-use crate::history::History;
+use crate::history::{History, Listing};
 use crate::{Cluster, Error, Fleet, World};
 pub use faults::Fault;
 pub use informers::{Informed, run as informers};
 pub use planted::{Flaw, prove};
+use recovery::Remains;
 pub use rollout::run as rollout;
 use subject::CONFIG_MAPS;
 pub use sweep::run as sweep;
@@ -33,8 +36,10 @@ use traffic::{Pace, Traffic};
 
 /// Masters of a campaign that nothing else is said of.
 const MASTERS: usize = 3;
-/// What the clients do on each master.
-const PACE: Pace = Pace { clients: 3, pause: Duration::from_millis(25) };
+/// Clients of each master that write and read single objects.
+const CLIENTS: u32 = 3;
+/// Their average pause between two operations, in milliseconds, unless the plan has another one.
+pub const PAUSE_MS: u64 = 25;
 /// How long the cluster may take to be whole again once a fault is over.
 const RECOVERY: Duration = Duration::from_secs(45);
 /// The rule that a cluster is whole again once a fault is over.
@@ -59,6 +64,10 @@ pub struct Plan {
     pub other: Option<Program>,
     /// The faults to draw from; all of them come once before one comes twice.
     pub faults: Vec<Fault>,
+    /// The average pause of a client between two operations.
+    pub pause: Duration,
+    /// A planted fault.
+    pub flaw: Option<Flaw>,
     /// Prints each fault as it happens.
     pub verbose: bool,
     /// Keeps logs and history when something is found.
@@ -79,6 +88,8 @@ impl Plan {
             program,
             other: None,
             faults: Fault::ALL.to_vec(),
+            pause: Duration::from_millis(PAUSE_MS),
+            flaw: None,
             verbose: true,
             keep: true,
         })
@@ -145,82 +156,142 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
         }
     }
     fleet.alternate_with(plan.other.clone());
-    let mut random = StdRng::seed_from_u64(plan.seed);
+    fleet.all_vote().await?;
+    fleet.add_nodes(1).await?;
+    promises::create_secret(&fleet).await?;
     let (_, first_term) = fleet.leader().await?;
-    let ways: Vec<String> = (1..=plan.masters).map(|master| format!("master {master}")).collect();
-    let traffic = Traffic::start(&CONFIG_MAPS, &ways, |master| fleet.client(master), PACE, plan.seed).await?;
-    let mut log = faults::Log::default();
-    let outcome = match disturb(plan, &mut fleet, &traffic, &mut random, &mut log).await {
-        Ok(()) => settle(&fleet, traffic).await,
-        // A cluster that does not come back is a finding, and what it showed until then is judged all the same.
-        Err(error @ Error::Late { .. }) => {
-            let finding = Finding { rule: RECOVERY_RULE, text: error.to_string(), excerpt: Vec::new() };
-            Ok((traffic.cut_off().await, vec![finding]))
-        }
-        Err(error) => {
-            drop(traffic.cut_off().await);
-            Err(error)
-        }
+    let mut campaign = Campaign {
+        plan,
+        fleet,
+        random: StdRng::seed_from_u64(plan.seed),
+        began: Instant::now(),
+        hand: Vec::new(),
+        log: faults::Log::default(),
+        history: History::default(),
+        earlier: History::default(),
     };
-    let (history, findings) = match outcome {
-        Ok(whole) => whole,
+    let verdict = match campaign.all_epochs().await.or_else(as_verdict) {
+        Ok(verdict) => verdict,
         Err(error) if !plan.keep => return Err(error),
-        Err(error) => {
-            // What the masters said is worth more than the error alone.
-            let kept = folder.keep();
-            return Err(Error::Answer(format!("{error}\nthe logs are kept in {}", kept.display())));
-        }
+        // What the masters said is worth more than the error alone.
+        Err(error) => return Err(Error::Answer(format!("{error}\nthe logs are kept in {}", folder.keep().display()))),
     };
-    // Without a recovery there may be no leader to ask.
-    let last_term = fleet.leader().await.map_or(first_term, |(_, term)| term);
-    let verdict = check::all(&history).and(findings.into());
-    let verdict = verdict.and(check::coverage(&history, &wanted(plan)).into());
+    let Campaign { fleet, log, history, earlier: mut total, .. } = campaign;
+    let views = futures::future::join_all((0..fleet.len()).map(|host| fleet.view(host))).await;
+    let last_term = views.iter().flatten().map(|view| view.term).max().unwrap_or(first_term);
     let kept = if !plan.keep || verdict.holds() { None } else { Some(keep(folder, &history)?) };
+    count_in(&mut total, history);
     Ok(Report {
-        operations: check::summary(&history),
+        operations: check::summary(&total),
         faults: log.rows(),
         terms: last_term.saturating_sub(first_term),
-        verdict,
+        verdict: verdict.and(check::coverage(&total, &wanted(plan)).into()),
         kept,
     })
 }
 
-/// One fault after the other, until the time is over.
-async fn disturb(
-    plan: &Plan,
-    fleet: &mut Fleet,
-    traffic: &Traffic,
-    random: &mut StdRng,
-    log: &mut faults::Log,
-) -> Result<(), Error> {
-    let began = Instant::now();
-    let mut hand: Vec<Fault> = Vec::new();
-    while began.elapsed() < plan.lasting {
-        let fault = match hand.pop() {
-            Some(fault) => fault,
-            None => {
-                hand = faults::shuffled(&plan.faults, random);
-                continue;
+/// A campaign under way.
+struct Campaign<'a> {
+    plan: &'a Plan,
+    fleet: Fleet,
+    random: StdRng,
+    began: Instant,
+    /// The faults that come before any is repeated.
+    hand: Vec<Fault>,
+    log: faults::Log,
+    /// The history of the last epoch whose traffic has ended.
+    history: History,
+    /// Those before it, to be counted.
+    earlier: History,
+}
+
+impl Campaign<'_> {
+    /// Runs traffic and faults, and judges them, until the time is over or something is found.
+    async fn all_epochs(&mut self) -> Result<Verdict, Error> {
+        let ways: Vec<String> = (1..=self.fleet.len()).map(|master| format!("master {master}")).collect();
+        let pace = Pace { clients: CLIENTS, pause: self.plan.pause };
+        loop {
+            count_in(&mut self.earlier, std::mem::take(&mut self.history));
+            let connect = |master| self.fleet.client(master);
+            let traffic = Traffic::start(&CONFIG_MAPS, &ways, connect, pace, self.random.random()).await?;
+            let loss = match self.disturb(&traffic).await {
+                Ok(loss) => loss,
+                // What the cluster showed until then is judged all the same.
+                Err(error) => {
+                    self.history = traffic.cut_off().await;
+                    return Ok(as_verdict(error)?.and(check::all(&self.history)));
+                }
+            };
+            let (history, findings) = settle(&self.fleet, traffic).await?;
+            self.history = history;
+            let verdict = check::all(&self.history).and(findings.into());
+            let Some((fault, remains)) = loss.filter(|_| verdict.holds()) else { return Ok(verdict) };
+            let lost = Instant::now();
+            let verdict = recovery::recover(&mut self.fleet, &remains, &self.history, self.plan.flaw).await?;
+            self.log.add(fault, lost.elapsed());
+            if !verdict.holds() {
+                return Ok(verdict);
             }
-        };
-        tokio::time::sleep(CALM).await;
-        let mended = faults::inflict(fault, fleet, traffic, random).await?;
-        fleet.mend()?;
-        let whole = tokio::time::timeout(RECOVERY, fleet.all_ready()).await;
-        whole.map_err(|_| Error::Late {
-            what: format!("recovery from: {fault}"),
-            seconds: RECOVERY.as_secs(),
-            detail: String::new(),
-        })??;
-        if fault.changes_members() {
-            fleet.all_vote().await?;
-        }
-        log.add(fault, mended.elapsed());
-        if plan.verbose {
-            eprintln!("  {:6.1} s  {fault}", began.elapsed().as_secs_f64());
         }
     }
-    Ok(())
+
+    /// One fault after the other, until the time is over or one of them ends the epoch.
+    async fn disturb(&mut self, traffic: &Traffic) -> Result<Option<(Fault, Remains)>, Error> {
+        let Self { plan, fleet, random, began, hand, log, .. } = self;
+        while began.elapsed() < plan.lasting {
+            let Some(fault) = hand.pop() else {
+                *hand = faults::shuffled(&plan.faults, random);
+                continue;
+            };
+            let is_mixed = (0..fleet.len()).any(|host| fleet.runs_other(host));
+            if is_mixed && fault.needs_this_release() {
+                continue;
+            }
+            tokio::time::sleep(CALM).await;
+            fleet.none_ended()?;
+            if plan.verbose {
+                eprintln!("  {:6.1} s  {fault}", began.elapsed().as_secs_f64());
+            }
+            let (mended, remains) = faults::inflict(fault, fleet, traffic, random, plan.flaw).await?;
+            fleet.mend()?;
+            let whole = tokio::time::timeout(RECOVERY, fleet.all_ready()).await;
+            whole.map_err(|_| Error::Late {
+                what: format!("recovery from: {fault}"),
+                seconds: RECOVERY.as_secs(),
+                detail: String::new(),
+            })??;
+            if fault.changes_members() {
+                fleet.all_vote().await?;
+            }
+            match remains {
+                Some(remains) => return Ok(Some((fault, remains))),
+                None => log.add(fault, mended.elapsed()),
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A broken rule and a cluster that does not come back are findings; other errors are the campaign's own.
+fn as_verdict(error: Error) -> Result<Verdict, Error> {
+    match Error::breaks(RECOVERY_RULE)(error) {
+        Error::Broken(finding) => Ok(vec![finding].into()),
+        error => Err(error),
+    }
+}
+
+/// Adds the history of an epoch to one that is only counted, and needs no items of lists.
+fn count_in(total: &mut History, epoch: History) {
+    total.operations.extend(epoch.operations);
+    total
+        .listings
+        .extend(epoch.listings.into_iter().map(|listing| Listing { items: subject::Items::new(), ..listing }));
+    for (way, watching) in epoch.watches.into_iter().enumerate() {
+        match total.watches.get_mut(way) {
+            Some(known) => known.events.extend(watching.events),
+            None => total.watches.push(watching),
+        }
+    }
 }
 
 /// Ends the traffic, waits until every watch has seen the end, and compares the masters.

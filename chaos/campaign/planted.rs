@@ -12,7 +12,7 @@ use crate::{Error, program_beside};
 /// How long faults go on in a campaign against a planted one.
 const LASTING: Duration = Duration::from_secs(25);
 
-/// What is wrong with a master.
+/// What is wrong with a master, or with what is done to one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
     /// Reads answer from the master's own copy without asking whether it is current.
@@ -25,12 +25,44 @@ pub enum Flaw {
     UnfencedDuty,
     /// Writes of a leader's duties are delayed by a second, with their token: no flaw, and nothing may be found.
     SlowDuty,
+    /// A master without a quorum answers reads as if it had one.
+    HiddenQuorumLoss,
+    /// A master writes a format of the next level into the log, which the others do not know.
+    EarlyLevel,
+    /// A removal is reported, and not done.
+    KeptMember,
+    /// Former keys stay valid after their replacement.
+    KeptKeys,
+    /// Masters that have all moved get no `otherMasters`.
+    IgnoredHints,
+    /// A rebuild lacks the end of the survivor's log.
+    ShortLog,
+    /// A restore brings back an older state than that of its backup.
+    OlderBackup,
+    /// A cluster goes on after a loss without a new epoch.
+    SameEpoch,
+    /// A gateway forgets the epoch when it restarts.
+    ForgottenEpoch,
 }
 
 impl Flaw {
     /// All of them.
-    pub const ALL: [Self; 5] =
-        [Self::StaleRead, Self::EarlyAcknowledgement, Self::TrustedClock, Self::UnfencedDuty, Self::SlowDuty];
+    pub const ALL: [Self; 14] = [
+        Self::StaleRead,
+        Self::EarlyAcknowledgement,
+        Self::TrustedClock,
+        Self::UnfencedDuty,
+        Self::SlowDuty,
+        Self::HiddenQuorumLoss,
+        Self::EarlyLevel,
+        Self::KeptMember,
+        Self::KeptKeys,
+        Self::IgnoredHints,
+        Self::ShortLog,
+        Self::OlderBackup,
+        Self::SameEpoch,
+        Self::ForgottenEpoch,
+    ];
 
     /// As the command line names it.
     pub fn name(self) -> &'static str {
@@ -40,6 +72,15 @@ impl Flaw {
             Self::TrustedClock => "trusted-clock",
             Self::UnfencedDuty => "unfenced-duty",
             Self::SlowDuty => "slow-duty",
+            Self::HiddenQuorumLoss => "hidden-quorum-loss",
+            Self::EarlyLevel => "early-level",
+            Self::KeptMember => "kept-member",
+            Self::KeptKeys => "kept-keys",
+            Self::IgnoredHints => "ignored-hints",
+            Self::ShortLog => "short-log",
+            Self::OlderBackup => "older-backup",
+            Self::SameEpoch => "same-epoch",
+            Self::ForgottenEpoch => "forgotten-epoch",
         }
     }
 
@@ -64,10 +105,6 @@ impl FromStr for Flaw {
     }
 }
 
-fn plan(seed: u64, program: Program, faults: Vec<Fault>) -> Plan {
-    Plan { lasting: LASTING, seed, masters: super::MASTERS, program, other: None, faults, verbose: false, keep: false }
-}
-
 /// Runs masters with a flaw and tells whether the outcome is as it must be: found, or nothing to find. Prints what was
 /// found.
 ///
@@ -75,26 +112,37 @@ fn plan(seed: u64, program: Program, faults: Vec<Fault>) -> Plan {
 /// [`Error`] when the cluster cannot be driven.
 pub async fn prove(flaw: Flaw, seed: u64) -> Result<bool, Error> {
     let program = Program { path: program_beside("flawed")?, arguments: vec![flaw.name().into()] };
-    let verdict = match flaw {
-        Flaw::StaleRead => {
-            let faults = vec![Fault::IsolateFollower, Fault::FreezeFollower, Fault::IsolateLeader];
-            super::run(&plan(seed, program, faults)).await?.verdict
-        }
-        Flaw::EarlyAcknowledgement => super::run(&plan(seed, program, vec![Fault::PowerCut])).await?.verdict,
-        Flaw::TrustedClock => super::run(&plan(seed, program, vec![Fault::ClockSetBack])).await?.verdict,
-        Flaw::UnfencedDuty | Flaw::SlowDuty => rollout::run(program, 1).await?,
+    let plan = Plan { program, flaw: Some(flaw), verbose: false, keep: false, ..Plan::new(LASTING, seed)? };
+    // The faults under which it shows, and the rule that has to find it, if not any.
+    let (faults, rule) = match flaw {
+        Flaw::StaleRead => (vec![Fault::IsolateFollower, Fault::FreezeFollower, Fault::IsolateLeader], None),
+        Flaw::EarlyAcknowledgement => (vec![Fault::PowerCut], None),
+        Flaw::TrustedClock => (vec![Fault::ClockSetBack], None),
+        Flaw::UnfencedDuty | Flaw::SlowDuty => (Vec::new(), None),
+        Flaw::HiddenQuorumLoss => (vec![Fault::LoseQuorum], Some("quorum")),
+        Flaw::EarlyLevel => (vec![Fault::SlowFollowerDisk], Some("processes")),
+        Flaw::KeptMember => (vec![Fault::RemoveDead], Some("removal")),
+        Flaw::KeptKeys => (vec![Fault::ReplaceKeys], Some("keys")),
+        Flaw::IgnoredHints => (vec![Fault::MoveAll], Some("addresses")),
+        Flaw::ShortLog => (vec![Fault::Rebuild], Some("rebuild")),
+        Flaw::OlderBackup => (vec![Fault::Restore], Some("restore")),
+        Flaw::SameEpoch => (vec![Fault::Restore], Some("epochs")),
+        Flaw::ForgottenEpoch => (vec![Fault::Rebuild], Some("gateways")),
+    };
+    let verdict = if faults.is_empty() {
+        rollout::run(plan.program, 1).await?
+    } else {
+        super::run(&Plan { faults, ..plan }).await?.verdict
     };
     // Masters that do not come back tell that something is wrong, but not what: that alone does not count.
+    let tells = |found: &str| rule.map_or(![RECOVERY_RULE, "processes"].contains(&found), |rule| found == rule);
     let told = match &verdict {
-        Verdict::Violated(findings) => findings.iter().find(|finding| finding.rule != RECOVERY_RULE),
+        Verdict::Violated(findings) => findings.iter().find(|finding| tells(finding.rule)),
         _ => None,
     };
     match &verdict {
         Verdict::Violated(findings) => {
-            println!(
-                "{flaw}: {}.",
-                if told.is_some() { "found" } else { "the masters did not come back, nothing else was found" }
-            );
+            println!("{flaw}: {}.", if told.is_some() { "found" } else { "only something else was found" });
             told.or(findings.first()).into_iter().for_each(|finding| println!("  {finding}"));
         }
         Verdict::Holds => println!("{flaw}: nothing was found."),

@@ -1,5 +1,6 @@
 //! The objects that recorded clients write: objects of one kind in one namespace, each with a value.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde_json::{Value, json};
@@ -11,6 +12,9 @@ const SELECTOR: &str = "labelSelector=app%3Dchaos";
 const VALUE: &str = "value";
 /// After so many seconds a server ends a watch in order. client-go asks for five to ten minutes, which no test lasts.
 const WATCH_SECONDS: u64 = 20;
+
+/// Value and revision of objects, by name.
+pub type Items = BTreeMap<String, (u64, u64)>;
 
 /// One kind of objects, in one namespace.
 #[derive(Debug)]
@@ -72,6 +76,12 @@ impl Subject {
     /// Path and query that watch them.
     pub fn watched(&self) -> String {
         format!("{}?{SELECTOR}&timeoutSeconds={WATCH_SECONDS}", self.path)
+    }
+
+    /// The objects in a list.
+    pub fn items_of(&self, list: &Value) -> Items {
+        let item = |item| Some((name_of(item)?, (self.value_of(item)?, revision_of(item)?)));
+        list["items"].as_array().into_iter().flatten().filter_map(item).collect()
     }
 
     /// The value of an object.

@@ -145,6 +145,25 @@ impl Traffic {
         futures::future::join_all(reads).await.into_iter().collect()
     }
 
+    /// The time of the history.
+    pub fn now(&self) -> u64 {
+        self.shared.now()
+    }
+
+    /// Waits until so many writes that begin from now on are acknowledged, and returns the revision of one of them.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when there are fewer.
+    pub async fn await_writes(&self, count: usize) -> Result<u64, Error> {
+        let (since, known) = (self.now(), self.shared.history.lock().await.operations.len());
+        crate::fleet::wait("acknowledged writes", FIRST_READ, async || {
+            let history = self.shared.history.lock().await;
+            let new = history.operations[known..].iter().filter(|operation| operation.invoked > since);
+            Ok(new.filter_map(Operation::written).nth(count.saturating_sub(1)))
+        })
+        .await
+    }
+
     /// Notes a copy of the state, which may be of any moment until now.
     pub async fn note_copy(&self, master: usize, revision: u64, items: BTreeMap<String, (u64, u64)>) {
         let mut history = self.shared.history.lock().await;
@@ -233,9 +252,7 @@ async fn one_list(shared: &Shared, client: &Client, way: usize, id: u32) -> bool
     let invoked = shared.now();
     let Ok(listed) = client.json(Request::get(subject.listed()).deadline(ATTEMPT)).await else { return false };
     let returned = shared.now();
-    let items = listed["items"].as_array().map_or(&[][..], Vec::as_slice);
-    let item = |item| Some((name_of(item)?, (subject.value_of(item)?, revision_of(item)?)));
-    let items = items.iter().filter_map(item).collect();
+    let items = subject.items_of(&listed);
     let Some(revision) = revision_of(&listed) else { return false };
     let listing = Listing { client: id, master: way, invoked, returned, revision, items };
     shared.history.lock().await.listings.push(listing);

@@ -9,6 +9,7 @@ mod linear;
 mod lists;
 #[cfg(test)]
 mod property;
+mod recovered;
 mod revisions;
 #[cfg(test)]
 mod script;
@@ -27,6 +28,7 @@ use std::fmt;
 pub use coverage::{Wanted, coverage};
 pub use linear::linear;
 pub use lists::lists;
+pub use recovered::recovered;
 pub use revisions::revisions;
 pub use watch::{watch, watchers};
 

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use chaos::Flaw;
 use clap::Parser;
 use serde::Deserialize;
-use state::{Committed, Origin, Transaction};
+use state::{Change, Committed, Origin, Transaction};
 use storage::Storage;
 use store::proposer::BoxFuture;
 use store::{Error, NodeHeartbeat, Proposer};
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug, Parser)]
 #[command(name = "flawed")]
 struct Cli {
-    /// stale-read, early-acknowledgement, trusted-clock, unfenced-duty or slow-duty
+    /// One of the planted faults in docs/chaos.md
     flaw: Flaw,
     /// The master's configuration, as the campaign writes it
     #[arg(long)]
@@ -42,6 +42,8 @@ struct File {
     peers: Port,
     join: Option<Join>,
     timers: Timers,
+    #[serde(default)]
+    other_masters: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -83,7 +85,18 @@ async fn run(cli: &Cli) -> Result<(), String> {
     let text = std::fs::read_to_string(&cli.config).map_err(|error| error.to_string())?;
     let file: File = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let parts = match cli.flaw {
-        Flaw::StaleRead => {
+        // The campaign plants these from outside.
+        Flaw::KeptMember
+        | Flaw::KeptKeys
+        | Flaw::IgnoredHints
+        | Flaw::ShortLog
+        | Flaw::OlderBackup
+        | Flaw::SameEpoch
+        | Flaw::ForgottenEpoch => master::Overrides::default(),
+        Flaw::EarlyLevel => {
+            master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::EarlyLevel)), ..Default::default() }
+        }
+        Flaw::StaleRead | Flaw::HiddenQuorumLoss => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::StaleRead)), ..Default::default() }
         }
         Flaw::TrustedClock => {
@@ -122,7 +135,7 @@ fn options(file: File) -> Result<master::Options, String> {
         dir: file.dir,
         api: port(file.api),
         peers: port(file.peers),
-        other_masters: Vec::new(),
+        other_masters: file.other_masters,
         names: Vec::new(),
         join,
         network: master::Network::default(),
@@ -162,7 +175,14 @@ impl Flawed {
 
 impl Proposer for Flawed {
     fn propose(&self, mut transaction: Transaction, deadline: Instant) -> BoxFuture<'_, Result<Committed, Error>> {
-        if matches!(self.flaw, Flaw::StaleRead | Flaw::TrustedClock) || !matches!(transaction.origin, Origin::Leader(_))
+        let is_traffic = |change: &Change| matches!(change, Change::Put { key, .. } if key.name.starts_with("key-"));
+        if self.flaw == Flaw::EarlyLevel
+            && transaction.changes.iter().any(is_traffic)
+            && let Ok(record) = objects::level::record(state::level::LEVEL + 1, "early", base::clock::now())
+        {
+            transaction.changes.push(Change::Put { key: objects::level::record_key(), object: Arc::new(record) });
+        }
+        if !matches!(self.flaw, Flaw::UnfencedDuty | Flaw::SlowDuty) || !matches!(transaction.origin, Origin::Leader(_))
         {
             return self.own.propose(transaction, deadline);
         }

@@ -1,13 +1,13 @@
 //! Masters that leave the cluster, are replaced, or go to another release, while clients go on.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use client::Call;
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 
-use super::{Fleet, LOOK_EVERY, QUESTION, seat_dir, wait};
+use super::{Fleet, LOOK_EVERY, QUESTION, name_of, wait};
 use crate::Error;
 use crate::cluster::run;
 
@@ -16,7 +16,7 @@ const ENDING: Duration = Duration::from_secs(20);
 const VOTING: Duration = Duration::from_secs(30);
 
 impl Fleet {
-    /// Lets another machine take the place of a master that has died, with an empty disk. It joins by itself.
+    /// Lets another machine take the place of a master that has died, with an empty disk and another address. It joins by itself.
     ///
     /// # Errors
     /// [`Error::Command`] when the others give no token.
@@ -24,23 +24,53 @@ impl Fleet {
         self.kill(host)?;
         // Tokens come from a leader.
         self.leader().await?;
-        let token = tokio::task::block_in_place(|| self.token("master"))?;
+        let token = self.until_done(&["token", "create", "--role", "master"]).await?;
         let path = self.folder.join(format!("token-{host}"));
         std::fs::write(&path, token).map_err(Error::system("write a token"))?;
-        empty(&seat_dir(&self.folder, host))?;
+        self.empty_disk(host)?;
+        self.seats[host].peer_port += 1;
         self.configure(host, Some(&path))?;
         self.launch(host)
     }
 
-    /// Removes a master by the command, and lets it join again once it has ended.
+    /// Removes a master by the command, and waits until it has ended.
     ///
     /// # Errors
     /// [`Error::Command`] when it is refused, [`Error::Late`] when the master goes on.
-    pub async fn remove(&mut self, host: usize) -> Result<(), Error> {
+    pub async fn remove(&mut self, host: usize, flags: &[&str]) -> Result<(), Error> {
         // It is refused while one of the others is behind.
-        self.until_done(&["master", "remove", &format!("master-{}", host + 1)]).await?;
-        self.ended(host).await?;
-        self.replace(host).await
+        self.until_done(&[&["master", "remove", &name_of(host)], flags].concat()).await?;
+        // One that was dead comes back.
+        self.launch(host)?;
+        self.ended(host).await
+    }
+
+    /// Restarts these masters at other peer addresses, with those of all as `otherMasters` if `hints` are wanted. Waits
+    /// until every master has the new addresses in its log.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when they do not find each other.
+    pub async fn move_masters(&mut self, hosts: &[usize], hints: bool) -> Result<(), Error> {
+        for host in hosts {
+            self.kill(*host)?;
+            self.seats[*host].peer_port += 1;
+        }
+        let all: Vec<String> = (0..self.len()).map(|host| self.peer_address(host)).collect();
+        for host in hosts {
+            let mut file = self.configuration(*host, None);
+            if hints {
+                file["otherMasters"] = json!(all);
+            }
+            std::fs::write(self.config_path(*host), file.to_string())
+                .map_err(Error::system("write a configuration"))?;
+            self.launch(*host)?;
+        }
+        for host in 0..self.len() {
+            let is_known = |members: &[Value]| all.iter().all(|peer| members.iter().any(|one| one["peer"] == *peer));
+            self.await_members(host, "the new addresses in the log", is_known).await?;
+        }
+        // Another release may not know the hints.
+        hosts.iter().try_for_each(|host| self.configure(*host, None))
     }
 
     /// Replaces all keys of the cluster, while the leader `leader` dies after `delay` and returns. From then on clients use the
@@ -48,7 +78,7 @@ impl Fleet {
     ///
     /// # Errors
     /// [`Error::Command`] when the keys are not replaced.
-    pub async fn replace_keys(&mut self, leader: usize, delay: Duration) -> Result<(), Error> {
+    pub async fn replace_keys(&mut self, leader: usize, delay: Duration, finish_flags: &[&str]) -> Result<(), Error> {
         let mut replacing = self.command(&["keys", "replace"]);
         let first = tokio::task::spawn_blocking(move || run(&mut replacing));
         tokio::time::sleep(delay).await;
@@ -59,24 +89,24 @@ impl Fleet {
         self.all_ready().await?;
         self.until_done(&["keys", "replace"]).await?;
         tokio::task::block_in_place(|| self.print_kubeconfig())?;
-        self.until_done(&["keys", "replace", "--finish"]).await
+        self.until_done(&[&["keys", "replace", "--finish"], finish_flags].concat()).await.map(drop)
     }
 
     /// A command of an administrator.
-    fn command(&self, arguments: &[&str]) -> Command {
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.barque);
         command.args(arguments).arg("--kubeconfig").arg(&self.kubeconfig);
         command
     }
 
     /// Repeats a command until it succeeds.
-    async fn until_done(&self, arguments: &[&str]) -> Result<(), Error> {
+    async fn until_done(&self, arguments: &[&str]) -> Result<String, Error> {
         let deadline = tokio::time::Instant::now() + VOTING;
         loop {
             match tokio::task::block_in_place(|| run(&mut self.command(arguments))) {
                 Err(error) if tokio::time::Instant::now() > deadline => return Err(error),
                 Err(_) => tokio::time::sleep(10 * LOOK_EVERY).await,
-                Ok(_) => return Ok(()),
+                Ok(output) => return Ok(output),
             }
         }
     }
@@ -98,18 +128,31 @@ impl Fleet {
     /// # Errors
     /// [`Error::Late`] when one has none.
     pub async fn all_vote(&self) -> Result<(), Error> {
-        let (leader, _) = self.leader().await?;
-        let client = self.client(leader)?;
-        wait("a vote for every master", VOTING, async || {
+        let all_vote =
+            |members: &[Value]| members.len() == self.len() && members.iter().all(|one| one["voter"] == true);
+        for host in 0..self.len() {
+            self.await_members(host, "a vote for every master", all_vote).await?;
+        }
+        Ok(())
+    }
+
+    async fn await_members(&self, host: usize, what: &str, are_so: impl Fn(&[Value]) -> bool) -> Result<(), Error> {
+        let client = self.client(host)?;
+        wait(what, VOTING, async || {
             let shown = client.json(Call::get("/barque/v1/status").deadline(QUESTION)).await?;
-            let members = shown["members"].as_array().map_or(&[][..], Vec::as_slice);
-            let all = members.len() == self.len() && members.iter().all(|member| member["voter"] == true);
-            Ok(all.then_some(()))
+            if shown["members"].as_array().is_some_and(|members| are_so(members)) {
+                return Ok(Some(()));
+            }
+            Err(Error::Answer(format!("{} shows {}", name_of(host), shown["members"])))
         })
         .await
     }
 
-    async fn ended(&mut self, host: usize) -> Result<(), Error> {
+    /// Waits until a master has ended by itself.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when it goes on.
+    pub async fn ended(&mut self, host: usize) -> Result<(), Error> {
         let deadline = tokio::time::Instant::now() + ENDING;
         while self.seats[host].child.is_some() && !self.reap(host)? {
             if tokio::time::Instant::now() > deadline {
@@ -120,15 +163,4 @@ impl Fleet {
         }
         Ok(())
     }
-}
-
-/// Removes everything in a folder.
-fn empty(folder: &Path) -> Result<(), Error> {
-    let emptied = std::fs::read_dir(folder).and_then(|entries| {
-        entries.into_iter().try_for_each(|entry| {
-            let path = entry?.path();
-            if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }
-        })
-    });
-    emptied.map_err(Error::system("empty a disk"))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Probe, Written};
+use chaos::{Cluster, Error, Probe};
 use client::{Call, Client};
 use futures::StreamExt;
 use http::Method;
@@ -15,10 +15,8 @@ use super::check;
 
 /// Writers that fill the cluster.
 const WRITERS: usize = 64;
-/// Rounds with a backup, in alternation with as many without.
-const ROUNDS: usize = 7;
-/// How long a round without a backup takes.
-const ROUND: Duration = Duration::from_secs(4);
+/// Rounds with a backup, in alternation with as many of the same length without; and restarts.
+const ROUNDS: usize = 20;
 /// How much a backup may add to the slowest write, in milliseconds.
 const ADDED_MS_MAX: f64 = 50.0;
 /// How long a restart may take, in milliseconds.
@@ -33,39 +31,47 @@ pub async fn measure(cluster: &Cluster, objects: usize) -> Result<bool, Error> {
     fill(&client, objects).await?;
     let (mut alone, mut beside, mut took) = (Samples::default(), Samples::default(), Samples::default());
     for round in 0..ROUNDS {
-        let probe = Probe::start(client.clone(), &format!("alone-{round}"));
-        tokio::time::sleep(ROUND).await;
-        alone.add(slowest(&probe.finish().await.0));
         let probe = Probe::start(client.clone(), &format!("beside-{round}"));
         let began = Instant::now();
         client.json(Call::new(Method::POST, "/barque/v1/backups").deadline(DEADLINE)).await?;
-        took.add(began.elapsed());
-        beside.add(slowest(&probe.finish().await.0));
+        let lasting = began.elapsed();
+        took.add(lasting);
+        beside.add(slowest(probe).await?);
+        let probe = Probe::start(client.clone(), &format!("alone-{round}"));
+        tokio::time::sleep(lasting).await;
+        alone.add(slowest(probe).await?);
     }
-    cluster.signal(leader.pid, Signal::SIGKILL)?;
-    cluster.ended(leader.pid)?;
-    let began = Instant::now();
-    cluster.up()?;
-    let restart = began.elapsed().as_secs_f64() * 1_000.0;
-    let added = beside.quantile(0.5) - alone.quantile(0.5);
+    let mut restarts = Samples::default();
+    for _ in 0..ROUNDS {
+        let leader = cluster.leader()?;
+        cluster.signal(leader.pid, Signal::SIGKILL)?;
+        cluster.ended(leader.pid)?;
+        let began = Instant::now();
+        cluster.up()?;
+        cluster.master_client(&leader.name)?.get("/api/v1/namespaces/default").await?;
+        restarts.add(began.elapsed());
+    }
+    let added = beside.worst() - alone.worst();
     let row = |what: &str, reading: String, most: &str| vec![what.to_owned(), reading, most.to_owned()];
     let both = |samples: &Samples| format!("{:.0} / {:.0}", samples.quantile(0.5), samples.worst());
     let rows = [
         row("slowest write of a round without a backup, ms (median / worst)", both(&alone), ""),
         row("slowest write beside a backup, ms", both(&beside), ""),
-        row("added by a backup, ms (difference of the medians)", format!("{added:.0}"), "50"),
+        row("added by a backup, ms (difference of the worst)", format!("{added:.0}"), "50"),
         row("a backup, ms", both(&took), ""),
-        row("restart of a master, ms", format!("{restart:.0}"), "15,000"),
+        row("restart of a master, ms", both(&restarts), "15,000"),
     ];
     println!("{}", table(&[&format!("{objects} objects"), "reading", "allowed"], &rows));
     let mut held = check(added <= ADDED_MS_MAX, "a backup adds at most 50 ms to the slowest write");
-    held &= check(restart <= RESTART_MS_MAX, "a master is back within 15 s");
+    held &= check(restarts.worst() <= RESTART_MS_MAX, "a master is back within 15 s");
     Ok(held)
 }
 
 /// The time of the slowest write.
-fn slowest(written: &[Written]) -> Duration {
-    written.iter().map(|one| one.acknowledged - one.began).max().unwrap_or_default()
+async fn slowest(probe: Probe) -> Result<Duration, Error> {
+    let (written, failures) = probe.finish().await;
+    let slowest = written.iter().map(|one| one.acknowledged - one.began).max().filter(|_| failures == 0);
+    slowest.ok_or_else(|| Error::Answer(format!("{failures} writes failed, {} were acknowledged", written.len())))
 }
 
 async fn fill(client: &Client, objects: usize) -> Result<(), Error> {

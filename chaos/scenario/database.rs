@@ -1,6 +1,8 @@
 //! A database on a claim: every row that PostgreSQL has acknowledged must be there once, whatever died meanwhile.
 
+mod engine;
 mod faults;
+mod moves;
 mod writer;
 
 use std::collections::HashMap;
@@ -9,10 +11,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, POSTGRES_IMAGE, Shape};
+use chaos::{Cluster, Error, Node, POSTGRES_IMAGE, Shape};
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::check;
+use engine::Engine;
 use faults::Fault;
 use writer::Writer;
 
@@ -29,6 +33,7 @@ const DISK: &str = "3G";
 
 /// Runs the faults whose name contains `only`, as often as said.
 pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
+    let mut engine = Engine::start()?;
     chaos::ensure_postgres_image()?;
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
     let mut disk = None;
@@ -37,7 +42,7 @@ pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
         Ok(())
     })?;
     let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.name().contains(only)).collect();
-    let outcome = under_faults(&cluster, runs, &faults);
+    let outcome = under_faults(&cluster, &mut engine, runs, &faults);
     if !matches!(outcome, Ok(true)) {
         for question in [&["describe", "pods,pvc"][..], &["logs", POD, "--tail=20"]] {
             eprintln!("{}", cluster.kubectl(question).unwrap_or_else(|error| error.to_string()));
@@ -58,7 +63,7 @@ pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
     outcome
 }
 
-fn under_faults(cluster: &Cluster, runs: usize, faults: &[Fault]) -> Result<bool, Error> {
+fn under_faults(cluster: &Cluster, engine: &mut Engine, runs: usize, faults: &[Fault]) -> Result<bool, Error> {
     install(cluster)?;
     let writer = Writer::start(cluster.id()?);
     let mut away: HashMap<&str, Samples> = HashMap::new();
@@ -66,8 +71,12 @@ fn under_faults(cluster: &Cluster, runs: usize, faults: &[Fault]) -> Result<bool
     for run in 1..=runs {
         for fault in faults {
             writer.wait(cluster, ROWS, PATIENCE)?;
-            let pause = fault.strike(cluster, &writer)?;
+            let containers = cluster.containers()?;
+            let pause = fault.strike(cluster, engine, &writer)?;
             writer.wait(cluster, ROWS, PATIENCE)?;
+            if fault.spares_containers() {
+                held &= check(cluster.containers()? == containers, &format!("{} restarts no container", fault.name()));
+            }
             away.entry(fault.name()).or_default().add(pause);
             let (rows, wrong) = compare(cluster, &writer)?;
             eprintln!("  run {run}, {}: {rows} rows, {:.1} s without one", fault.name(), pause.as_secs_f64());
@@ -103,11 +112,15 @@ fn install(cluster: &Cluster) -> Result<(), Error> {
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
         "serviceName": "db", "selector": {"matchLabels": {"app": "db"}}, "volumeClaimTemplates": [claim],
         "template": {"metadata": {"labels": {"app": "db"}}, "spec": {
-            "nodeSelector": {"kubernetes.io/hostname": NODE}, "containers": [main]}}}});
+            "containers": [main]}}}});
     let path = cluster.dir().join("database.json");
     std::fs::write(&path, set.to_string()).map_err(Error::system("write the manifest"))?;
+    // From then on its volume keeps it on the node.
+    let others = format!("--selector=kubernetes.io/hostname!={NODE}");
+    cluster.kubectl(&["cordon", &others])?;
     cluster.kubectl(&["apply", "-f", &path.display().to_string()])?;
     cluster.kubectl(&["rollout", "status", "statefulset/db", "--timeout=60s"])?;
+    cluster.kubectl(&["uncordon", &others])?;
     query(cluster, "CREATE TABLE rows (number bigint)").map(drop)
 }
 
@@ -122,7 +135,8 @@ fn compare(cluster: &Cluster, writer: &Writer) -> Result<(usize, Vec<String>), E
     // What is acknowledged before the question is in the answer.
     let acknowledged = writer.acknowledged();
     let mut found: HashMap<u64, usize> = HashMap::new();
-    let rows = query(cluster, "SELECT number FROM rows")?;
+    // The API may not know yet that its pod runs.
+    let rows = cluster.wait("the rows", PATIENCE, || query(cluster, "SELECT number FROM rows").map(Some))?;
     rows.iter().filter_map(|row| row.parse().ok()).for_each(|row| *found.entry(row).or_default() += 1);
     let lost = acknowledged.iter().filter(|row| !found.contains_key(row)).map(|row| format!("row {row} is lost"));
     let twice =
@@ -137,6 +151,22 @@ fn unmount_volumes(cluster: &Cluster) -> Result<(), Error> {
     let mut points =
         mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|point| point.starts_with(&inside));
     points.try_for_each(|point| system(Command::new("umount").arg(point)))
+}
+
+/// Kills a process of the cluster, and starts it again.
+fn crash(cluster: &Cluster, pid: i32) -> Result<(), Error> {
+    cluster.signal(pid, Signal::SIGKILL)?;
+    cluster.ended(pid)?;
+    cluster.up()
+}
+
+fn node(cluster: &Cluster, name: &str) -> Result<Node, Error> {
+    let node = cluster.nodes()?.into_iter().find(|node| node.name == name);
+    node.ok_or_else(|| Error::Answer(format!("the status has no {name}")))
+}
+
+fn volume_name(cluster: &Cluster) -> Result<String, Error> {
+    cluster.kubectl(&["get", "pvc", &format!("data-{POD}"), "-o", "jsonpath={.spec.volumeName}"])
 }
 
 fn volumes(cluster: &Cluster) -> PathBuf {

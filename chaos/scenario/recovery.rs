@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chaos::figures::{Samples, table};
 use chaos::{Cluster, Error, Master, Probe, Shape, Written};
+use client::{Call, Client};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -19,6 +20,8 @@ const MASTERS: usize = 3;
 /// How long a dead master may take to be replaced, and a cluster to go on with its survivor, in milliseconds.
 const REPLACED_MS_MAX: f64 = 60_000.0;
 const REBUILT_MS_MAX: f64 = 30_000.0;
+/// How long a survivor may take to refuse a request for lack of a quorum, in milliseconds.
+const TOLD_MS_MAX: f64 = 5_000.0;
 /// How long the writer may take to write again.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The longest time for which the client writes before a fault.
@@ -28,6 +31,7 @@ const WRITING_MS_MAX: u64 = 1_500;
 #[derive(Default)]
 struct Times {
     replaced: Samples,
+    told: Samples,
     rebuilt: Samples,
     restored: Samples,
 }
@@ -45,12 +49,14 @@ pub async fn measure(runs: usize, seed: u64) -> Result<bool, Error> {
     };
     let rows = [
         row("a dead master is replaced, and the new one votes", &times.replaced, "60"),
+        row("a survivor refuses a read with \"no quorum\"", &times.told, "5"),
         row("one survivor goes on, and answers a read", &times.rebuilt, "30"),
         row("the same from a backup, on an empty disk", &times.restored, ""),
     ];
     println!("{}", table(&["recovery", "runs", "time, s (median / worst)", "allowed"], &rows));
     held &= check(times.replaced.worst() <= REPLACED_MS_MAX, "a dead master is replaced within 60 s");
     held &= check(times.rebuilt.worst() <= REBUILT_MS_MAX, "a survivor goes on within 30 s");
+    held &= check(times.told.worst() <= TOLD_MS_MAX, "a survivor names the lost quorum within 5 s");
     Ok(held)
 }
 
@@ -83,11 +89,14 @@ async fn one(run: usize, random: &mut StdRng, times: &mut Times) -> Result<bool,
     writer.first_after(Instant::now(), PATIENCE).await?;
     tokio::time::sleep(Duration::from_millis(random.random_range(0..WRITING_MS_MAX))).await;
     let masters = cluster.masters()?;
-    for master in &masters {
+    let last = &masters[random.random_range(0..MASTERS)];
+    let survivor = last.name.clone();
+    for master in masters.iter().filter(|master| master.name != survivor) {
         kill(&cluster, master)?;
     }
+    times.told.add(until_told(&cluster.master_client(&survivor)?).await?);
+    kill(&cluster, last)?;
     let (written, _) = writer.finish().await;
-    let survivor = masters[random.random_range(0..MASTERS)].name.clone();
     let lost: Vec<&str> = masters.iter().map(|master| &*master.name).filter(|name| *name != survivor).collect();
     for name in &lost {
         empty(&cluster, name)?;
@@ -123,6 +132,16 @@ async fn one(run: usize, random: &mut StdRng, times: &mut Times) -> Result<bool,
     held &= check(found.iter().any(|name| name.starts_with("first-")), "what was written before a backup is in it");
     held &= check(!found.iter().any(|name| name.starts_with("second-")), "a restored cluster is that of the backup");
     Ok(held)
+}
+
+/// The time until a master refuses a read because there is no quorum.
+async fn until_told(client: &Client) -> Result<Duration, Error> {
+    let began = Instant::now();
+    chaos::fleet::wait("a refusal that names the quorum", PATIENCE, async || {
+        let answer = client.request_to(&client.endpoints().current(), Call::get("/api/v1/namespaces")).await?;
+        Ok(String::from_utf8_lossy(&answer.body).contains("no quorum").then(|| began.elapsed()))
+    })
+    .await
 }
 
 /// The acknowledged writes of which nothing is found.

@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use chaos::{Cluster, Error, Node};
+use chaos::{Cluster, Error};
 use nix::sys::signal::Signal;
 
-use super::{NODE, PATIENCE, POD, ROWS, Writer, system, unmount_volumes, volumes};
+use super::{Engine, NODE, PATIENCE, ROWS, Writer, crash, moves, node, system, unmount_volumes, volume_name, volumes};
 
 /// How long all masters stay away.
 const ABSENCE: Duration = Duration::from_secs(10);
@@ -26,11 +26,28 @@ pub enum Fault {
     Reboot,
     /// The same, and what the database had not synced by then is lost.
     PowerCut,
+    /// The container engine is restarted, which ends all containers.
+    EngineRestarts,
+    /// The volume moves to another node and back, while an agent or the leader is killed.
+    Move,
 }
 
 impl Fault {
-    pub const ALL: [Self; 6] =
-        [Self::Drain, Self::AgentDies, Self::LeaderDies, Self::MastersAway, Self::Reboot, Self::PowerCut];
+    pub const ALL: [Self; 8] = [
+        Self::Drain,
+        Self::AgentDies,
+        Self::LeaderDies,
+        Self::MastersAway,
+        Self::Reboot,
+        Self::PowerCut,
+        Self::EngineRestarts,
+        Self::Move,
+    ];
+
+    /// Whether every container has to run on.
+    pub fn spares_containers(self) -> bool {
+        matches!(self, Self::AgentDies | Self::LeaderDies | Self::MastersAway)
+    }
 
     /// Its name in the table.
     pub fn name(self) -> &'static str {
@@ -41,29 +58,23 @@ impl Fault {
             Self::MastersAway => "all masters away",
             Self::Reboot => "node rebooted",
             Self::PowerCut => "power cut",
+            Self::EngineRestarts => "engine restarted",
+            Self::Move => "volume moved",
         }
     }
 
     /// Lets it happen, and returns the longest time without an acknowledged row.
-    pub fn strike(self, cluster: &Cluster, writer: &Writer) -> Result<Duration, Error> {
+    pub fn strike(self, cluster: &Cluster, engine: &mut Engine, writer: &Writer) -> Result<Duration, Error> {
         let began = Instant::now();
         match self {
             Self::Drain => {
                 cluster.kubectl(&["drain", NODE, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=60s"])?;
                 cluster.kubectl(&["uncordon", NODE])?;
             }
-            Self::AgentDies => {
-                let node = node(cluster)?;
-                cluster.signal(node.pid, Signal::SIGKILL)?;
-                cluster.ended(node.pid)?;
-                cluster.up()?;
-            }
-            Self::LeaderDies => {
-                let leader = cluster.leader()?;
-                cluster.signal(leader.pid, Signal::SIGKILL)?;
-                cluster.ended(leader.pid)?;
-                cluster.up()?;
-            }
+            Self::AgentDies => crash(cluster, node(cluster, NODE)?.pid)?,
+            Self::LeaderDies => crash(cluster, cluster.leader()?.pid)?,
+            Self::EngineRestarts => engine.restart()?,
+            Self::Move => moves::there_and_back(cluster, writer)?,
             Self::MastersAway => {
                 for master in cluster.masters()? {
                     cluster.signal(master.pid, Signal::SIGKILL)?;
@@ -75,19 +86,18 @@ impl Fault {
                 cluster.up()?;
             }
             Self::Reboot => {
-                cluster.kill_node(&node(cluster)?)?;
+                cluster.kill_node(&node(cluster, NODE)?)?;
                 unmount_volumes(cluster)?;
                 cluster.up()?;
             }
             Self::PowerCut => {
-                let volume =
-                    cluster.kubectl(&["get", "pvc", &format!("data-{POD}"), "-o", "jsonpath={.spec.volumeName}"])?;
+                let volume = volume_name(cluster)?;
                 let (image, cut) = (volumes(cluster).join(format!("{volume}.img")), volumes(cluster).join("cut"));
                 // What the database has synced by now is in the clone, and hardly anything else. Rows that it acknowledges from now
                 // on are of a time that never was.
                 let cut_at = Instant::now();
                 system(Command::new("cp").arg("--reflink=always").arg(&image).arg(&cut))?;
-                cluster.kill_node(&node(cluster)?)?;
+                cluster.kill_node(&node(cluster, NODE)?)?;
                 unmount_volumes(cluster)?;
                 writer.forget_since(cut_at);
                 std::fs::rename(&cut, &image).map_err(Error::system("put the clone in the volume's place"))?;
@@ -97,9 +107,4 @@ impl Fault {
         writer.wait(cluster, 1, PATIENCE)?;
         Ok(writer.pause_since(began))
     }
-}
-
-fn node(cluster: &Cluster) -> Result<Node, Error> {
-    let node = cluster.nodes()?.into_iter().find(|node| node.name == NODE);
-    node.ok_or_else(|| Error::Answer(format!("the status has no {NODE}")))
 }

@@ -1,0 +1,81 @@
+//! A Docker engine of the campaign's own, which it may restart. It runs in the namespaces of [`chaos::world`], with an
+//! empty `/run`, so the machine's engine and its containers are out of reach.
+
+use std::fs::File;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use chaos::Error;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::json;
+
+use super::{PATIENCE, system};
+
+/// How often an engine that starts or stops is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Its configuration and its log. All that it has is in memory, and ends with the campaign.
+const CONFIG: &str = "/run/engine.json";
+const LOG: &str = "/run/engine.log";
+
+/// The running engine. Dropping it stops it.
+pub struct Engine(Child);
+
+impl Engine {
+    /// Starts it, without images.
+    pub fn start() -> Result<Self, Error> {
+        if !chaos::world::is_entered() {
+            return Err(Error::Answer("an engine of its own needs namespaces of its own".into()));
+        }
+        system(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?;
+        system(Command::new("mount").args(["--make-rshared", "/"]))?;
+        system(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+        let config = json!({"data-root": "/run/engine", "exec-opts": ["native.cgroupdriver=cgroupfs"]});
+        std::fs::write(CONFIG, config.to_string()).map_err(Error::system("configure the engine"))?;
+        Self::launch()
+    }
+
+    /// Restarts it as `systemctl restart docker` does: it stops all containers.
+    pub fn restart(&mut self) -> Result<(), Error> {
+        self.stop()?;
+        *self = Self::launch()?;
+        Ok(())
+    }
+
+    fn launch() -> Result<Self, Error> {
+        let log = File::create(LOG).map_err(Error::system("open the engine's log"))?;
+        let child = Command::new("dockerd").args(["--config-file", CONFIG]).stdout(Stdio::null()).stderr(log).spawn();
+        let engine = Self(child.map_err(Error::system("start dockerd"))?);
+        wait("an answer of the engine", || system(Command::new("docker").arg("version")).is_ok())?;
+        Ok(engine)
+    }
+
+    fn stop(&mut self) -> Result<(), Error> {
+        if let (Ok(None), Ok(pid)) = (self.0.try_wait(), i32::try_from(self.0.id())) {
+            kill(Pid::from_raw(pid), Signal::SIGTERM)
+                .map_err(std::io::Error::from)
+                .map_err(Error::system("stop dockerd"))?;
+        }
+        wait("the end of the engine", || !matches!(self.0.try_wait(), Ok(None)))
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        if let Err(error) = self.stop() {
+            eprintln!("{error}");
+        }
+    }
+}
+
+fn wait(what: &str, mut is_so: impl FnMut() -> bool) -> Result<(), Error> {
+    let began = Instant::now();
+    while !is_so() {
+        if began.elapsed() > PATIENCE {
+            let detail = format!("; its log:\n{}", std::fs::read_to_string(LOG).unwrap_or_default());
+            return Err(Error::Late { what: what.to_owned(), seconds: PATIENCE.as_secs(), detail });
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
