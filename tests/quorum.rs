@@ -1,5 +1,6 @@
 //! The readiness of masters that stop or have no quorum, and the complete removal of a cluster.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -139,10 +140,12 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     // The context of the removed master leads to another one.
     let through_it = ["--context", &dead.name, "get", "configmap", "after"];
     cluster.kubectl(&through_it).expect_err("nobody listens there");
+    std::fs::set_permissions(cluster.kubeconfig(), PermissionsExt::from_mode(0o640)).unwrap();
     for words in ["replaced by", "is unchanged"] {
         let mut update = Command::new(env!("CARGO_BIN_EXE_barque"));
         let updated = update.args(["kubeconfig", "--update"]).arg(cluster.kubeconfig()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&updated.stdout).matches(words).count(), 1, "{updated:?}");
         cluster.kubectl(&through_it).unwrap();
     }
+    assert_eq!(std::fs::metadata(cluster.kubeconfig()).unwrap().permissions().mode() & 0o777, 0o640);
 }

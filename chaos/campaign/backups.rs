@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use client::Call;
 use http::Method;
 
+use super::promises::ask;
 use super::subject::{CONFIG_MAPS, Items, is_ours};
 use super::traffic::Traffic;
 use crate::{Error, Fleet};
-
-/// How long one may take.
-const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A backup on the disk of a master.
 pub struct Backup {
@@ -23,8 +19,8 @@ pub struct Backup {
 
 /// Has a master make a backup, and notes what is in it.
 pub async fn make(fleet: &Fleet, host: usize, traffic: &Traffic) -> Result<Backup, Error> {
-    let call = Call::new(Method::POST, "/barque/v1/backups").deadline(DEADLINE);
-    let made = fleet.client(host)?.json(call).await?;
+    let invoked = traffic.now();
+    let made = ask(&fleet.client(host)?, Method::POST, "/barque/v1/backups").await?;
     let name = made["name"].as_str().ok_or_else(|| Error::Answer(format!("a backup has no name: {made}")))?;
     let path = fleet.dir(host).join("backups").join(name);
     let (_, remains) = tokio::task::block_in_place(|| master::backups::read(&path, None))
@@ -37,6 +33,6 @@ pub async fn make(fleet: &Fleet, host: usize, traffic: &Traffic) -> Result<Backu
         }
     }
     let revision = remains.state.revision().0;
-    traffic.note_copy(host, revision, items.clone()).await;
+    traffic.note_copy(host, invoked, revision, items.clone()).await;
     Ok(Backup { path, revision, items })
 }

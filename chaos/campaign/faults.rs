@@ -275,8 +275,8 @@ pub async fn inflict(
         Fault::FullFollowerDisk => {
             fleet.trouble(follower, Trouble::Full);
             last().await;
-            // A storage error ends a master.
-            fleet.reap(follower)?;
+            // A storage error ends a master; the next writes bring one about, if none has yet.
+            fleet.ended(follower).await?;
         }
         Fault::FailingLeaderDisk => {
             fleet.trouble(leader, Trouble::FailSync);

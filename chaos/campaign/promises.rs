@@ -24,7 +24,8 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Repeats a call until it is answered.
 pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, Error> {
     let what = format!("an answer to {method} {path}");
-    wait(&what, PATIENCE, async || Ok(Some(client.json(Call::new(method.clone(), path)).await?))).await
+    wait(&what, PATIENCE, async || Ok(Some(client.json(Call::new(method.clone(), path).deadline(PATIENCE)).await?)))
+        .await
 }
 
 async fn create(client: &Client, path: &str, object: &Value) -> Result<(), Error> {
@@ -98,7 +99,15 @@ pub async fn former_keys_are_refused(fleet: &Fleet, former: &identity::Credentia
         ask(&fleet.client(host)?, Method::GET, SECRETS).await?;
         let thief = fleet.client_as(host, former.clone())?;
         // Without a quorum, too: only the certificate decides.
-        let is_refused = async || Ok(thief.json(Call::get("/barque/v1/status").deadline(QUESTION)).await.err());
+        let is_refused = async || {
+            // An answer that is only late is no refusal.
+            let call = Call::get("/barque/v1/status").deadline(PATIENCE);
+            let answer = tokio::time::timeout(QUESTION, thief.request_to(&thief.endpoints().current(), call)).await;
+            Ok(answer
+                .ok()
+                .filter(|answer| !answer.as_ref().is_ok_and(|answer| answer.status != StatusCode::UNAUTHORIZED))
+                .map(drop))
+        };
         wait("the refusal of a former certificate", PATIENCE, is_refused).await.map_err(Error::breaks("keys"))?;
     }
     Ok(())

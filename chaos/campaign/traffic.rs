@@ -29,7 +29,7 @@ const LIST_PAUSES: u32 = 6;
 const FIRST_READ: Duration = Duration::from_secs(30);
 /// After so many refusals a watch gives up.
 const REFUSALS_MAX: usize = 3;
-/// The first client number of copies of the state.
+/// The client number of copies of the state.
 const COPIES: u32 = 1_000_000;
 /// How long the last events may take to reach every watch.
 const LAST_EVENTS: Duration = Duration::from_secs(30);
@@ -164,12 +164,17 @@ impl Traffic {
         .await
     }
 
-    /// Notes a copy of the state, which may be of any moment until now.
-    pub async fn note_copy(&self, master: usize, revision: u64, items: BTreeMap<String, (u64, u64)>) {
+    /// Notes a copy of the state, which was asked for at the time `invoked`.
+    pub async fn note_copy(&self, master: usize, invoked: u64, revision: u64, items: BTreeMap<String, (u64, u64)>) {
         let mut history = self.shared.history.lock().await;
-        // Each is of a client of its own: a later copy may be of an earlier moment.
-        let client = COPIES + u32::try_from(history.listings.len()).unwrap_or(0);
-        history.listings.push(Listing { client, master, invoked: 0, returned: self.shared.now(), revision, items });
+        history.listings.push(Listing {
+            client: COPIES,
+            master,
+            invoked,
+            returned: self.shared.now(),
+            revision,
+            items,
+        });
     }
 
     /// Lets every operation under way end, and starts no new one.

@@ -27,7 +27,8 @@ The keys of the cluster are being replaced: the new ones are in use, and the for
   1. print new kubeconfigs, on a master: barque kubeconfig --servers HOST:PORT
      (barque up does so for a local cluster)
   2. restart pods that use the API, as operators: kubectl rollout restart
-  3. save the keys of backups again: barque backup keys --to FILE
+  3. save the new keys in another file, and make a backup that they open:
+     barque backup keys --to FILE; barque backup create
   4. refuse the former keys: barque keys replace --finish
 ";
 

@@ -2,6 +2,7 @@
 //! file stays as it is, with its comments and other clusters.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::time::Duration;
 
@@ -69,7 +70,12 @@ fn rewrite(path: &Path, servers: &[Server], changes: &[(&Address, &Address)]) ->
             ))
         })?;
     }
-    Ok(files::write_private(&path, text.as_bytes())?)
+    // It stays readable for its users, also when root changes it.
+    let before = std::fs::metadata(&path).map_err(Error::file("read", &path))?;
+    files::write_private(&path, text.as_bytes())?;
+    chown(&path, Some(before.uid()), Some(before.gid()))
+        .and_then(|()| std::fs::set_permissions(&path, before.permissions()))
+        .map_err(Error::file("keep the owner and the mode of", &path))
 }
 
 /// The text with another URL; `None` unless the former one is there `expected` times: another cluster may have it, too.

@@ -119,7 +119,7 @@ fn head_of<R: Read>(reader: &mut Reader<R>, path: &Path) -> Result<Head, Error> 
     let any: Any = serde_json::from_slice(&bytes).map_err(|error| record("the head of a backup", &error))?;
     if any.format > FORMAT {
         return Err(Error::Refused(format!(
-            "it was made by release {}, whose format this one does not know",
+            "it was made by release {}, whose format this one does not know: use that release",
             any.release
         )));
     }

@@ -1,6 +1,6 @@
 //! Whether anybody else goes on with the cluster: asked before a master is made its only one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const DOUBT: Duration = Duration::from_secs(6);
 /// Pause between two questions.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The names of those of `members` that answer at their address or at one of `others`.
+/// The masters of the cluster that answer at the addresses of `members` or at `others`, by name where that is known.
 pub async fn masters(
     authority: &Authority,
     own: u64,
@@ -35,12 +35,22 @@ pub async fn masters(
     others: &[String],
 ) -> Result<Vec<String>, Error> {
     let tls = tls::peer_client(&authority.peers()?, ReloadableCert::new(authority.master_peer(own)?)?)?;
-    let asked = members.iter().filter(|(id, _)| **id != own).flat_map(|(id, member)| {
-        std::iter::once(&member.peer).chain(others).map(|address| (*id, member.name.clone(), address.clone()))
-    });
-    let answers = futures::stream::iter(asked.collect::<Vec<_>>()).map(|(id, name, address)| {
-        let tls = Arc::clone(&tls);
-        async move { consensus::answers(tls, id, &address).await.then_some(name) }
+    // One that has joined or was restored since has an id that is not known here.
+    let any = tls::api_client(&authority.peers()?, Some(ReloadableCert::new(authority.master_peer(own)?)?))?;
+    let addresses: BTreeSet<String> = members.values().map(|member| &member.peer).chain(others).cloned().collect();
+    let answers = futures::stream::iter(addresses).map(|address| {
+        let (tls, any) = (Arc::clone(&tls), Arc::clone(&any));
+        async move {
+            if !consensus::answers(any, own, &address).await {
+                return None;
+            }
+            for (id, member) in members {
+                if consensus::answers(Arc::clone(&tls), *id, &address).await {
+                    return Some(member.name.clone());
+                }
+            }
+            Some(format!("a master at {address}"))
+        }
     });
     let mut alive: Vec<String> = answers.buffer_unordered(ASKED_AT_ONCE).filter_map(std::future::ready).collect().await;
     alive.sort();

@@ -149,7 +149,11 @@ impl Dispatcher {
             }
             let found = self.handles.iter().filter(|(uid, handle)| {
                 let desired = handle.desired.borrow();
-                let made = desired.pod.as_ref().and_then(|pod| pod.metadata.creation_timestamp.as_ref());
+                // A pod may have waited long for its node.
+                let made = desired.pod.as_ref().and_then(|pod| {
+                    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+                    started.max(pod.metadata.creation_timestamp.as_ref())
+                });
                 // What is older was deleted before: it only returns with this node.
                 let is_younger = made.is_some_and(|made| epoch.may_lack(made.0));
                 runs(uid) && !pods.contains_key(*uid) && !desired.gone && is_younger

@@ -81,6 +81,9 @@ pub(crate) fn mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Whether something is mounted at this path, by the same list.
 pub(super) fn is_listed(point: &Path) -> io::Result<bool> {
+    // The kernel lists paths without links. Only the folder around it may be touched.
+    let real = point.parent().and_then(|folder| Some(folder.canonicalize().ok()?.join(point.file_name()?)));
+    let point = real.as_deref().unwrap_or(point);
     Ok(mounts_below(point)?.iter().any(|known| known == point))
 }
 

@@ -73,9 +73,13 @@ async fn create(args: BackupCreateArgs) -> Result<(), Error> {
         if !content.status.is_success() {
             content.json("the backup")?;
         }
-        identity::files::write_private(to, &content.body)?;
         progress.begin("checking it");
-        backups::verify(to, None)?;
+        // Before it takes the place of an earlier one.
+        master::consensus_backup::read(&*content.body, to, None).map_err(|error| master::Error::Backup {
+            path: name.clone().into(),
+            reason: format!("it has arrived damaged, and was not saved: {error}"),
+        })?;
+        identity::files::write_private(to, &content.body)?;
     }
     progress.done();
     match options.output {

@@ -3,6 +3,7 @@
 
 mod elsewhere;
 mod plan;
+mod reading;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,16 +16,17 @@ use consensus::backup::{self, Head};
 use consensus::{Consensus, Remains};
 use identity::{Authority, Epoch, files as private};
 use jiff::Timestamp;
-use objects::Resource;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use storage::PacedFile;
-use tokio::sync::oneshot;
+use store::Proposer;
+use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
 use crate::disk::Disk;
-use crate::{Error, Record, authorities};
+use crate::{Record, authorities};
 pub use elsewhere::Elsewhere;
+pub use reading::{Verified, export_keys, read, read_keys, verify};
 
 /// How the name of a backup ends.
 pub const SUFFIX: &str = ".backup";
@@ -68,6 +70,8 @@ pub struct Backups {
     making: Arc<tokio::sync::Mutex<()>>,
     /// Held while one is copied elsewhere, which can hang.
     sending: Arc<tokio::sync::Mutex<()>>,
+    /// The name of the backup that was made last.
+    newest: watch::Sender<String>,
     failures: Mutex<Failures>,
 }
 
@@ -105,6 +109,7 @@ impl Backups {
             master: name.to_owned(),
             making: Arc::default(),
             sending: Arc::default(),
+            newest: watch::Sender::default(),
             failures: Mutex::default(),
         })
     }
@@ -124,7 +129,7 @@ impl Backups {
         json!({
             "count": files.len(),
             "newest": files.last().and_then(|(name, _)| made(name)),
-            "elsewhere": self.sent().map(|sent| sent.at),
+            "elsewhere": self.sent().filter(|_| !self.options.elsewhere.is_nowhere()).map(|sent| sent.at),
             "failure": failure,
         })
     }
@@ -135,11 +140,29 @@ impl Backups {
         known.then(|| self.folder.join(name))
     }
 
-    /// Makes a backup now, and returns its name.
+    /// Makes a backup with every write that was acknowledged until now, and returns its name. It is copied elsewhere
+    /// afterwards.
     ///
     /// # Errors
     /// What is in the way, in words.
     pub async fn make(self: &Arc<Self>) -> Result<String, String> {
+        // An old state under today's date would pass for the newest backup.
+        let made = match self.consensus.read_barrier(tokio::time::Instant::now() + store::DEADLINE).await {
+            Ok(()) => self.write_on_thread().await,
+            Err(error) => Err(format!("this master's state may be out of date: {error}")),
+        };
+        match &made {
+            Ok(name) => {
+                info!(name, "made a backup");
+                self.newest.send_replace(name.clone());
+            }
+            Err(reason) => warn!(reason, "no backup was made"),
+        }
+        self.failures().making = made.as_ref().err().cloned();
+        made
+    }
+
+    async fn write_on_thread(self: &Arc<Self>) -> Result<String, String> {
         let turn = Arc::clone(&self.making).lock_owned().await;
         let (own, (done, made)) = (Arc::clone(self), oneshot::channel());
         // A thread of its own: the process can end meanwhile.
@@ -153,16 +176,8 @@ impl Backups {
             let _ = done.send(written);
         };
         let begun = std::thread::Builder::new().name("backup".into()).spawn(writing);
-        let made = match begun {
-            Ok(_) => made.await.unwrap_or_else(|_| Err("it was interrupted".into())),
-            Err(error) => Err(error.to_string()),
-        };
-        match &made {
-            Ok(name) => info!(name, "made a backup"),
-            Err(reason) => warn!(reason, "no backup was made"),
-        }
-        self.failures().making = made.as_ref().err().cloned();
-        made
+        begun.map_err(|error| error.to_string())?;
+        made.await.unwrap_or_else(|_| Err("it was interrupted".into()))
     }
 
     fn write(&self) -> Result<String, String> {
@@ -266,8 +281,20 @@ impl Backups {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes backups until `stopping`, in turn with the other masters.
+    /// Makes backups until `stopping`, and copies each one elsewhere.
     pub async fn keep(self: Arc<Self>, own: u64, stopping: Stopping) {
+        let mut newest = self.newest.subscribe();
+        let sending = async {
+            while newest.changed().await.is_ok() {
+                let name = newest.borrow_and_update().clone();
+                self.send(name).await;
+            }
+        };
+        stopping.unless(futures::future::join(self.make_in_turn(own), sending)).await;
+    }
+
+    /// Makes backups in turn with the other masters.
+    async fn make_in_turn(self: &Arc<Self>, own: u64) {
         if self.options.every.is_zero() {
             return;
         }
@@ -276,16 +303,9 @@ impl Backups {
             let position = members.keys().position(|id| *id == own).unwrap_or(0);
             let now = u64::try_from(base::clock::now().as_second()).unwrap_or(0);
             let wait = plan::next_in(now, self.options.every.as_secs(), position, members.len());
-            if !stopping.sleep(Duration::from_secs(wait)).await {
-                return;
-            }
+            tokio::time::sleep(Duration::from_secs(wait)).await;
             // The reason of a failure is in the log and in the status.
-            let Some(made) = stopping.unless(self.make()).await else { return };
-            if let Ok(name) = made
-                && stopping.unless(self.send(name)).await.is_none()
-            {
-                return;
-            }
+            let _ = self.make().await;
         }
     }
 }
@@ -347,80 +367,6 @@ fn private_folder(folder: &Path) -> Result<(), String> {
     use std::os::unix::fs::DirBuilderExt;
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|error| format!("{}: {error}", folder.display()))
-}
-
-/// What a backup was found to hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verified {
-    /// What it is of.
-    pub head: Head,
-    /// How many Secrets it has.
-    pub secrets: usize,
-    /// Whether they were opened: a file of keys was given.
-    pub opened: bool,
-}
-
-/// Reads a whole backup, and opens every Secret in it if the file with the keys is given.
-///
-/// # Errors
-/// [`Error::Backup`] with what is wrong.
-pub fn verify(path: &Path, keys: Option<&Path>) -> Result<Verified, Error> {
-    let keys = keys.map(read_keys).transpose()?;
-    let (head, remains) = read(path, keys.as_ref())?;
-    let mut secrets = 0;
-    for stored in remains.state.list(&Resource::from("secrets")) {
-        secrets += 1;
-        if let (Some(_), Err(error)) = (&keys, stored.to_value()) {
-            return Err(Error::Backup { path: path.to_owned(), reason: error.to_string() });
-        }
-    }
-    Ok(Verified { head, secrets, opened: keys.is_some() })
-}
-
-/// The keys in a file that [`export_keys`] wrote.
-pub fn read_keys(path: &Path) -> Result<Authority, Error> {
-    let missing = || Error::Backup { path: path.to_owned(), reason: "there is no such file of keys".into() };
-    Authority::read(path)?.ok_or_else(missing)
-}
-
-/// Writes the keys of the master in `dir` to a file of their own, without which no backup opens.
-///
-/// # Errors
-/// [`Error::NoMaster`], or why they cannot be read or written.
-pub fn export_keys(dir: &Path, to: &Path) -> Result<(), Error> {
-    let (_, authority) = crate::record::load(dir)?.ok_or_else(|| Error::NoMaster(dir.to_owned()))?;
-    Ok(authority.newest().write(to)?)
-}
-
-/// Reads a whole backup; `keys` open the Secrets in it, and must be those of its cluster.
-pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Error> {
-    let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
-    let open = || File::open(path).map_err(|error| refused(error.to_string()));
-    let head = backup::read_head(open()?, path).map_err(|error| refused(reason(error)))?;
-    if head.level > state::level::known() {
-        let Head { release, level, .. } = &head;
-        return Err(refused(format!(
-            "the cluster is at level {level}, which this release does not know: use release {release}"
-        )));
-    }
-    if let Some(keys) = keys
-        && keys.fingerprint()? != head.keys
-    {
-        return Err(refused("the keys are those of another cluster, or were replaced since it was made".into()));
-    }
-    let sealer = keys.map(|keys| keys.data_keys()).transpose()?.map(|keys| Arc::new(keys) as Arc<dyn objects::Sealer>);
-    backup::read(io::BufReader::new(open()?), path, sealer).map_err(|error| refused(reason(error)))
-}
-
-/// What is wrong, without the advice for a master's own data.
-fn reason(error: consensus::Error) -> String {
-    match error {
-        consensus::Error::Storage(storage::Error::Damaged { reason, .. } | storage::Error::Disk { reason, .. }) => {
-            format!("it is damaged: {reason}")
-        }
-        consensus::Error::Record { what, reason } => format!("it is damaged: {what} cannot be read ({reason})"),
-        error => error.to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
 //! A cluster that has lost its quorum for good goes on with one master.
 
-mod masters;
-
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::{Cluster, Shape};
+use chaos::Cluster;
 use client::Call;
-use masters::{BARQUE, ask, config, kill, run, wait};
 use serde_json::Value;
+
+use crate::masters::{BARQUE, ask, config, kill, run, wait};
+use crate::refusal;
 
 fn rebuild(cluster: &Cluster, arguments: &[&str]) -> Output {
     let command = ["master", "rebuild", "--config"];
@@ -17,40 +17,34 @@ fn rebuild(cluster: &Cluster, arguments: &[&str]) -> Output {
     output.expect("the program")
 }
 
-fn refusal(output: &Output) -> String {
-    assert!(!output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
+fn nodes_are_ready(status: &Value) -> bool {
+    status["nodes"][0]["ready"] == true && status["nodes"][1]["ready"] == true
 }
 
-fn node_is_ready(status: &Value) -> bool {
-    status["nodes"][0]["ready"] == true
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivor_goes_on_and_those_who_return_mislead_nobody() {
-    let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 3, nodes: 1, runtime: "sim" }).expect("a cluster");
+pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &Cluster) {
     cluster.kubectl(&["create", "configmap", "kept", "--from-literal=a=1"]).unwrap();
+    cluster.kubectl(&["--context", "master-1", "get", "configmap", "kept"]).expect("the survivor has it");
     let others = ["--lost", "master-2", "--lost", "master-3"];
-    assert!(refusal(&rebuild(&cluster, &others)).contains("in use by another process"));
+    assert!(refusal(&rebuild(cluster, &others)).contains("in use by another process"));
 
     let masters = cluster.masters().unwrap();
-    kill(&cluster, &masters[0]);
-    let alive = refusal(&rebuild(&cluster, &others));
+    kill(cluster, &masters[0]);
+    let alive = refusal(&rebuild(cluster, &others));
     assert!(alive.contains("master-2, master-3 can be reached") && alive.contains("majority of 3"), "{alive}");
-    kill(&cluster, &masters[1]);
-    kill(&cluster, &masters[2]);
-    let unnamed = refusal(&rebuild(&cluster, &["--lost", "master-2"]));
+    kill(cluster, &masters[1]);
+    kill(cluster, &masters[2]);
+    let unnamed = refusal(&rebuild(cluster, &["--lost", "master-2"]));
     assert!(unnamed.contains("--lost master-2 --lost master-3"), "{unnamed}");
-    let planned = rebuild(&cluster, &[&others[..], &["--dry-run"]].concat());
+    let planned = rebuild(cluster, &[&others[..], &["--dry-run"]].concat());
     let shown = String::from_utf8_lossy(&planned.stdout);
     assert!(planned.status.success() && shown.contains("Nothing was changed"), "{planned:?}");
 
-    let done = rebuild(&cluster, &[&others[..], &["-o", "json"]].concat());
+    let done = rebuild(cluster, &[&others[..], &["-o", "json"]].concat());
     let done: Value = serde_json::from_slice(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
-    assert_eq!(done["agents"]["asked"], 1, "{done}");
+    assert_eq!(done["agents"]["asked"], 2, "{done}");
     let survivor = cluster.master_client("master-1").unwrap();
-    let mut first = run(&cluster, "master-1");
-    let status = wait(&survivor, "/barque/v1/status", "its node returns", node_is_ready).await;
+    let mut first = run(cluster, "master-1");
+    let status = wait(&survivor, "/barque/v1/status", "its node returns", nodes_are_ready).await;
     assert!(status["members"].as_array().is_some_and(|members| members.len() == 1), "{status}");
     let revision = status["revision"].as_u64().unwrap();
     assert!(revision > 1_000_000_000 && status["epoch"].is_string(), "{status}");
@@ -66,7 +60,7 @@ async fn the_survivor_goes_on_and_those_who_return_mislead_nobody() {
 
     // The others return while the survivor is off. They lead each other, and nobody follows them.
     first.kill();
-    let (mut second, mut third) = (run(&cluster, "master-2"), run(&cluster, "master-3"));
+    let (mut second, mut third) = (run(cluster, "master-2"), run(cluster, "master-3"));
     let returned = cluster.master_client("master-2").unwrap();
     wait(&returned, "/barque/v1/status", "they have a leader", |status| status["quorum"] == true).await;
     let refusals = |metrics: &Value| metrics.as_str().is_some_and(|text| text.contains("code=\"421\""));
@@ -74,11 +68,11 @@ async fn the_survivor_goes_on_and_those_who_return_mislead_nobody() {
     assert!(ask(&gateway, kept).await.is_none(), "the gateway leads to none of them");
 
     // Once it is back they end, and can join as new ones.
-    let mut first = run(&cluster, "master-1");
+    let mut first = run(cluster, "master-1");
     for old in [&mut second, &mut third] {
         assert_eq!(old.0.wait().unwrap().code(), Some(3));
     }
-    wait(&survivor, "/barque/v1/status", "its node returns again", node_is_ready).await;
+    wait(&survivor, "/barque/v1/status", "its node returns again", nodes_are_ready).await;
     for name in ["master-2", "master-3"] {
         std::fs::remove_dir_all(cluster.dir().join(name)).unwrap();
     }

@@ -1,28 +1,23 @@
 //! A master is removed whose disk others may have: afterwards nothing on that disk is of any use.
 
-mod masters;
-
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::{Cluster, Shape};
+use chaos::Cluster;
 use client::{Call, Client, Endpoints, Kubeconfig};
 use identity::{Authority, Credential, JoinToken, ReloadableCert, names, tls};
-use masters::{BARQUE, ask, kill, run, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+
+use crate::done;
+use crate::masters::{BARQUE, ask, kill, run, wait};
 
 const SECRET: &str = "/api/v1/namespaces/default/secrets/kept";
 
 fn barque(kubeconfig: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(BARQUE);
     command.args(arguments).arg("--kubeconfig").arg(kubeconfig).output().expect("the program")
-}
-
-fn done(output: &Output) -> String {
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// A client of a master by the certificates of these authorities.
@@ -65,15 +60,13 @@ async fn answers_with(client: &Client, token: &str) -> u16 {
     client.request_to(&client.endpoints().current(), call).await.expect("an answer").status.as_u16()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_removed_master_knew_is_of_no_use() {
-    let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 3, nodes: 2, runtime: "sim" }).expect("a cluster");
+pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     cluster.kubectl(&["create", "secret", "generic", "kept", "--from-literal=a=hunter2"]).unwrap();
     let token = cluster.kubectl(&["create", "token", "default"]).unwrap().trim().to_owned();
     let stolen = Authority::load(&cluster.dir().join("master-3/pki")).unwrap().expect("its authorities");
-    let thief = client(&cluster, &stolen, Some(stolen.administrator("thief").unwrap()));
-    assert!(ask(&thief, SECRET).await.is_some() && passes_for_a_master(&cluster, &stolen).await, "so far it is of use");
-    assert_eq!(answers_with(&client(&cluster, &stolen, None), &token).await, 403);
+    let thief = client(cluster, &stolen, Some(stolen.administrator("thief").unwrap()));
+    assert!(ask(&thief, SECRET).await.is_some() && passes_for_a_master(cluster, &stolen).await, "so far it is of use");
+    assert_eq!(answers_with(&client(cluster, &stolen, None), &token).await, 403);
     let old = cluster.dir().join("kubeconfig.old");
     std::fs::copy(cluster.kubeconfig(), &old).unwrap();
 
@@ -100,18 +93,18 @@ async fn what_a_removed_master_knew_is_of_no_use() {
     let ready = |status: &Value| status["nodes"][0]["ready"] == true && status["replaces_keys"] == false;
     wait(&own, "/barque/v1/status", "all nodes follow", ready).await;
     let newest = Authority::load(&cluster.dir().join("master-1/pki")).unwrap().expect("its authorities");
-    assert!(passes_for_a_master(&cluster, &newest).await, "the masters' port serves");
-    assert!(!passes_for_a_master(&cluster, &stolen).await, "nobody passes for a master");
+    assert!(passes_for_a_master(cluster, &newest).await, "the masters' port serves");
+    assert!(!passes_for_a_master(cluster, &stolen).await, "nobody passes for a master");
     assert!(ask(&thief, SECRET).await.is_none(), "its connection has ended");
-    let trusting = client(&cluster, &newest, Some(stolen.administrator("thief").unwrap()));
+    let trusting = client(cluster, &newest, Some(stolen.administrator("thief").unwrap()));
     assert!(ask(&trusting, SECRET).await.is_none(), "certificates made with the old keys are refused");
-    assert_eq!(answers_with(&client(&cluster, &newest, None), &token).await, 401, "and so are tokens");
+    assert_eq!(answers_with(&client(cluster, &newest, None), &token).await, 401, "and so are tokens");
 
     // Every Secret opens, on masters that start anew as well.
     for master in cluster.masters().unwrap() {
-        kill(&cluster, &master);
+        kill(cluster, &master);
     }
-    let mut running = [run(&cluster, "master-1"), run(&cluster, "master-2")];
+    let mut running = [run(cluster, "master-1"), run(cluster, "master-2")];
     for master in ["master-1", "master-2"] {
         let client = cluster.master_client(master).unwrap();
         let secret =

@@ -1,0 +1,103 @@
+//! Backups and their keys as files: read and checked without a running master.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use consensus::Remains;
+use consensus::backup::{self, Head};
+use identity::Authority;
+use objects::Resource;
+
+use crate::Error;
+
+/// What to do about a damaged backup.
+const OTHER_BACKUP: &str = "Copy it again, or take the one before it; `barque backup verify` checks each";
+
+/// What a backup was found to hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verified {
+    /// What it is of.
+    pub head: Head,
+    /// How many Secrets it has.
+    pub secrets: usize,
+    /// Whether they were opened: a file of keys was given.
+    pub opened: bool,
+}
+
+/// Reads a whole backup, and opens every Secret in it if the file with the keys is given.
+///
+/// # Errors
+/// [`Error::Backup`] with what is wrong.
+pub fn verify(path: &Path, keys: Option<&Path>) -> Result<Verified, Error> {
+    let keys = keys.map(read_keys).transpose()?;
+    let (head, remains) = read(path, keys.as_ref())?;
+    let mut secrets = 0;
+    for stored in remains.state.list(&Resource::from("secrets")) {
+        secrets += 1;
+        if let (Some(_), Err(error)) = (&keys, stored.to_value()) {
+            return Err(Error::Backup { path: path.to_owned(), reason: error.to_string() });
+        }
+    }
+    Ok(Verified { head, secrets, opened: keys.is_some() })
+}
+
+/// The keys in a file that [`export_keys`] wrote.
+pub fn read_keys(path: &Path) -> Result<Authority, Error> {
+    let missing = || Error::Backup { path: path.to_owned(), reason: "there is no such file of keys".into() };
+    Authority::read(path)?.ok_or_else(missing)
+}
+
+/// Writes the keys of the master in `dir` to a file of their own, without which no backup opens.
+///
+/// # Errors
+/// [`Error::NoMaster`], [`Error::Refused`] when the file holds other keys, or why they cannot be read or written.
+pub fn export_keys(dir: &Path, to: &Path) -> Result<(), Error> {
+    let (_, authority) = crate::record::load(dir)?.ok_or_else(|| Error::NoMaster(dir.to_owned()))?;
+    if let Some(known) = Authority::read(to).ok().flatten()
+        && known.fingerprint()? != authority.fingerprint()?
+    {
+        return Err(Error::Refused(format!(
+            "{} holds other keys, without which earlier backups do not open: name another file",
+            to.display()
+        )));
+    }
+    Ok(authority.newest().write(to)?)
+}
+
+/// Reads a whole backup; `keys` open the Secrets in it, and must be those of its cluster.
+pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Error> {
+    let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
+    let open = || File::open(path).map_err(|error| refused(error.to_string()));
+    let head = backup::read_head(open()?, path).map_err(|error| refused(reason(error)))?;
+    if head.level > state::level::known() {
+        let Head { release, level, .. } = &head;
+        return Err(refused(format!(
+            "the cluster is at level {level}, which this release does not know: use release {release}"
+        )));
+    }
+    if let Some(keys) = keys
+        && keys.fingerprint()? != head.keys
+    {
+        return Err(refused(
+            "the keys are those of another cluster, or were replaced since it was made: use the file of its time"
+                .into(),
+        ));
+    }
+    let sealer = keys.map(|keys| keys.data_keys()).transpose()?.map(|keys| Arc::new(keys) as Arc<dyn objects::Sealer>);
+    backup::read(io::BufReader::new(open()?), path, sealer).map_err(|error| refused(reason(error)))
+}
+
+/// What is wrong, without the advice for a master's own data.
+fn reason(error: consensus::Error) -> String {
+    match error {
+        consensus::Error::Storage(storage::Error::Damaged { reason, .. } | storage::Error::Disk { reason, .. }) => {
+            format!("it is damaged: {reason}. {OTHER_BACKUP}")
+        }
+        consensus::Error::Record { what, reason } => {
+            format!("it is damaged: {what} cannot be read ({reason}). {OTHER_BACKUP}")
+        }
+        error => error.to_string(),
+    }
+}

@@ -1,0 +1,46 @@
+//! The commands of `docs/operations.md`, one after the other on one cluster: each finds what the others have left.
+
+#[cfg(test)]
+mod backup;
+mod masters;
+#[cfg(test)]
+mod rebuild;
+#[cfg(test)]
+mod untrusted;
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use chaos::{Cluster, Shape};
+use masters::BARQUE;
+
+fn barque(arguments: &[&str], paths: &[(&str, &Path)]) -> Output {
+    let mut command = Command::new(BARQUE);
+    command.args(arguments);
+    for (flag, path) in paths {
+        command.arg(flag).arg(path);
+    }
+    command.output().expect("the program")
+}
+
+fn done(output: &Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn refusal(output: &Output) -> String {
+    assert!(!output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_cluster_outlives_stolen_keys_its_quorum_and_all_its_disks() {
+    let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 3, nodes: 2, runtime: "sim" }).expect("a cluster");
+    for command in ["check", "finish"] {
+        done(&barque(&["upgrade", command], &[("--kubeconfig", &cluster.kubeconfig())]));
+    }
+    Box::pin(untrusted::what_a_removed_master_knew_is_of_no_use(&cluster)).await;
+    Box::pin(rebuild::the_survivor_goes_on_and_those_who_return_mislead_nobody(&cluster)).await;
+    Box::pin(backup::a_backup_and_the_keys_bring_everything_back(&cluster)).await;
+    Box::pin(backup::backups_leave_the_machine_and_are_never_stale(&cluster)).await;
+}
