@@ -324,7 +324,9 @@ async fn settle(fleet: &Fleet, traffic: Traffic) -> Result<(History, Vec<Finding
 /// What the clients must have got done to make a campaign of that length count: a small part of what they do when nothing
 /// is wrong.
 fn wanted(plan: &Plan) -> Wanted {
-    let seconds = usize::try_from(plan.lasting.as_secs()).unwrap_or(usize::MAX);
+    // Clients with longer pauses do less.
+    let pace = Duration::from_millis(PAUSE_MS).div_duration_f64(plan.pause).min(1.0);
+    let seconds = usize::try_from(plan.lasting.mul_f64(pace).as_secs()).unwrap_or(usize::MAX);
     Wanted {
         reads: 4 * seconds,
         creates: seconds,

@@ -119,6 +119,10 @@ impl Fleet {
         self.signal(host, Signal::SIGTERM)?;
         self.ended(host).await?;
         self.seats[host].is_other = self.other.is_some() && !self.seats[host].is_other;
+        if self.seats[host].is_other {
+            // Release 0.1.0 takes a join token from before a replacement of the keys for that of another cluster.
+            self.configure(host, None)?;
+        }
         self.launch(host)?;
         self.ready(host).await
     }
