@@ -30,10 +30,14 @@ pub async fn run(args: TokenArgs) -> Result<(), Error> {
 /// The hash of the authority that masters show to joiners: a kubeconfig may have several, while keys are replaced and afterwards.
 async fn shown_authority(client: &Client, trusted: &CaBundle) -> Result<String, Error> {
     let status = client.json(Call::get("/barque/v1/status").deadline(DEADLINE)).await?;
-    match status["serving_authority"].as_str().filter(|hash| trusted.has(hash)) {
+    choose_authority(status["serving_authority"].as_str(), trusted)
+}
+
+fn choose_authority(named: Option<&str>, trusted: &CaBundle) -> Result<String, Error> {
+    match named.filter(|hash| trusted.has(hash)) {
         Some(hash) => Ok(hash.to_owned()),
-        // An older release has only one.
-        None => Ok(trusted.hash()?),
+        // An older release names none. It knows the newest one only, which comes last.
+        None => Ok(trusted.hashes()?.pop().unwrap_or_default()),
     }
 }
 
@@ -54,5 +58,19 @@ pub async fn create(
         Ok(_) => Ok(token),
         Err(error) if error.is_already_exists() => Ok(token),
         Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_for_masters_of_an_older_release_names_the_newest_authority() {
+        let [former, newest] = ["a", "b"].map(|id| identity::Authority::generate(id).unwrap().serving().unwrap());
+        let both = CaBundle::from_pem([former.pem(), newest.pem()].concat()).unwrap();
+        let [former, newest] = [former, newest].map(|one| one.hash().unwrap());
+        assert_eq!(choose_authority(None, &both).unwrap(), newest);
+        assert_eq!(choose_authority(Some(&former), &both).unwrap(), former);
     }
 }
