@@ -30,7 +30,7 @@ pub async fn measure(cluster: &Cluster) -> Result<bool, Error> {
     let masters: Vec<f64> = cluster.masters()?.iter().map(|one| resident(one.pid)).collect();
     let nodes: Vec<f64> = cluster.nodes()?.iter().map(|one| resident(one.pid)).collect();
     let worst = |readings: &[f64]| readings.iter().copied().fold(0.0, f64::max);
-    let shown = |readings: &[f64]| readings.iter().map(|one| format!("{one:.0}")).collect::<Vec<_>>().join(", ");
+    let shown = |readings: &[f64]| readings.iter().map(|one| format!("{one:.1}")).collect::<Vec<_>>().join(", ");
     let rows = [
         vec!["masters, MB resident".to_owned(), shown(&masters), "80".to_owned()],
         vec!["agents, MB resident".to_owned(), shown(&nodes), "40".to_owned()],
