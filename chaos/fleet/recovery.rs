@@ -65,7 +65,8 @@ impl Fleet {
     /// # Errors
     /// [`Error::Command`] when it is refused.
     pub fn restore(&self, host: usize, backup: &Path) -> Result<(), Error> {
-        let keys = self.aside("keys.json");
+        // They may have been replaced since the last time, and the command overwrites no others.
+        let keys = self.aside(&format!("keys-{}.json", base::random::suffix(8)));
         run(Command::new(&self.barque).args(["backup", "keys", "--dir"]).arg(self.dir(host)).arg("--to").arg(&keys))?;
         (0..self.len()).try_for_each(|host| self.empty_disk(host))?;
         let mut command = self.offline_command(host, "restore");

@@ -1,6 +1,5 @@
 //! A cluster that has lost its quorum for good goes on with one master.
 
-use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 

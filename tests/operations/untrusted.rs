@@ -116,7 +116,7 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     wait(&gateway, SECRET, "the gateway follows", |secret| secret["data"]["a"].is_string()).await;
 
     // Another master joins, a node does so anew in its old folder, and the other one returns by itself.
-    running.iter_mut().for_each(masters::Running::kill);
+    running.iter_mut().for_each(crate::masters::Running::kill);
     std::fs::remove_dir_all(cluster.dir().join("master-3")).unwrap();
     cluster.signal(nodes[0].pid, Signal::SIGKILL).unwrap();
     cluster.ended(nodes[0].pid).unwrap();
