@@ -13,9 +13,6 @@ use tokio::time::Instant;
 
 use super::check;
 
-const STATUS: &str = "/barque/v1/status";
-/// Log entries between two Raft snapshots, as `config/master.yaml` has it.
-const SNAPSHOT_EVERY: u64 = 10_000;
 /// Writers that fill the cluster.
 const WRITERS: usize = 64;
 /// Rounds with a backup, in alternation with as many of the same length without; and restarts.
@@ -33,25 +30,16 @@ pub async fn measure(cluster: &Cluster, objects: usize) -> Result<bool, Error> {
     let client = cluster.master_client(&leader.name)?;
     fill(&client, objects).await?;
     let (mut alone, mut beside, mut took) = (Samples::default(), Samples::default(), Samples::default());
-    let mut with_snapshot = Samples::default();
-    while took.len() < ROUNDS {
-        let (round, snapshot) = (took.len() + with_snapshot.len(), next_snapshot(&client).await?);
+    for round in 0..ROUNDS {
         let probe = Probe::start(client.clone(), &format!("beside-{round}"));
         let began = Instant::now();
         client.json(Call::new(Method::POST, "/barque/v1/backups").deadline(DEADLINE)).await?;
         let lasting = began.elapsed();
-        let with = slowest(probe).await?;
+        took.add(lasting);
+        beside.add(slowest(probe).await?);
         let probe = Probe::start(client.clone(), &format!("alone-{round}"));
         tokio::time::sleep(lasting).await;
-        let without = slowest(probe).await?;
-        // A Raft snapshot slows writes more than a backup does, in whichever of both rounds it happens to fall.
-        if client.get(STATUS).await?["last_applied"].as_u64() >= Some(snapshot) && with_snapshot.len() < ROUNDS {
-            with_snapshot.add(with.max(without));
-            continue;
-        }
-        took.add(lasting);
-        beside.add(with);
-        alone.add(without);
+        alone.add(slowest(probe).await?);
     }
     let mut restarts = Samples::default();
     for _ in 0..ROUNDS {
@@ -70,11 +58,6 @@ pub async fn measure(cluster: &Cluster, objects: usize) -> Result<bool, Error> {
         row("slowest write of a round without a backup, ms (median / worst)", both(&alone), ""),
         row("slowest write beside a backup, ms", both(&beside), ""),
         row("added by a backup, ms (difference of the worst)", format!("{added:.0}"), "50"),
-        row(
-            &format!("slowest write of {} pairs with a Raft snapshot, ms", with_snapshot.len()),
-            both(&with_snapshot),
-            "",
-        ),
         row("a backup, ms", both(&took), ""),
         row("restart of a master, ms", both(&restarts), "15,000"),
     ];
@@ -82,11 +65,6 @@ pub async fn measure(cluster: &Cluster, objects: usize) -> Result<bool, Error> {
     let mut held = check(added <= ADDED_MS_MAX, "a backup adds at most 50 ms to the slowest write");
     held &= check(restarts.worst() <= RESTART_MS_MAX, "a master is back within 15 s");
     Ok(held)
-}
-
-/// The log index at which the next Raft snapshot begins, or has begun.
-async fn next_snapshot(client: &Client) -> Result<u64, Error> {
-    Ok(client.get(STATUS).await?["snapshot"].as_u64().unwrap_or(0) + SNAPSHOT_EVERY)
 }
 
 /// The time of the slowest write.
