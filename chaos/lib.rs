@@ -19,6 +19,7 @@ mod image;
 pub mod load;
 pub mod network;
 mod probe;
+pub mod registry;
 pub mod serving;
 mod shared;
 pub mod world;

@@ -2,6 +2,7 @@
 
 mod engine;
 mod faults;
+mod large_image;
 mod moves;
 mod writer;
 

@@ -16,7 +16,7 @@ use crate::pod::resize;
 use crate::pod::view;
 use crate::pod_network::PodNetwork;
 use crate::runtime_cache::RuntimeCache;
-use client::Client;
+use client::{Client, RevisionFloor};
 use fit::Amounts;
 use k8s_openapi::api::core::v1::Pod;
 use runtime::{PodRef, Runtime, Sandbox};
@@ -31,6 +31,8 @@ pub(crate) struct Context {
     pub options: Options,
     pub runtime: Arc<dyn Runtime>,
     pub client: Arc<Client>,
+    /// The highest revision that this agent has seen.
+    pub floor: RevisionFloor,
     pub data_folder: DataFolder,
     pub runtime_cache: RuntimeCache,
     pub configs: ConfigCache,
@@ -91,6 +93,7 @@ impl Context {
             configs: ConfigCache::new(client.clone()),
             tokens: TokenCache::new(client.clone()),
             client,
+            floor: RevisionFloor::default(),
             local_volumes,
             pulled_images: Mutex::new(data_folder.pulled_images()),
             saved_images: tokio::sync::Mutex::new(data_folder.pulled_images()),

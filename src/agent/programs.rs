@@ -47,7 +47,12 @@ pub(crate) async fn run(program: &str, arguments: &[&str]) -> Result<String, Str
 /// As [`run`], for a program that may take less or more time.
 pub(crate) async fn run_within(deadline: Duration, program: &str, arguments: &[&str]) -> Result<String, String> {
     let finished = finish_within(deadline, program, arguments).await?;
-    if finished.code == 0 { Ok(finished.output) } else { Err(format!("{program}: {}", finished.errors)) }
+    if finished.code == 0 {
+        return Ok(finished.output);
+    }
+    // Most programs name themselves.
+    let named = format!("{program}: ");
+    Err(format!("{named}{}", finished.errors.strip_prefix(&named).unwrap_or(&finished.errors)))
 }
 
 fn package(program: &str) -> &'static str {

@@ -8,7 +8,7 @@ use crate::local_volumes::{LocalVolumes, Place};
 use crate::node::{self, NodeFacts};
 use crate::{Error, Options, csi, pod_network, pod_workers, server, volumes};
 use base::{Shutdown, Stopping, TaskGroup};
-use client::{Client, Gateway, RevisionFloor};
+use client::{Client, Gateway};
 use identity::tls::ServerTls;
 use runtime::Runtime;
 use std::collections::BTreeSet;
@@ -74,7 +74,8 @@ pub async fn run(
     let (events, queued_events) = EventRecorder::new();
     let context =
         Arc::new(Context::new(options, runtime, client.clone(), data_folder, events, allocatable, local_volumes));
-    let floor = RevisionFloor::new(revision);
+    let floor = context.floor.clone();
+    floor.raise(revision);
     volumes::report_attached(&context).await;
 
     let ending = stopping.child();

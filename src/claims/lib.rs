@@ -13,13 +13,15 @@ mod pods;
 mod provisioning;
 mod snapshots;
 
-pub use attachments::{attachment_name, volume_in_use};
+pub use attachments::{
+    OUT_OF_SERVICE, attachment_name, is_out_of_service, lists_in_use, nfs_volume_in_use, volume_in_use,
+};
 pub use binding::{bind_claim, bind_volume, request_volume, select_node, selected_node};
 pub use classes::{Class, Classes};
 pub use matching::{best, is_reserved_for, named_volume_fits, reaches};
 pub use moves::{MOVE_ON_DRAIN, MOVE_STATE, MOVE_TO, MOVES_TO, MoveState, begin_move, end_move, give_to, move_of};
 pub use pods::{UsedClaim, data_on_silent_node, of_pod, of_volume};
-pub use provisioning::{COPY_OF, Copied, is_local, local_node, new_volume, reserved_bytes};
+pub use provisioning::{COPY_BYTES, COPY_OF, Copied, is_local, local_node, new_volume, reserved_bytes};
 pub use snapshots::{
     DataSource, FILE_SYSTEM, ROOM_GRANTED, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOT_ROOM, SNAPSHOTS, SnapshotData,
     data_source, is_file_name, new_content,
@@ -77,9 +79,12 @@ pub fn capacity_bytes(volume: &PersistentVolume) -> i64 {
 
 /// Whether a local volume has not grown to its capacity yet.
 pub fn is_growing(volume: &PersistentVolume) -> bool {
-    let size = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(SIZE));
-    let size = size.and_then(|size| size.parse::<i64>().ok());
-    is_local(volume) && size.is_some_and(|size| size < capacity_bytes(volume))
+    is_local(volume) && recorded_bytes(volume).is_some_and(|size| size < capacity_bytes(volume))
+}
+
+/// The size of a local volume by the word of its node; `None` before its data are made.
+pub fn recorded_bytes(volume: &PersistentVolume) -> Option<i64> {
+    volume.metadata.annotations.as_ref()?.get(SIZE)?.parse().ok()
 }
 
 /// The volume that a claim is bound to.

@@ -12,6 +12,9 @@ const RESERVED: &str = "reserved";
 /// The attribute of a volume that begins as a copy, with the name of the file that is copied.
 pub const COPY_OF: &str = "copyOf";
 
+/// The attribute of such a volume with the bytes that this file has at least, unless somebody has cut it.
+pub const COPY_BYTES: &str = "copyBytes";
+
 /// The data that a new volume begins with, on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Copied {
@@ -21,6 +24,8 @@ pub struct Copied {
     pub node: String,
     /// The file system in them.
     pub file_system: String,
+    /// The size that their file has had.
+    pub bytes: i64,
 }
 
 /// Only this node can use a volume.
@@ -62,6 +67,7 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
     if let Some(copied) = copied {
         volume["spec"]["csi"]["fsType"] = json!(copied.file_system);
         volume["spec"]["csi"]["volumeAttributes"][COPY_OF] = json!(copied.handle);
+        volume["spec"]["csi"]["volumeAttributes"][COPY_BYTES] = json!(copied.bytes.to_string());
     }
     if !class.mount_options.is_empty() {
         volume["spec"]["mountOptions"] = json!(class.mount_options);

@@ -31,8 +31,12 @@ pub(crate) fn source(claim: &PersistentVolumeClaim, storage: &Storage) -> Result
             if !data.is_ready {
                 return Err(format!("{what} is not ready yet: kubectl describe volumesnapshot {source}"));
             }
-            let copied =
-                Copied { handle: data.handle.clone(), node: data.node.clone(), file_system: data.file_system.clone() };
+            let copied = Copied {
+                handle: data.handle.clone(),
+                node: data.node.clone(),
+                file_system: data.file_system.clone(),
+                bytes: data.size,
+            };
             (what, data.size, data.is_block, copied)
         }
         Some(DataSource::Claim(source)) => {
@@ -50,6 +54,7 @@ pub(crate) fn source(claim: &PersistentVolumeClaim, storage: &Storage) -> Result
                 handle: csi.map(|csi| csi.volume_handle.clone()).unwrap_or_default(),
                 node: node.to_owned(),
                 file_system: csi.and_then(|csi| csi.fs_type.clone()).unwrap_or_else(|| "ext4".to_owned()),
+                bytes: claims::recorded_bytes(volume).unwrap_or(0),
             };
             let mode = spec.and_then(|spec| spec.volume_mode.as_deref());
             (what, claims::capacity_bytes(volume), is_block(mode), copied)

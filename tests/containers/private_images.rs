@@ -1,15 +1,12 @@
 //! Images of a registry that asks for a login, as teams have them.
 
-use std::collections::HashMap;
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use chaos::registry::Repository;
 use chaos::{Cluster, IMAGE};
 use serde_json::{Value, json};
 
@@ -17,27 +14,16 @@ use super::{apply, cluster, ok, until, wait};
 
 const LOGIN: &str = "team:hunter2";
 
-/// A registry on a loopback address, where Docker needs no certificate, with one image of the test.
+/// A registry that asks for [`LOGIN`], and its image that runs.
 struct Registry {
     address: SocketAddr,
     image: String,
 }
 
-/// The content type and the bytes of each path.
-type Content = HashMap<String, (&'static str, Vec<u8>)>;
-
 impl Registry {
     /// Serves [`IMAGE`] under another name and with another id.
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address");
-        let content = Arc::new(content());
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let content = Arc::clone(&content);
-                std::thread::spawn(move || serve(&stream, &content));
-            }
-        });
+        let address = repository().serve(Some(format!("Basic {}", STANDARD.encode(LOGIN)))).expect("a port");
         Self { address, image: format!("{address}/team/app:1") }
     }
 
@@ -70,15 +56,8 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn digest(folder: &Path, bytes: &[u8]) -> String {
-    let path = folder.join("digested");
-    std::fs::write(&path, bytes).expect("a file");
-    let sum = run(Command::new("sha256sum").arg(&path));
-    format!("sha256:{}", sum.split(' ').next().expect("a sum"))
-}
-
-/// The image as a registry has it: a manifest, which names its configuration and its layers by their digests.
-fn content() -> Content {
+/// The image that runs, one whose layer is not what its digest says, and one that takes minutes to come.
+fn repository() -> Repository {
     let folder = tempfile::tempdir().expect("a folder");
     let archive = folder.path().join("image.tar");
     run(Command::new("docker").args(["image", "save", IMAGE, "--output"]).arg(&archive));
@@ -88,77 +67,11 @@ fn content() -> Content {
     let mut config: Value = serde_json::from_slice(&read(&saved[0]["Config"])).expect("JSON");
     // Another configuration is another image: the one that is loaded already stays for all.
     config["config"]["Labels"] = json!({"of": "a private registry"});
-    let config = config.to_string().into_bytes();
-    let mut content = Content::new();
-    let mut blob = |bytes: Vec<u8>, media_type: &str| {
-        let digest = digest(folder.path(), &bytes);
-        let described = json!({"mediaType": media_type, "size": bytes.len(), "digest": digest});
-        content.insert(format!("/v2/team/app/blobs/{digest}"), ("application/octet-stream", bytes));
-        described
-    };
-    let config = blob(config, "application/vnd.docker.container.image.v1+json");
-    let layers = saved[0]["Layers"].as_array().expect("layers").iter();
-    let layers: Vec<Value> =
-        layers.map(|layer| blob(read(layer), "application/vnd.docker.image.rootfs.diff.tar.gzip")).collect();
-    let media_type = "application/vnd.docker.distribution.manifest.v2+json";
-    let manifest = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
-    // Another image, whose layer is not what its digest says.
-    let mut broken = manifest.clone();
-    let missing = digest(folder.path(), b"a layer");
-    let other = json!({"os": "linux", "rootfs": {"type": "layers", "diff_ids": [missing]}});
-    broken["config"] = blob(other.to_string().into_bytes(), "application/vnd.docker.container.image.v1+json");
-    broken["layers"] = json!([blob(b"a layer".to_vec(), "application/vnd.docker.image.rootfs.diff.tar.gzip")]);
-    content.insert(format!("/v2/team/app/blobs/{missing}"), ("application/octet-stream", b"damaged".to_vec()));
-    for (tag, manifest) in [("1", manifest), ("broken", broken)] {
-        let manifest = manifest.to_string().into_bytes();
-        for version in [digest(folder.path(), &manifest), tag.to_owned()] {
-            content.insert(format!("/v2/team/app/manifests/{version}"), (media_type, manifest.clone()));
-        }
-    }
-    content.insert("/v2/".to_owned(), ("application/json", b"{}".to_vec()));
-    content
-}
-
-/// Answers the requests of one connection.
-fn serve(stream: &TcpStream, content: &Content) {
-    let _ = stream.set_read_timeout(Some(Duration::from_secs(30)));
-    // Docker tries TLS first, whose first byte is this.
-    let mut first = [0];
-    if !matches!(stream.peek(&mut first), Ok(1)) || first == [0x16] {
-        return;
-    }
-    let mut lines = BufReader::new(stream).lines();
-    while let Some(Ok(request)) = lines.next() {
-        let headers: Vec<String> = lines.by_ref().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-        let wanted = format!("basic {}", STANDARD.encode(LOGIN)).to_ascii_lowercase();
-        let knows = headers.iter().any(|header| {
-            header.to_ascii_lowercase().strip_prefix("authorization: ").is_some_and(|value| value == wanted)
-        });
-        let mut parts = request.split(' ');
-        let (method, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        let refusal = br#"{"errors": [{"code": "UNAUTHORIZED", "message": "ask the harbour master"}]}"#.to_vec();
-        let (status, (kind, body)) = match content.get(path) {
-            _ if !knows => ("401 Unauthorized", ("application/json", refusal)),
-            Some(found) => ("200 OK", found.clone()),
-            None => (
-                "404 Not Found",
-                (
-                    "application/json",
-                    br#"{"errors": [{"code": "MANIFEST_UNKNOWN", "message": "no such cargo"}]}"#.to_vec(),
-                ),
-            ),
-        };
-        let length = body.len();
-        let head = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
-             Docker-Distribution-Api-Version: registry/2.0\r\nWWW-Authenticate: Basic realm=\"harbour\"\r\n\r\n"
-        );
-        let mut writer = stream;
-        let sent = writer.write_all(head.as_bytes());
-        if sent.and_then(|()| if method == "HEAD" { Ok(()) } else { writer.write_all(&body) }).is_err() {
-            return;
-        }
-    }
+    let mut repository = Repository::default();
+    repository.add("1", &config, saved[0]["Layers"].as_array().expect("layers").iter().map(read).collect());
+    repository.add_zeros("broken", 1, Duration::ZERO);
+    repository.add_zeros("slow", 300, Duration::from_secs(1));
+    repository
 }
 
 /// Waits for an event of a pod that has all of `words`.
@@ -197,7 +110,7 @@ fn a_private_image_needs_its_secret() {
     apply(&cluster, &registry.pod("with-right", "IfNotPresent", &["wrong", "right"]));
     running("with-right");
 
-    for (tag, words) in [("absent", "no such cargo"), ("broken", "digest")] {
+    for (tag, words) in [("slow", "Pulling image"), ("absent", "no such cargo"), ("broken", "digest")] {
         let mut pod = registry.pod(tag, "IfNotPresent", &["right"]);
         pod["spec"]["containers"][0]["image"] = json!(format!("{}/team/app:{tag}", registry.address));
         apply(&cluster, &pod);
@@ -229,6 +142,8 @@ fn a_private_image_needs_its_secret() {
     apply(&cluster, &pod);
     running("of-the-crew");
 
+    // The long pull has held up none of these, and does not hold up the end of its pod.
+    told(&cluster, "slow", &[" of 300 MiB"]);
     let events = ok(&cluster, &["get", "events", "-o", "json"]);
     assert!(!events.contains("hunter2") && !events.contains("guess"), "a password is in an event");
     ok(&cluster, &["delete", "pods", "--all", "--timeout=60s"]);

@@ -1,6 +1,7 @@
 //! Claims of real pods: as large as they say, kept by their data, and told in words when they cannot be had.
 
 mod copies;
+mod devices;
 mod mishaps;
 mod writers;
 

@@ -17,6 +17,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Its configuration and its log. All that it has is in memory, and ends with the campaign.
 const CONFIG: &str = "/run/engine.json";
 const LOG: &str = "/run/engine.log";
+/// The disk of its images and containers.
+const DATA: &str = "/run/engine";
 
 /// The running engine. Dropping it stops it.
 pub struct Engine(Child);
@@ -30,7 +32,9 @@ impl Engine {
         system(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?;
         system(Command::new("mount").args(["--make-rshared", "/"]))?;
         system(Command::new("ip").args(["link", "set", "lo", "up"]))?;
-        let config = json!({"data-root": "/run/engine", "exec-opts": ["native.cgroupdriver=cgroupfs"]});
+        std::fs::create_dir(DATA).map_err(Error::system("make the engine's folder"))?;
+        system(Command::new("mount").args(["-t", "tmpfs", "engine", DATA]))?;
+        let config = json!({"data-root": DATA, "exec-opts": ["native.cgroupdriver=cgroupfs"]});
         std::fs::write(CONFIG, config.to_string()).map_err(Error::system("configure the engine"))?;
         Self::launch()
     }
@@ -40,6 +44,15 @@ impl Engine {
         self.stop()?;
         *self = Self::launch()?;
         Ok(())
+    }
+
+    /// Leaves so many MiB free on its disk; `None` for as many as a tmpfs has.
+    pub fn limit_room(&self, mib: Option<u64>) -> Result<(), Error> {
+        let disk = nix::sys::statvfs::statvfs(DATA).map_err(std::io::Error::from);
+        let disk = disk.map_err(Error::system("measure the engine's disk"))?;
+        let used = (disk.blocks() - disk.blocks_free()) * disk.fragment_size();
+        let size = mib.map_or_else(|| "50%".to_owned(), |mib| (used + (mib << 20)).to_string());
+        system(Command::new("mount").args(["-o", &format!("remount,size={size}"), DATA]))
     }
 
     fn launch() -> Result<Self, Error> {

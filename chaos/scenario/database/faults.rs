@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 use chaos::{Cluster, Error};
 use nix::sys::signal::Signal;
 
-use super::{Engine, NODE, PATIENCE, ROWS, Writer, crash, moves, node, system, unmount_volumes, volume_name, volumes};
+use super::{
+    Engine, NODE, PATIENCE, ROWS, Writer, crash, large_image, moves, node, system, unmount_volumes, volume_name,
+    volumes,
+};
 
 /// How long all masters stay away.
 const ABSENCE: Duration = Duration::from_secs(10);
@@ -30,10 +33,12 @@ pub enum Fault {
     EngineRestarts,
     /// The volume moves to another node and back, while an agent or the leader is killed.
     Move,
+    /// The image of another pod fills the engine's disk.
+    LargeImage,
 }
 
 impl Fault {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Drain,
         Self::AgentDies,
         Self::LeaderDies,
@@ -42,11 +47,12 @@ impl Fault {
         Self::PowerCut,
         Self::EngineRestarts,
         Self::Move,
+        Self::LargeImage,
     ];
 
     /// Whether every container has to run on.
     pub fn spares_containers(self) -> bool {
-        matches!(self, Self::AgentDies | Self::LeaderDies | Self::MastersAway)
+        matches!(self, Self::AgentDies | Self::LeaderDies | Self::MastersAway | Self::LargeImage)
     }
 
     /// Its name in the table.
@@ -60,6 +66,7 @@ impl Fault {
             Self::PowerCut => "power cut",
             Self::EngineRestarts => "engine restarted",
             Self::Move => "volume moved",
+            Self::LargeImage => "image too large",
         }
     }
 
@@ -75,6 +82,7 @@ impl Fault {
             Self::LeaderDies => crash(cluster, cluster.leader()?.pid)?,
             Self::EngineRestarts => engine.restart()?,
             Self::Move => moves::there_and_back(cluster, writer)?,
+            Self::LargeImage => large_image::pull(cluster, engine)?,
             Self::MastersAway => {
                 for master in cluster.masters()? {
                     cluster.signal(master.pid, Signal::SIGKILL)?;

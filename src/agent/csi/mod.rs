@@ -10,4 +10,4 @@ pub(crate) mod messages;
 mod volumes;
 
 pub(crate) use drivers::{Drivers, keep_drivers};
-pub(crate) use volumes::{EPHEMERAL, publish, release, unpublish};
+pub(crate) use volumes::{EPHEMERAL, is_attached, publish, release, unpublish};

@@ -65,7 +65,9 @@ pub(crate) async fn publish(
     let places = Places::of(context, pod, volume, source);
     let mut staging_path = String::new();
     if driver.stages() && !is_ephemeral {
-        make_parent(&places.staging, true)?;
+        if !is_staged(&places.staging) {
+            make_parent(&places.staging, true)?;
+        }
         staging_path = places.staging.display().to_string();
         let stage = StageVolume {
             volume_id: source.volume_handle.clone(),
@@ -172,7 +174,7 @@ pub(crate) async fn release(context: &Context, volume: &PersistentVolume) -> Res
     let source = source(volume)?;
     let places = Places::with_uid(context, "", volume, source);
     // What was never staged needs no driver, which may never have been there.
-    if fs::symlink_metadata(&places.staging).is_err() {
+    if !is_staged(&places.staging) {
         return Ok(());
     }
     let driver = context.drivers.get(&source.driver)?;
@@ -185,6 +187,11 @@ pub(crate) async fn release(context: &Context, volume: &PersistentVolume) -> Res
     let _ = fs::remove_dir(&places.staging);
     let _ = places.staging.parent().map(fs::remove_dir);
     Ok(())
+}
+
+/// Whether a driver was given this path. What it has mounted there is not touched: its server may be dead.
+fn is_staged(path: &Path) -> bool {
+    crate::mounts::is_listed(path).unwrap_or(true) || fs::symlink_metadata(path).is_ok()
 }
 
 fn source(volume: &PersistentVolume) -> Result<&CSIPersistentVolumeSource, String> {
@@ -236,6 +243,14 @@ async fn driver_rules(context: &Context, name: &str) -> Result<k8s_openapi::api:
         Err(error) if error.is_not_found() => Ok(Default::default()),
         Err(error) => Err(error.to_string()),
     }
+}
+
+/// Whether the volumes of a driver are attached to nodes before they are used.
+///
+/// # Errors
+/// When no master answers.
+pub(crate) async fn is_attached(context: &Context, driver: &str) -> Result<bool, String> {
+    Ok(driver_rules(context, driver).await?.attach_required != Some(false))
 }
 
 /// Waits until a volume is attached to this node, and returns what its driver wrote down for the node.

@@ -407,7 +407,7 @@ pub fn unmount_subpaths(dir: &Path) -> Result<(), Error> {
 /// [`Error::Disk`] when one cannot be unmounted.
 pub fn unmount_volumes(dir: &Path) -> Result<(), Error> {
     let mounts = dir.join(MOUNTS);
-    for point in crate::volumes::mounts_below(&mounts).map_err(Error::disk("read the mounts in", &mounts))? {
+    for point in crate::mounts::mounts_below(&mounts).map_err(Error::disk("read the mounts in", &mounts))? {
         // By a program: a server that does not answer must not keep this process.
         let unmounted = std::process::Command::new("umount").args(["--lazy", "--no-canonicalize"]).arg(&point).status();
         if !unmounted.is_ok_and(|status| status.success()) {

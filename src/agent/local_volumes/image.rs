@@ -98,13 +98,12 @@ pub(super) fn free_bytes(folder: &Path) -> Result<u64, String> {
 }
 
 /// Refuses a file that is shorter than the API says: a repair or a pod would destroy what is left.
-pub(super) fn check_length(image: &Path, volume: &LocalVolume) -> Result<(), String> {
+pub(super) fn check_length(image: &Path, bytes: u64) -> Result<(), String> {
     match fs::metadata(image) {
-        Ok(found) if found.len() < volume.recorded_bytes => Err(format!(
-            "{} has {} of its {} bytes: put a whole copy back, or delete the claim to begin without its data",
+        Ok(found) if found.len() < bytes => Err(format!(
+            "{} has {} of its {bytes} bytes: put a whole copy back, or delete the claim to begin without its data",
             image.display(),
-            found.len(),
-            volume.recorded_bytes
+            found.len()
         )),
         _ => Ok(()),
     }

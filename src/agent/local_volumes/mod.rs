@@ -176,6 +176,11 @@ impl LocalVolumes {
                 }
             }
         }
+        // Also after an attempt that has got as far as the copy.
+        if volume.copy_of.is_some() && volume.reserved {
+            let (root, made) = (self.place.path().to_owned(), self.image(&volume.name));
+            blocking(move || copies::reserve(&root, &made)).await?;
+        }
         Ok(fs::metadata(self.image(&volume.name)).map_or(volume.bytes, |found| found.len()))
     }
 
@@ -196,7 +201,9 @@ impl LocalVolumes {
                 self.place.path().display()
             ));
         }
-        image::check_length(&image, volume)?;
+        image::check_length(&image, volume.recorded_bytes)?;
+        // A move that was given up may have left its note. The data that a pod gets are the newest.
+        self.forget_moved(&volume.name);
         let is_in_use = !volume.is_block && is_mounted(&point);
         let (mut has_grown, mut problem) = (false, None);
         if volume.is_growing && image.is_file() && !is_in_use {
@@ -233,10 +240,14 @@ impl LocalVolumes {
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
         let (image, point) = (self.image(&volume.name), self.mount_point(&volume.name));
+        if !image.is_file() && !is_mounted(&point) {
+            // A plain folder has every size.
+            return Ok(point.join(DATA).is_dir());
+        }
         if !image.is_file() || !is_mounted(&point) && !volume.is_block {
             return Ok(false);
         }
-        image::check_length(&image, volume)?;
+        image::check_length(&image, volume.recorded_bytes)?;
         image::extend(self.place.path(), &image, volume).await?;
         image::grow_mounted(&image, &point, volume).await?;
         Ok(true)
@@ -256,8 +267,10 @@ impl LocalVolumes {
             .filter(|point| is_mounted(point))
             .filter_map(|point| point.file_name().map(|name| name.to_string_lossy().into_owned()));
         let names: BTreeSet<String> = names.chain(image::attached(folder).into_iter().map(|(_, name)| name)).collect();
-        for name in names {
-            let lock = self.lock(&name);
+        // A volume in use may be locked for as long as a copy of it takes.
+        let used = blocking(in_use.clone()).await.unwrap_or_default();
+        for name in names.difference(&used) {
+            let lock = self.lock(name);
             let _guard = lock.lock().await;
             let in_use = match blocking(in_use.clone()).await {
                 Ok(in_use) => in_use,
@@ -266,9 +279,9 @@ impl LocalVolumes {
                     return;
                 }
             };
-            if !in_use.contains(&name)
-                && !self.is_only_mounted(&name)
-                && let Err(error) = self.release(&name).await
+            if !in_use.contains(name)
+                && !self.is_only_mounted(name)
+                && let Err(error) = self.release(name).await
             {
                 tracing::warn!(volume = name, error, "a volume cannot be unmounted, retrying");
             }
@@ -290,7 +303,7 @@ impl LocalVolumes {
                 image.display()
             ));
         }
-        image::check_length(&image, volume).err()
+        image::check_length(&image, volume.recorded_bytes).err()
     }
 
     async fn release(&self, name: &str) -> Result<(), String> {
@@ -381,6 +394,12 @@ impl LocalVolumes {
         fs::write(&path, node)?;
         fs::File::open(&path)?.sync_all()?;
         fs::File::open(self.place.path().join(MOVED))?.sync_all()
+    }
+
+    /// Takes back [`Self::note_moved`]: the volume stays.
+    pub fn forget_moved(&self, name: &str) {
+        // Mostly there is no note.
+        let _ = fs::remove_file(self.moved(name));
     }
 
     /// The node to which this one has given the data of a volume.

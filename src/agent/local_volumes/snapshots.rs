@@ -37,7 +37,7 @@ impl LocalVolumes {
     ) -> Result<Taken, Uncopied> {
         self.place.check()?;
         let lock = self.lock(volume);
-        let _guard = lock.lock().await;
+        let guard = lock.lock().await;
         let folder = self.snapshots();
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let taken = image::path(&folder, name);
@@ -61,6 +61,8 @@ impl LocalVolumes {
             }
             copy(self.place.path(), &source, &folder, name, is_used).await?;
         }
+        // The rest may take long, and does not concern the volume.
+        drop(guard);
         let (root, made) = (self.place.path().to_owned(), taken.clone());
         let finish = move || -> io::Result<Taken> {
             let found = fs::metadata(&made)?;
@@ -104,11 +106,8 @@ impl LocalVolumes {
         if !file.is_file() {
             return Err(format!("the data that the volume begins with, {source}, are not on this node"));
         }
+        image::check_length(&file, volume.copy_bytes)?;
         match copy(self.place.path(), &file, self.place.path(), &volume.name, is_used).await {
-            Ok(()) if volume.reserved => {
-                let (root, made) = (self.place.path().to_owned(), self.image(&volume.name));
-                blocking(move || reserve(&root, &made)).await
-            }
             Ok(()) => Ok(()),
             Err(Uncopied::InUse) => Err(format!(
                 "volume {source} is in use, and the disk of {} cannot copy it meanwhile: end the pods that use it, and start them \

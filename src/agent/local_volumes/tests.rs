@@ -18,6 +18,7 @@ fn volume(name: &str, mib: u64, reserved: bool) -> LocalVolume {
         recorded_bytes: 0,
         is_growing: false,
         copy_of: None,
+        copy_bytes: 0,
         mount_options: vec!["noatime".to_owned()],
     }
 }

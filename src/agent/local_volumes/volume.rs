@@ -26,6 +26,8 @@ pub(crate) struct LocalVolume {
     pub is_growing: bool,
     /// The snapshot or volume that it begins as a copy of.
     pub copy_of: Option<String>,
+    /// The size that the file of that one has had.
+    pub copy_bytes: u64,
     /// Options with which it is mounted.
     pub mount_options: Vec<String>,
 }
@@ -43,6 +45,7 @@ impl LocalVolume {
             return Some(Err(format!("volumeHandle {name:?} is no name of a volume: use letters, digits and hyphens")));
         }
         let annotations = volume.metadata.annotations.as_ref();
+        let attribute = |name: &str| source.volume_attributes.as_ref()?.get(name);
         Some(Ok(Self {
             name,
             bytes: u64::try_from(claims::capacity_bytes(volume)).unwrap_or(0),
@@ -51,9 +54,10 @@ impl LocalVolume {
             reserved: claims::reserved_bytes(volume) > 0,
             is_made: annotations.is_some_and(|all| all.contains_key(claims::MADE)),
             is_by_hand: annotations.is_none_or(|all| !all.contains_key("pv.kubernetes.io/provisioned-by")),
-            recorded_bytes: annotations.and_then(|all| all.get(claims::SIZE)?.parse().ok()).unwrap_or(0),
+            recorded_bytes: claims::recorded_bytes(volume).and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0),
             is_growing: claims::is_growing(volume),
-            copy_of: source.volume_attributes.as_ref().and_then(|all| all.get(claims::COPY_OF)).cloned(),
+            copy_of: attribute(claims::COPY_OF).cloned(),
+            copy_bytes: attribute(claims::COPY_BYTES).and_then(|bytes| bytes.parse().ok()).unwrap_or(0),
             mount_options: spec.mount_options.clone().unwrap_or_default(),
         }))
     }

@@ -31,7 +31,7 @@ pub(crate) struct NodeFacts {
     pub port: u16,
     /// The machine id and the boot id; empty where the machine has none.
     pub machine: (String, String),
-    /// The volumes of storage drivers that pods of the node use, and that must stay attached.
+    /// The volumes of storage drivers and NFS servers that pods of the node use.
     pub volumes_in_use: BTreeSet<String>,
 }
 

@@ -20,6 +20,7 @@ use crate::pod::view;
 use crate::probes::{ProbeKind, ProbeResult, Probes, probe_of};
 use crate::runtime_cache::RuntimeSnapshot;
 use crate::volumes;
+use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use runtime::PodRef;
@@ -330,12 +331,22 @@ impl Worker {
         };
         let final_status =
             matches!(action, Action::Finalize).then(|| self.status_writer.wait_until_written(FINAL_STATUS_DEADLINE));
+        let needless = match (&action, pod) {
+            (Action::PullImage { container, .. }, Some(pod)) => {
+                until_image_is_needless(self.desired.clone(), container.clone(), view::image(pod, container).to_owned())
+                    .boxed()
+            }
+            _ => std::future::pending().boxed(),
+        };
         let finished = self.finished.clone();
         base::task::spawn(format!("{key} of {}", self.pod_ref), async move {
             if let Some(written) = final_status {
                 written.await;
             }
-            let outcome = executor.execute(action).await;
+            let outcome = tokio::select! {
+                outcome = executor.execute(action) => outcome,
+                () = needless => Outcome::Completed,
+            };
             if let Outcome::Failed(reason) = &outcome {
                 tracing::debug!(pod = %executor.pod_ref, key, reason, "an action failed, retrying");
                 // The action still counts as in progress, which delays the retry.
@@ -459,6 +470,13 @@ impl Worker {
             }
         });
     }
+}
+
+/// Waits until a pod is deleted or has ended, or its container is to have another image: a pull may take an hour.
+async fn until_image_is_needless(mut desired: watch::Receiver<DesiredPod>, container: String, image: String) {
+    let needs = |pod: &Pod| !view::is_deleted(pod) && !view::is_terminal(pod) && view::image(pod, &container) == image;
+    // An error means that the agent ends.
+    let _ = desired.wait_for(|desired| desired.gone || !desired.pod.as_deref().is_some_and(needs)).await;
 }
 
 /// The time for the names of updated volumes' folders.

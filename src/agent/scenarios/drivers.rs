@@ -15,7 +15,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 const CLAIM: &str = "/api/v1/namespaces/ns/persistentvolumeclaims/data";
-const VOLUME: &str = "/api/v1/persistentvolumes/pv";
+pub(super) const VOLUME: &str = "/api/v1/persistentvolumes/pv";
 const SECRET: &str = "/api/v1/namespaces/storage/secrets/login";
 
 /// A driver that refuses calls in the wrong order, and whose first answer of each kind gets lost.
@@ -118,7 +118,9 @@ impl Driver {
             "NodePublishVolume" => {
                 unary(request, |call: PublishVolume| {
                     self.step("publish", &call.volume_id, |known| {
-                        std::fs::create_dir_all(&call.target_path).unwrap();
+                        if !crate::mounts::is_listed(Path::new(&call.target_path)).unwrap() {
+                            std::fs::create_dir_all(&call.target_path).unwrap();
+                        }
                         known.published.insert(call.target_path.clone());
                         known.staged.contains(&call.staging_path)
                     })
@@ -167,7 +169,7 @@ impl Driver {
     }
 }
 
-fn using_claim(name: &str) -> Value {
+pub(super) fn using_claim(name: &str) -> Value {
     let mut spec = server();
     spec["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
@@ -177,7 +179,7 @@ fn using_claim(name: &str) -> Value {
     pod
 }
 
-fn prepare(cluster: &Cluster) {
+pub(super) fn prepare(cluster: &Cluster) {
     let secret = json!({"namespace": "storage", "name": "login"});
     cluster.put(SECRET, json!({"metadata": {"name": "login"}, "data": {"password": "aHVzaA=="}}));
     cluster.put(
@@ -204,7 +206,7 @@ fn attach(cluster: &Cluster) {
     );
 }
 
-async fn delete(cluster: &Cluster, name: &str) {
+pub(super) async fn delete(cluster: &Cluster, name: &str) {
     let path = format!("/api/v1/namespaces/ns/pods/{name}");
     cluster.change(&path, |pod| {
         pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
@@ -213,12 +215,12 @@ async fn delete(cluster: &Cluster, name: &str) {
     eventually("the pod is gone", async || cluster.get(&path).is_none().then_some(())).await;
 }
 
-async fn told(cluster: &Cluster, words: &str) {
+pub(super) async fn told(cluster: &Cluster, words: &str) {
     let has_them = |event: &Value| event["message"].to_string().contains(words);
     eventually(words, async || cluster.all("/events/").iter().any(has_them).then_some(())).await;
 }
 
-async fn phase(cluster: &Cluster, pod: &str, wanted: &str) {
+pub(super) async fn phase(cluster: &Cluster, pod: &str, wanted: &str) {
     let path = format!("/api/v1/namespaces/ns/pods/{pod}");
     eventually(&format!("{pod} {wanted}"), async || (cluster.get(&path)?["status"]["phase"] == wanted).then_some(()))
         .await;
@@ -360,5 +362,23 @@ async fn w11_a_claim_shows_the_size_to_which_its_driver_has_grown_it() {
     waiting.install_driver().await;
     let status = waiting.cluster.get(CLAIM).unwrap()["status"].take();
     assert_eq!((&status["capacity"]["storage"], &status["conditions"]), (&json!("1Gi"), &json!([])));
+    waiting.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn w22_a_dead_server_behind_a_driver_stops_only_the_pods_that_need_it() {
+    let waiting = Waiting::start(|_| {}).await;
+    let driver = waiting.install_driver().await;
+    let staging = driver.0.lock().unwrap().staged.first().unwrap().clone();
+    let Some(_staging) = super::nfs::mount_dead(Path::new(&staging)) else { return };
+    let target = waiting.dir.path().join("kubelet/pods/uid-b/volumes/kubernetes.io~csi/pv/mount");
+    let _target = super::nfs::mount_dead(&target);
+    waiting.cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
+    told(&waiting.cluster, "does not answer").await;
+    waiting.cluster.put(POD, pod(server()));
+    ready(&waiting.cluster).await;
+    for name in ["a", "b"] {
+        delete(&waiting.cluster, name).await;
+    }
     waiting.agent.stop().await;
 }

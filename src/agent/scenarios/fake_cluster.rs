@@ -183,7 +183,7 @@ impl Cluster {
             }
             "GET" => match self.get(path) {
                 Some(object) => reply(200, &object),
-                None if query.contains("Selector") => reply(200, &self.list(path)),
+                None if query.contains("Selector") || path == "/api/v1/nodes" => reply(200, &self.list(path)),
                 None => absent(),
             },
             "POST" if path.ends_with("/token") => {

@@ -1,7 +1,8 @@
 //! A file system that never answers stands for a dead NFS server. Needs root and FUSE; does nothing otherwise.
 
+use super::drivers::{VOLUME, delete, phase, prepare, told, using_claim};
 use super::*;
-use nix::mount::{MsFlags, mount};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::os::fd::AsRawFd;
 
 fn on_nfs(name: &str) -> Value {
@@ -14,24 +15,32 @@ fn on_nfs(name: &str) -> Value {
     pod
 }
 
-async fn told(cluster: &Cluster, words: &str) {
-    eventually(words, async || {
-        let mut events = cluster.all("/events/").into_iter();
-        events.any(|event| event["message"].to_string().contains(words)).then_some(())
-    })
-    .await;
+/// Mounts a file system that answers nothing until this is dropped.
+pub(super) fn mount_dead(point: &Path) -> Option<DeadMount> {
+    std::fs::create_dir_all(point).unwrap();
+    let device = std::fs::File::options().read(true).write(true).open("/dev/fuse").ok()?;
+    let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
+    mount(Some("dead"), point, Some("fuse"), MsFlags::empty(), Some(options.as_str())).ok()?;
+    Some(DeadMount { point: point.to_owned(), _device: device })
+}
+
+pub(super) struct DeadMount {
+    point: std::path::PathBuf,
+    _device: std::fs::File,
+}
+
+impl Drop for DeadMount {
+    fn drop(&mut self) {
+        // The agent may have unmounted it.
+        let _ = umount2(&self.point, MntFlags::MNT_DETACH);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_server_stops_only_the_pod_that_needs_it() {
     let dir = tempfile::tempdir().unwrap();
     let point = dir.path().join("mounts/uid-dead/files");
-    std::fs::create_dir_all(&point).unwrap();
-    let Ok(device) = std::fs::File::options().read(true).write(true).open("/dev/fuse") else { return };
-    let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
-    if mount(Some("dead"), &point, Some("fuse"), MsFlags::empty(), Some(options.as_str())).is_err() {
-        return;
-    }
+    let Some(_dead) = mount_dead(&point) else { return };
     let (sim, cluster) = (sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -56,5 +65,39 @@ async fn a_dead_server_stops_only_the_pod_that_needs_it() {
         cluster.put("/api/v1/namespaces/ns/pods/new", on_nfs("new"));
         told(&cluster, "install nfs-common").await;
     }
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    // Stands for the folder of a server that answers.
+    let point = dir.path().join("mounts/uid-a/data");
+    std::fs::create_dir_all(&point).unwrap();
+    if mount(Some("nas"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>).is_err() {
+        return;
+    }
+    let cluster = Cluster::at(10);
+    let master = Master::start(&cluster).await;
+    prepare(&cluster);
+    cluster.change(VOLUME, |volume| {
+        volume["spec"]["csi"] = Value::Null;
+        volume["spec"]["nfs"] = json!({"server": "nas.example.com", "path": "/export"});
+    });
+    let (other, in_use) = ("/api/v1/nodes/other", json!(["kubernetes.io/nfs/pv"]));
+    cluster.put(other, json!({"metadata": {"name": "other"}, "status": {"volumesInUse": in_use}}));
+    let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
+    cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
+    told(&cluster, "a pod on other uses it, and its access modes allow one node only").await;
+    let listed = || cluster.get("/api/v1/nodes/n").unwrap()["status"]["volumesInUse"].take();
+    assert!(listed().is_null());
+
+    cluster.change(other, |node| {
+        node["spec"] = json!({"taints": [{"key": claims::OUT_OF_SERVICE, "effect": "NoExecute"}]})
+    });
+    phase(&cluster, "a", "Running").await;
+    assert_eq!(listed(), in_use, "before the pod starts");
+    delete(&cluster, "a").await;
+    eventually("the volume is free", async || listed().is_null().then_some(())).await;
     agent.stop().await;
 }

@@ -114,6 +114,7 @@ async fn masters(State(server): State<ServerState>) -> Response {
     let mut view = serde_json::to_value(client.endpoints().view()).unwrap_or_default();
     view["now"] = serde_json::json!(base::clock::now());
     view["epoch"] = serde_json::json!(client.epoch().get().to_string());
+    view["revision"] = serde_json::json!(server.context.floor.get());
     axum::Json(view).into_response()
 }
 

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use objects::Status;
 use serde::Deserialize;
@@ -45,7 +45,10 @@ async fn receive(
     let context = &server.context;
     let taken = async {
         let volume = expected(context, &name, &from).await?;
-        let data = body.into_data_stream().map_err(|error| error.to_string());
+        // The move may have been given up meanwhile. Pods then write to what was sent.
+        let still_comes = async { expected(context, &name, &from).await.map(|_| bytes::Bytes::new()) };
+        let data =
+            body.into_data_stream().map_err(|error| error.to_string()).chain(stream::once(Box::pin(still_comes)));
         context.local_volumes.receive(&volume, round.size, (round.first, round.last), data).await
     };
     match taken.await {

@@ -50,10 +50,11 @@ impl ClaimedVolumes {
         Ok(Self::read_all(folder, None)?.iter().flat_map(Self::local).collect())
     }
 
-    /// The volumes of drivers that pods of this node use, as a Node's status names them; without those of one pod.
+    /// The volumes of drivers and NFS servers that pods of this node use, as a Node's status names them; without those of one pod.
     pub fn attached(folder: &DataFolder, but: Option<&str>) -> io::Result<BTreeSet<String>> {
         let all = Self::read_all(folder, but)?;
-        Ok(all.iter().flat_map(|pod| pod.0.values()).filter_map(|one| claims::volume_in_use(&one.volume)).collect())
+        let volumes = all.iter().flat_map(|pod| pod.0.values()).map(|one| &one.volume);
+        Ok(volumes.filter_map(|one| claims::volume_in_use(one).or_else(|| claims::nfs_volume_in_use(one))).collect())
     }
 
     /// Whether another pod of this node than `uid` has the volume of this name.

@@ -4,6 +4,7 @@
 use super::claimed::{ClaimedVolume, ClaimedVolumes};
 use super::group::give_to_group;
 use super::nfs;
+use super::one_node::OneNodeVolume;
 use super::provide::{provide, take_back};
 use crate::blocking::blocking;
 use crate::context::Context;
@@ -66,6 +67,14 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
             let_copies_go_first(context, &local.name).await?;
         }
     }
+    let mut of_one_node = Vec::new();
+    for volume in volumes() {
+        let Some(entry) = claimed.0.get(&volume.name).filter(|entry| entry.path.as_os_str().is_empty()) else {
+            continue;
+        };
+        let found = OneNodeVolume::if_free(context, &entry.volume).await.map_err(|it| failed(volume, it))?;
+        of_one_node.extend(found.map(|found| (volume, found)));
+    }
     // Recorded before anything is mounted, so that a volume in use is never taken for an unused one.
     save(context, &pod_ref, &claimed).await?;
     // A volume may have begun to leave meanwhile. Either this pod sees that now, or its node sees the record. In the
@@ -78,6 +87,13 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
         }
     }
     report_attached(context).await;
+    for (volume, one) in of_one_node {
+        if let Err(reason) = one.confirm(context).await {
+            save(context, &pod_ref, &recorded).await?;
+            report_attached(context).await;
+            return Err(failed(volume, reason));
+        }
+    }
     for volume in volumes() {
         let Some(entry) = claimed.0.get_mut(&volume.name) else { continue };
         let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
@@ -134,6 +150,10 @@ pub(crate) async fn check_servers(context: &Context, pod: &Pod, container: &Cont
         let Some(claimed) = recorded.0.get(&mount.name) else { continue };
         if let Some(source) = claimed.volume.spec.as_ref().and_then(|spec| spec.nfs.as_ref()) {
             nfs::check(&claimed.path, source).await?;
+        } else if !claims::is_local(&claimed.volume) {
+            // Drivers and the machine mount folders of servers, too.
+            let looked = nfs::look_at(&claimed.path).await;
+            looked.map_err(|reason| format!("the file system of volume {:?} does not answer: {reason}", mount.name))?;
         }
     }
     Ok(())
@@ -145,7 +165,7 @@ pub(crate) async fn release_claims(context: &Context) {
     context.local_volumes.unmount_unused(move || ClaimedVolumes::in_use(&folder)).await;
 }
 
-/// Lets the Node's status say which volumes of drivers are in use: the others may be detached.
+/// Lets the Node's status say which volumes of drivers and NFS servers are in use: other nodes may have the rest.
 pub(crate) async fn report_attached(context: &Context) {
     let folder = context.data_folder.clone();
     if let Ok(attached) = blocking(move || ClaimedVolumes::attached(&folder, None)).await {

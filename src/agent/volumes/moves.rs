@@ -198,25 +198,28 @@ async fn finish(
     }
     let noted = context.local_volumes.note_moved(&local.name, to);
     noted.map_err(|error| format!("it cannot be noted that the volume leaves: {error}"))?;
-    write_state(context, volume, MoveState::Copied).await?;
+    if !write_state(context, volume, MoveState::Copied).await? {
+        context.local_volumes.forget_moved(&local.name);
+    }
     sent.remove(&local.name);
     context.local_volumes.forget_sent(&local.name);
     Ok(())
 }
 
-/// Says in the API how far a move is. Nothing is written to a volume that moves elsewhere by now, or not at all.
-async fn write_state(context: &Context, volume: &PersistentVolume, state: MoveState) -> Result<(), String> {
+/// Says in the API how far a move is. Nothing is written to a volume that moves elsewhere by now, or not at all: then this
+/// returns false.
+async fn write_state(context: &Context, volume: &PersistentVolume, state: MoveState) -> Result<bool, String> {
     let path = format!("/api/v1/persistentvolumes/{}", volume.metadata.name.as_deref().unwrap_or_default());
     let mut known = volume.clone();
     for _ in 0..WRITES_MAX {
         if claims::move_of(&known) != claims::move_of(volume) {
-            return Ok(());
+            return Ok(false);
         }
         let version = &known.metadata.resource_version;
         let annotations = json!({claims::MOVE_STATE: state.as_str()});
         let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
         match context.client.patch(&path, PatchKind::Merge, &patch).await {
-            Ok(_) => return Ok(()),
+            Ok(_) => return Ok(true),
             Err(error) if error.is_conflict() => {
                 let found = context.client.get(&path).await.map_err(|error| error.to_string())?;
                 known = serde_json::from_value(found).map_err(|error| error.to_string())?;

@@ -2,9 +2,11 @@
 
 use super::claimed::ClaimedVolume;
 use super::nfs;
+use crate::blocking::blocking;
 use crate::context::Context;
 use crate::csi;
 use crate::local_volumes::LocalVolume;
+use crate::mounts::is_listed;
 use client::PatchKind;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use objects::time;
@@ -49,7 +51,7 @@ pub(super) async fn provide(
     }
     if spec.csi.is_some() {
         // It is published already, and no master can say more. After a reboot the path is only an empty folder.
-        if !is_fresh && nfs::is_listed(&claimed.path).unwrap_or(false) {
+        if !is_fresh && is_listed(&claimed.path).unwrap_or(false) {
             return Ok(Provided { path: claimed.path.clone(), takes_group: false });
         }
         let lock = context.drivers.locks.of(&claims::volume_in_use(&claimed.volume).unwrap_or_default());
@@ -73,14 +75,16 @@ pub(super) async fn provide(
         .is_some_and(|source| matches!(source.type_.as_deref().unwrap_or_default(), "" | "DirectoryOrCreate"));
     // What is in a hostPath belongs to the machine.
     let takes_group = spec.host_path.is_none();
-    match fs::metadata(&path) {
+    // It may lie on a server that does not answer.
+    blocking(move || match fs::metadata(&path) {
         Ok(_) => Ok(Provided { path, takes_group }),
         Err(error) if error.kind() == io::ErrorKind::NotFound && makes => {
             fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             Ok(Provided { path, takes_group })
         }
         Err(error) => Err(format!("{}: {error}; is its disk mounted?", path.display())),
-    }
+    })
+    .await
 }
 
 async fn provide_local(
@@ -102,8 +106,8 @@ async fn provide_local(
             context.record_event(pod, None, false, "VolumeWithoutLimit", message);
         }
         claimed.volume = record_size(context, &claimed.volume, bytes).await?;
-        // A copy grows to the size of its claim when it is mounted.
-        (local.is_made, local.is_growing) = (true, claims::is_growing(&claimed.volume));
+        // A copy grows to the size of its claim when it is mounted. Its file may have that size already, and its file system not.
+        (local.is_made, local.is_growing) = (true, local.copy_of.is_some() || claims::is_growing(&claimed.volume));
     }
     let mounted = context.local_volumes.mount(&local).await?;
     if mounted.has_grown && is_fresh {

@@ -2,7 +2,7 @@
 
 use super::claimed::ClaimedVolumes;
 use crate::context::Context;
-use crate::local_volumes::Uncopied;
+use crate::local_volumes::{LocalVolume, Uncopied};
 use base::Stopping;
 use claims::{DATA_FINALIZER, SnapshotData};
 use client::{ListWatch, PatchKind, Reflector, RevisionFloor};
@@ -26,7 +26,8 @@ pub(crate) async fn keep_snapshots(
     stopping: Stopping,
 ) {
     let mut known = volumes.subscribe();
-    while volumes.snapshot().objects.is_empty() && !context.local_volumes.has_snapshots() {
+    while !volumes.snapshot().synced || volumes.snapshot().objects.is_empty() && !context.local_volumes.has_snapshots()
+    {
         if !matches!(stopping.unless(known.changed()).await, Some(Ok(()))) {
             return;
         }
@@ -42,7 +43,7 @@ pub(crate) async fn keep_snapshots(
         let reserved = all.iter().filter(|data| data.is_granted && data.room > 0).map(|data| data.handle.clone());
         context.local_volumes.set_reserved_snapshots(reserved.collect());
         for content in list.objects.values() {
-            if let Err(reason) = keep(&context, content).await {
+            if let Err(reason) = keep(&context, &volumes, content).await {
                 let name = content["metadata"]["name"].as_str().unwrap_or_default();
                 tracing::debug!(name, reason, "a snapshot is not as the API wants it, retrying");
             }
@@ -57,7 +58,7 @@ pub(crate) async fn keep_snapshots(
 }
 
 /// Takes a snapshot, or deletes it.
-async fn keep(context: &Context, content: &Value) -> Result<(), String> {
+async fn keep(context: &Context, volumes: &Reflector<PersistentVolume>, content: &Value) -> Result<(), String> {
     let Some(data) = SnapshotData::of(content) else { return Ok(()) };
     let path = format!("{CONTENTS}/{}", data.content);
     if !content["metadata"]["deletionTimestamp"].is_null() {
@@ -70,7 +71,11 @@ async fn keep(context: &Context, content: &Value) -> Result<(), String> {
     let volume = data.volume.clone().unwrap_or_default();
     let folder = context.data_folder.clone();
     let in_use = move || ClaimedVolumes::in_use(&folder);
-    let taken = if claims::is_file_name(&data.handle) {
+    let known = volumes.snapshot();
+    let source = known.objects.values().filter_map(|one| LocalVolume::of(one)?.ok()).find(|one| one.name == volume);
+    let taken = if let Some(damage) = source.and_then(|source| context.local_volumes.damage(&source)) {
+        Err(Uncopied::Failed(damage))
+    } else if claims::is_file_name(&data.handle) {
         context.local_volumes.take_snapshot(&volume, &data.handle, in_use, data.room > 0).await
     } else {
         let reason = "is no name of a snapshot: use letters, digits and hyphens";

@@ -24,7 +24,7 @@ use crate::{Context, Error};
 use registry::{Draft, value_of};
 
 pub(crate) use health::{NodeHealth, detect_suspensions};
-pub(crate) use pod_gc::{OUT_OF_SERVICE, PodGc};
+pub(crate) use pod_gc::PodGc;
 pub(crate) use pod_ranges::NodeRanges;
 pub(crate) use taint_eviction::TaintEviction;
 

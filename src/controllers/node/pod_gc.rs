@@ -20,8 +20,6 @@ use crate::writes::forced;
 use crate::{Context, Error};
 use registry::Draft;
 
-/// The taint by which an administrator confirms that a node is shut down.
-pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Terminated pods deleted in one sync.
 const BATCH: usize = 500;
 
@@ -157,11 +155,5 @@ fn terminated_pods() -> Key {
 /// Whether the node has the out-of-service taint, by which an administrator confirms that it is shut down, and is not
 /// ready.
 fn is_out_of_service(node: &Stored) -> bool {
-    let Ok(node) = node.typed::<Node>() else {
-        return false;
-    };
-    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    taints.iter().any(|taint| taint.key == OUT_OF_SERVICE)
-        && !conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    node.typed::<Node>().is_ok_and(|node| ::claims::is_out_of_service(&node))
 }

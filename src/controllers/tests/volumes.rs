@@ -201,7 +201,7 @@ async fn w20_a_pod_on_a_silent_node_says_where_its_data_are_until_that_is_out_of
     let tells = |event: &Value| event["message"].to_string().contains("on n1 only, which has not answered since");
     world.until("a word about its data", |world| world.list("events", "default").iter().any(tells)).await;
     assert!(world.value(&pod).is_some(), "it may still run");
-    let taint = json!({"key": crate::node::OUT_OF_SERVICE, "effect": "NoExecute"});
+    let taint = json!({"key": ::claims::OUT_OF_SERVICE, "effect": "NoExecute"});
     world.edit(&node, |value| value["spec"]["taints"].as_array_mut().unwrap().push(taint.clone()));
     world.until("the pod is gone", |world| world.value(&pod).is_none()).await;
     world.stop().await;

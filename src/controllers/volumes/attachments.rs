@@ -191,8 +191,7 @@ fn held(state: &State, node: &str, now: Timestamp) -> (BTreeSet<String>, Option<
     let status = known.status.as_ref();
     let silent = status.iter().flat_map(|status| status.conditions.iter().flatten()).find(|one| one.type_ == "Ready");
     let silent = silent.filter(|ready| ready.status == "Unknown").and_then(|ready| ready.last_transition_time.as_ref());
-    let taints = known.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let is_out = silent.is_some() && taints.into_iter().any(|taint| taint.key == crate::node::OUT_OF_SERVICE);
+    let is_out = silent.is_some() && ::claims::is_out_of_service(&known);
     let left = silent.map(|since| UNREACHABLE.saturating_sub(Duration::try_from(now - since.0).unwrap_or_default()));
     if is_out || left == Some(Duration::ZERO) {
         return (BTreeSet::new(), None);

@@ -334,3 +334,28 @@ pub async fn a_sandbox_started_again_shows_that_its_links_are_gone(fixture: &Fix
     let crate::State::Running { started } = again.state else { panic!("{again:?}") };
     assert!(fixture.find(&id).await.unwrap().created < started, "the container is in the former namespace");
 }
+
+/// A folder whose mounts are shared, as all are under systemd.
+struct SharedMount(tempfile::TempDir);
+
+impl Drop for SharedMount {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("umount").arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+pub async fn w19_what_a_driver_mounts_reaches_its_node(fixture: &Fixture) {
+    let folder = SharedMount(tempfile::tempdir().unwrap());
+    let mut mount = std::process::Command::new("mount");
+    assert!(mount.args(["-t", "tmpfs", "--make-shared", "shared"]).arg(folder.0.path()).status().unwrap().success());
+    let sandbox = fixture.sandbox("driver").await;
+    let mut spec = fixture.spec(&sandbox, "sleep 1000");
+    let source = MountSource::Host { path: folder.0.path().to_owned(), propagation: Propagation::Bidirectional };
+    spec.mounts = vec![Mount { container_path: "/kubelet".to_owned(), read_only: false, source }];
+    spec.security.cap_add = vec!["SYS_ADMIN".to_owned()];
+    spec.security.apparmor = Some("unconfined".to_owned());
+    let id = fixture.start(spec).await;
+    let script = "mkdir /kubelet/v && busybox mount -t tmpfs v /kubelet/v && echo row > /kubelet/v/row";
+    assert_eq!(output(fixture, &id, script).await, (String::new(), 0));
+    assert_eq!(std::fs::read_to_string(folder.0.path().join("v/row")).unwrap(), "row\n");
+}

@@ -79,6 +79,7 @@ mod real {
         containers_of_a_pod_share_their_ipc,
         the_sandbox_reaps_orphans_and_stops_at_once,
         mounts_and_limits_arrive,
+        w19_what_a_driver_mounts_reaches_its_node,
         host_networking_has_no_address,
         nodes_that_start_together_agree_on_one_network,
         a_mapped_port_leads_into_the_pod,

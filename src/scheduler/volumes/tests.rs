@@ -247,3 +247,27 @@ fn existing_volumes_are_used_once() {
     let greedy = plan(world(vec![roomy("n1", 0)], storage(&claims, &volumes)), &[using("p", &["a", "b"])], &[]);
     assert!(greedy.bindings.is_empty());
 }
+
+#[test]
+fn w21_a_claim_from_a_snapshot_is_of_its_size_and_mode() {
+    for (is_ready, size, mode, words) in [
+        (true, "2Gi", "Filesystem", ""),
+        (false, "2Gi", "Filesystem", "volumesnapshot \"s\" is not ready yet"),
+        (true, "1Gi", "Filesystem", "asks for less than the 2147483648 bytes of volumesnapshot \"s\""),
+        (true, "2Gi", "Block", "has another volumeMode than volumesnapshot \"s\""),
+    ] {
+        let mut wanted = claim("data", "local", size, ONCE);
+        wanted["spec"]["volumeMode"] = json!(mode);
+        wanted["spec"]["dataSourceRef"] =
+            json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "s"});
+        let mut storage = storage(&[wanted], &[]);
+        let data = claims::SnapshotData { node: "n1".into(), size: 2 * GIB, is_ready, ..Default::default() };
+        storage.snapshots.insert(("d".into(), "s".into()), data);
+        let plan = plan(world(vec![roomy("n1", 12)], storage), &[using("p", &["data"])], &[]);
+        assert!(message(&plan).contains(words) && plan.bindings.is_empty() != words.is_empty(), "{}", message(&plan));
+        for binding in &plan.bindings {
+            let VolumeChoice::New(volume) = &binding.claims[0].volume else { panic!("{binding:?}") };
+            assert_eq!(volume["spec"]["csi"]["volumeAttributes"][claims::COPY_BYTES], "2147483648");
+        }
+    }
+}

@@ -17,6 +17,76 @@ fn elsewhere(cluster: &Cluster, before: &str) -> String {
     })
 }
 
+fn ask_for_snapshot(cluster: &Cluster, name: &str) {
+    apply(
+        cluster,
+        &json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": name},
+            "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}}),
+    );
+}
+
+/// Takes a snapshot. The test's disk may be one that copies only what is at rest: then it is taken while the pod starts anew.
+fn snapshot(cluster: &Cluster, name: &str) {
+    ask_for_snapshot(cluster, name);
+    let state = wait(cluster, "a word about the snapshot", || {
+        let path = "jsonpath={.status.readyToUse} {.status.error.message}";
+        let seen = cluster.kubectl(&["get", "volumesnapshot", name, "-o", path])?;
+        Ok((seen.starts_with("true") || seen.contains("cannot copy a volume while pods use it")).then_some(seen))
+    });
+    if !state.starts_with("true") {
+        ok(cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
+    }
+    let ready = "--for=jsonpath={.status.readyToUse}=true";
+    if let Err(error) = cluster.kubectl(&["wait", ready, &format!("volumesnapshot/{name}"), "--timeout=60s"]) {
+        fail(cluster, &error);
+    }
+}
+
+/// Starts the pod `reader` on a claim that is made from a snapshot.
+fn restore(cluster: &Cluster, snapshot: &str, size: &str) {
+    let mut copy = claim("copy", size);
+    copy["spec"]["dataSource"] =
+        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": snapshot});
+    apply(cluster, &copy);
+    let main = json!({"name": "main", "image": IMAGE, "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+        "command": ["sh", "-c", "cat /data/row; exec sleep 1000000"]});
+    apply(
+        cluster,
+        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {"containers": [main],
+            "terminationGracePeriodSeconds": 1,
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "copy"}}]}}),
+    );
+    until(cluster, "reader", "{.status.phase}", "Running");
+}
+
+#[test]
+fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
+    let Some(cluster) = cluster() else { return };
+    apply(&cluster, &database());
+    starts(&cluster, 1);
+    let volume = ok(&cluster, &["get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}"]);
+    let image = cluster.dir().join(node_of(&cluster, "db-0")).join(format!("agent/volumes/{volume}.img"));
+
+    // Where a file system cannot grow in use, only its file has grown when the snapshot is taken.
+    ok(
+        &cluster,
+        &["patch", "pvc", "data-db-0", "-p", r#"{"spec": {"resources": {"requests": {"storage": "128Mi"}}}}"#],
+    );
+    wait(&cluster, "a larger file", || Ok(image.metadata().ok().filter(|found| found.len() == 128 << 20)));
+    snapshot(&cluster, "growing");
+    restore(&cluster, "growing", "128Mi");
+    ok(&cluster, &["exec", "reader", "--", "sh", "-c", "busybox head -c 100000000 /dev/zero > /data/large"]);
+
+    ok(&cluster, &["scale", "statefulset", "db", "--replicas=0"]);
+    ok(&cluster, &["wait", "--for=delete", "pod/db-0", "--timeout=60s"]);
+    std::fs::File::options().write(true).open(&image).unwrap().set_len(8 << 20).unwrap();
+    ask_for_snapshot(&cluster, "cut");
+    wait(&cluster, "the refusal of the snapshot", || {
+        let told = cluster.kubectl(&["get", "volumesnapshot", "cut", "-o", "jsonpath={.status.error.message}"])?;
+        Ok(told.contains("has 8388608 of its").then_some(()))
+    });
+}
+
 #[test]
 fn a_volume_moves_with_its_rows_and_lives_on_in_snapshots() {
     let Some(cluster) = cluster() else { return };
@@ -25,40 +95,11 @@ fn a_volume_moves_with_its_rows_and_lives_on_in_snapshots() {
     starts(&cluster, 1);
     inside(&cluster, "echo one > /data/row; sync");
 
-    // The test's disk may be one that copies only what is at rest: then the snapshot is taken while the pod starts anew.
-    apply(
-        &cluster,
-        &json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": "first"},
-            "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}}),
-    );
-    let state = wait(&cluster, "a word about the snapshot", || {
-        let path = "jsonpath={.status.readyToUse} {.status.error.message}";
-        let seen = cluster.kubectl(&["get", "volumesnapshot", "first", "-o", path])?;
-        Ok((seen.starts_with("true") || seen.contains("cannot copy a volume while pods use it")).then_some(seen))
-    });
-    if !state.starts_with("true") {
-        ok(&cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
-    }
-    let ready = "--for=jsonpath={.status.readyToUse}=true";
-    if let Err(error) = cluster.kubectl(&["wait", ready, "volumesnapshot/first", "--timeout=60s"]) {
-        fail(&cluster, &error);
-    }
+    snapshot(&cluster, "first");
     until(&cluster, "db-0", "{.status.phase}", "Running");
     inside(&cluster, "echo two > /data/row; sync");
 
-    let mut copy = claim("copy", "128Mi");
-    copy["spec"]["dataSource"] =
-        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "first"});
-    apply(&cluster, &copy);
-    let main = json!({"name": "main", "image": IMAGE, "volumeMounts": [{"name": "data", "mountPath": "/data"}],
-        "command": ["sh", "-c", "cat /data/row; exec sleep 1000000"]});
-    apply(
-        &cluster,
-        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "reader"}, "spec": {"containers": [main],
-            "terminationGracePeriodSeconds": 1,
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "copy"}}]}}),
-    );
-    until(&cluster, "reader", "{.status.phase}", "Running");
+    restore(&cluster, "first", "128Mi");
     wait(&cluster, "the row of the snapshot", || Ok((cluster.kubectl(&["logs", "reader"])? == "one\n").then_some(())));
 
     // To a node that somebody names.

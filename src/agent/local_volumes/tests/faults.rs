@@ -66,6 +66,8 @@ async fn a_file_that_was_cut_is_not_used() {
         let known = from_api(&json!({claims::MADE: "then", claims::SIZE: (32 << 20).to_string()}), mode);
         let refused = world.volumes.mount(&known).await.unwrap_err();
         assert!(refused.contains("one.img has 8388608 of its 33554432 bytes"), "{refused}");
+        let copy = LocalVolume { copy_of: Some("one".into()), copy_bytes: 32 << 20, ..volume("two", 32, true) };
+        assert_eq!(world.volumes.make(&copy).await, Err(refused), "nor is it copied");
     }
 }
 
@@ -106,4 +108,52 @@ async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
     volumes.mount(&disk).await.unwrap();
     Command::new("blkdiscard").arg(&device).output().unwrap();
     assert!(fs::metadata(volumes.image("disk")).unwrap().blocks() * 512 >= 32 << 20);
+}
+
+#[tokio::test]
+async fn a_copy_without_its_room_is_refused_at_every_attempt() {
+    let Some(both) = on_small_disk().await else { return };
+    let volumes = &both.0.volumes;
+    volumes.make(&volume("one", 600, true)).await.unwrap();
+    let copy = LocalVolume { copy_of: Some("one".into()), ..volume("two", 600, true) };
+    for attempt in 1..=2 {
+        assert!(volumes.make(&copy).await.is_err(), "attempt {attempt}");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_that_is_being_copied_delays_the_end_of_no_other_pod() {
+    let Some(world) = World::new(true).await else { return };
+    let mut paths = Vec::new();
+    for one in [volume("copied", 16, false), volume("ended", 16, false)] {
+        world.volumes.make(&one).await.unwrap();
+        paths.push(world.volumes.mount(&one).await.unwrap().path);
+    }
+    let lock = world.volumes.lock("copied");
+    let _copying = lock.lock().await;
+    let unmounting = world.volumes.unmount_unused(|| Ok(["copied".to_owned()].into()));
+    tokio::time::timeout(std::time::Duration::from_secs(20), unmounting).await.expect("it does not wait");
+    assert!(paths[0].exists() && !paths[1].exists());
+}
+
+#[tokio::test]
+async fn a_volume_that_stays_after_all_can_be_had_back() {
+    let Some(world) = World::new(true).await else { return };
+    let (volumes, one) = (&world.volumes, volume("one", 16, false));
+    volumes.make(&one).await.unwrap();
+    volumes.note_moved("one", "n2").unwrap();
+    volumes.mount(&one).await.unwrap();
+    volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
+    put_away(volumes, &one).await;
+    volumes.keep(&one).await.expect("the data of here are the newest");
+}
+
+#[tokio::test]
+async fn w11_a_plain_folder_grows_at_once_and_is_measured() {
+    let Some(world) = World::new(false).await else { return };
+    let (volumes, one) = (&world.volumes, volume("one", 16, true));
+    volumes.make(&one).await.unwrap();
+    fs::write(volumes.mount(&one).await.unwrap().path.join("rows"), vec![1; 3 << 20]).unwrap();
+    assert_eq!(volumes.measure("one").await.map(|bytes| bytes >> 20), Some(3));
+    assert_eq!(volumes.grow(&LocalVolume { is_growing: true, ..volume("one", 32, true) }).await, Ok(true));
 }
