@@ -269,6 +269,13 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
     assert_eq!(gone.wait().code(), Some(3), "{}", gone.log());
     assert!(gone.log().contains("this master was removed from the cluster"), "{}", gone.log());
     site.tolerates(0);
+    let list = site.folder.path().join("node-1/agent/masters.json");
+    until("the agent's list with the new master, and without those that are gone", || {
+        let list = std::fs::read_to_string(&list).ok()?;
+        let mut masters = site.masters.iter().enumerate();
+        let is_right = masters.all(|(position, (place, _))| list.contains(&place.api) == (position != leader));
+        (is_right && list.matches("127.0.0.").count() == 2).then_some(())
+    });
     assert!(node.running.ended().is_none(), "{}", node.running.log());
     assert!(site.ok("get node node-1").contains(" Ready"));
 }

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use chaos::{Cluster, Master, Shape};
@@ -21,6 +21,11 @@ async fn ask(client: &Client, call: Call) -> Option<(u16, String)> {
 
 async fn get(client: &Client, path: &str) -> Option<(u16, String)> {
     ask(client, Call::get(path)).await
+}
+
+fn with_kubeconfig(cluster: &Cluster, arguments: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_barque"));
+    command.args(arguments).arg("--kubeconfig").arg(cluster.kubeconfig()).output().expect("the program")
 }
 
 fn kill(cluster: &Cluster, master: &Master) {
@@ -78,6 +83,11 @@ async fn readiness_tells_stops_and_lost_quorums() {
     let shown = cluster.barque(&["status"]).unwrap();
     assert!(shown.contains("unreachable") && shown.contains("! No quorum"), "{shown}");
 
+    let check = with_kubeconfig(&cluster, &["upgrade", "check"]);
+    let shown = String::from_utf8_lossy(&check.stdout);
+    assert_eq!(check.status.code(), Some(1), "no other master may be restarted: {check:?}");
+    assert!(shown.contains("no leader with a quorum") && shown.contains("master-1 does not answer"), "{check:?}");
+
     // With one of them back all is as before.
     cluster.up().unwrap();
     cluster.kubectl(&["get", "configmap", "kept"]).unwrap();
@@ -131,8 +141,23 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     kill(&cluster, &dead);
     cluster.kubectl(&["create", "configmap", "after", "--from-literal=a=1"]).unwrap();
     assert_eq!(cluster.status().unwrap()["tolerates"], 2);
-    let remove = ["master", "remove", &dead.name, "--kubeconfig"];
-    let removed = Command::new(env!("CARGO_BIN_EXE_barque")).args(remove).arg(cluster.kubeconfig()).output().unwrap();
+    let other = cluster.leader().unwrap().name;
+    let planned = with_kubeconfig(&cluster, &["master", "remove", &other, "--untrusted", "--dry-run"]);
+    let obstacle = format!("could not be replaced yet: master {} does not answer", dead.name);
+    assert!(String::from_utf8_lossy(&planned.stdout).contains(&obstacle), "{planned:?}");
+
+    // In a folder with a local cluster, for somebody who has another one, too.
+    let home = tempfile::tempdir().unwrap();
+    for place in [".barque/kubeconfig", ".kube/config"].map(|place| home.path().join(place)) {
+        std::fs::create_dir(place.parent().unwrap()).unwrap();
+        std::fs::copy(cluster.kubeconfig(), place).unwrap();
+    }
+    let mut unsure = Command::new(env!("CARGO_BIN_EXE_barque"));
+    unsure.args(["master", "remove", &dead.name]).env_remove("KUBECONFIG").env("HOME", home.path());
+    let unsure = unsure.current_dir(home.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&unsure.stderr).contains("which cluster is meant"), "{unsure:?}");
+
+    let removed = with_kubeconfig(&cluster, &["master", "remove", &dead.name]);
     let told = String::from_utf8_lossy(&removed.stdout);
     assert!(told.contains("6 masters are left, of which 2 may fail"), "{removed:?}");
     cluster.kubectl(&["get", "configmap", "after"]).unwrap();

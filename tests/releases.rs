@@ -215,6 +215,12 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     replace(&cluster, follower(&cluster).pid);
     replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
     write(&cluster, "one");
+    for (command, words) in [("master remove master-1", "cannot remove masters"), ("keys replace", "upgrade")] {
+        let mut barque = Command::new(BARQUE);
+        let output = barque.args(command.split(' ')).arg("--kubeconfig").arg(cluster.kubeconfig()).output();
+        let output = output.expect("it runs");
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words), "{output:?}");
+    }
     let first = chain(&cluster);
     let leader = cluster.leader().expect("a leader").name;
     let steps = follow(Path::new(BARQUE), &cluster);

@@ -180,6 +180,9 @@ pub struct MasterRebuildArgs {
     /// Name of a master that is lost for good; once for each other master
     #[arg(long)]
     pub lost: Vec<String>,
+    /// Go on from this master even if the cluster was rebuilt or restored without it; all changes since are lost
+    #[arg(long)]
+    pub accept_older_data: bool,
     /// Only say what the cluster would go on with
     #[arg(long)]
     pub dry_run: bool,

@@ -40,7 +40,7 @@ then, still trust a server that has them: print new ones, and restart these pods
 
 /// Begins or finishes the replacement.
 pub async fn run(args: KeysReplaceArgs) -> Result<(), Error> {
-    let places = kubeconfig::places(args.options.kubeconfig);
+    let places = kubeconfig::certain_places(args.options.kubeconfig)?;
     let (client, trust) = kubeconfig::administrator(&places)?;
     let answer = if args.finish { finish(&client, &trust, args.dry_run).await? } else { begin(&client).await? };
     match args.options.output {
@@ -55,7 +55,13 @@ pub async fn run(args: KeysReplaceArgs) -> Result<(), Error> {
 pub async fn begin(client: &Client) -> Result<Value, Error> {
     let mut progress = Progress::new();
     progress.begin("giving new keys to all masters");
-    leader::ask(client, PATH, &json!({"finish": false}), DEADLINE).await?;
+    leader::ask(client, PATH, &json!({"finish": false}), DEADLINE).await.map_err(|error| match error {
+        Error::Client(error) if error.is_not_found() => Error::Upgrade(
+            "the leader runs a release that cannot replace keys: upgrade all masters first (barque upgrade check)"
+                .into(),
+        ),
+        error => error,
+    })?;
     progress.begin("waiting until all nodes use them");
     let end = Instant::now() + PATIENCE;
     loop {

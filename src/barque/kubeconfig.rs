@@ -72,12 +72,24 @@ pub fn replace(path: &Path, mut file: Kubeconfig) -> Result<(), Error> {
 /// Where to look for an administrator's kubeconfig: where the flag says, else in all files that the variable
 /// `KUBECONFIG` names, else in the folder of `barque up`, else where kubectl has its own.
 pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
-    let home = std::env::home_dir().map(|home| home.join(OF_KUBECTL));
-    places_of(
-        flag,
-        std::env::var_os("KUBECONFIG").as_deref(),
-        &[Some(DEFAULT.into()), home].map(Option::unwrap_or_default),
-    )
+    places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), &defaults())
+}
+
+/// As [`places`], for a command that cannot be undone: it does not choose between two clusters.
+pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    let named = places_of(flag.clone(), std::env::var_os("KUBECONFIG").as_deref(), &[]);
+    match defaults() {
+        [local, home] if named.is_empty() && local.exists() && home.exists() => Err(Error::Usage(format!(
+            "there are {} and {}: say with --kubeconfig which cluster is meant",
+            local.display(),
+            home.display()
+        ))),
+        _ => Ok(places(flag)),
+    }
+}
+
+fn defaults() -> [PathBuf; 2] {
+    [DEFAULT.into(), std::env::home_dir().map(|home| home.join(OF_KUBECTL)).unwrap_or_default()]
 }
 
 /// The first of `defaults` that is there counts if nothing is named.

@@ -1,6 +1,6 @@
 //! `barque master rebuild`: goes on with one master after the quorum is lost for good.
 
-use master::Rebuilt;
+use master::{RebuildRequest, Rebuilt};
 use serde_json::json;
 
 use crate::Error;
@@ -12,7 +12,8 @@ use crate::progress::Progress;
 pub async fn run(args: MasterRebuildArgs) -> Result<(), Error> {
     let options = config::read::<MasterFile>(&args.config)?.options()?;
     let mut progress = Progress::new();
-    let rebuilt = master::rebuild(&options, &args.lost, args.dry_run, &mut |phase| progress.begin(phase)).await?;
+    let request = RebuildRequest { lost: args.lost, accepts_older: args.accept_older_data, dry_run: args.dry_run };
+    let rebuilt = master::rebuild(&options, &request, &mut |phase| progress.begin(phase)).await?;
     progress.done();
     match args.output {
         Output::Json => println!("{}", json(&rebuilt, args.dry_run)),

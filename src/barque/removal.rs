@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Removes the master, or says what would happen.
 pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
     let MasterRemoveArgs { name, dry_run, untrusted, options } = args;
-    let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
+    let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
     let views = status::masters(&client).await;
     if let Some((old, address, _)) =
         views.iter().find(|(_, _, view)| view.as_ref().is_ok_and(|view| view["level"].is_null()))
@@ -38,6 +38,9 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
     let mut answer = ask(&json!(name), true).await?;
     if !dry_run {
         answer = ask(&answer["id"], false).await?;
+    }
+    if untrusted && dry_run {
+        answer["keyObstacles"] = json!(key_obstacles(&views, &name));
     }
     if untrusted && !dry_run {
         let removed = views.iter().find(|(_, _, view)| view.as_ref().is_ok_and(|view| view["id"] == answer["id"]));
@@ -59,9 +62,24 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
             if untrusted && !dry_run {
                 print!("\n{}", key_replacement::next_steps());
             }
+            for obstacle in answer["keyObstacles"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                println!("! The keys could not be replaced yet: {obstacle}.");
+            }
         }
     }
     Ok(())
+}
+
+/// What would keep the keys from being replaced once the master of this name is removed. The removal need not wait for that.
+fn key_obstacles(views: &[status::View], removed: &str) -> Vec<String> {
+    let silent =
+        views.iter().filter_map(|(name, _, view)| name.as_deref().filter(|name| *name != removed && view.is_err()));
+    let mut found: Vec<String> =
+        silent.map(|name| format!("master {name} does not answer; start it, or remove it")).collect();
+    if status::best(views).is_some_and(|view| view["replaces_keys"] == true) {
+        found.push("an earlier replacement is not finished (barque keys replace --finish)".to_owned());
+    }
+    found
 }
 
 /// Waits a moment for the end of a removed master: it learns from the others that it was removed, whom it no longer recognizes once

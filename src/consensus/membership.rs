@@ -70,6 +70,13 @@ fn next_voters(view: &View) -> Option<BTreeSet<u64>> {
     (wanted != *current && !harmful).then_some(wanted)
 }
 
+/// A dead learner whose place another master of its name has taken. Pure.
+fn replaced_learner(view: &View) -> Option<u64> {
+    let is_dead_learner = |id: &u64| !view.alive.contains(id) && !view.configs.iter().any(|voters| voters.contains(id));
+    let has_successor = |name: &String| view.caught_up.iter().any(|other| view.names.get(other) == Some(name));
+    view.names.iter().find(|(id, name)| is_dead_learner(id) && has_successor(name)).map(|(id, _)| *id)
+}
+
 /// How many more of these voters may fail; negative without a quorum.
 fn spare(view: &View, voters: &BTreeSet<u64>) -> i64 {
     let alive = voters.intersection(&view.alive).count();
@@ -199,8 +206,15 @@ pub async fn run(inner: Arc<Inner>) {
         }
         let seen = metrics.borrow().clone();
         let view = view(&inner, &seen);
+        // The next round takes it out.
+        if let Some(id) = replaced_learner(&view).filter(|id| !left_over(&inner).contains(id))
+            && let Err(error) = record_replaced(&inner, &view, &[id]).await
+        {
+            warn!(%error, "a dead learner is not replaced yet, retrying");
+        }
         if let Some(voters) = next_voters(&view) {
-            if let Err(error) = record_replaced(&inner, &view, &voters).await {
+            let replaced: Vec<u64> = view.configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect();
+            if let Err(error) = record_replaced(&inner, &view, &replaced).await {
                 warn!(%error, "a dead master is not replaced yet, retrying");
                 continue;
             }
@@ -214,9 +228,9 @@ pub async fn run(inner: Arc<Inner>) {
 }
 
 /// As the leader: records the masters whose place others take, before they lose their vote.
-async fn record_replaced(inner: &Inner, view: &View, voters: &BTreeSet<u64>) -> Result<(), Error> {
+async fn record_replaced(inner: &Inner, view: &View, replaced: &[u64]) -> Result<(), Error> {
     let tenure = inner.tenure().ok_or_else(|| Error::Unavailable("this master is not the leader".into()))?;
-    for id in view.configs.iter().flatten().filter(|id| !voters.contains(id)) {
+    for id in replaced {
         let (name, at_ms) = (view.names.get(id).map_or("", String::as_str), inner.time_ms.load(Ordering::SeqCst));
         replacement::record(&inner.raft, tenure.token, at_ms, (*id, name)).await?;
     }

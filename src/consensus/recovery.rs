@@ -18,9 +18,10 @@ use crate::{Error, Member, codec};
 const STEP_BYTES: usize = 8 << 20;
 /// By how much the revisions jump at least: more than a cluster gives in the time for which the state may be behind.
 const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-/// A later epoch begins with a later revision, even if its state is older: they grow by so many a second, which is more than a
-/// cluster gives, since the second [`REVISIONS_SINCE`].
-const REVISIONS_PER_SECOND: u64 = 10_000;
+/// A later epoch begins with a later revision, even if its state is older and no agent names one: they grow by so many a second
+/// since the second [`REVISIONS_SINCE`]. That makes up for a jump in 17 minutes, and stays below 2⁵³, the limit of numbers in
+/// JavaScript, for centuries.
+const REVISIONS_PER_SECOND: u64 = 1_000_000;
 const REVISIONS_SINCE: u64 = 1_600_000_000;
 
 /// A state that a cluster can go on from.
@@ -88,11 +89,11 @@ impl Remains {
     }
 
     /// Makes `storage` that of the only master of the cluster, which goes on from here. Its revisions begin far above all that
-    /// were ever given, and history ends there: whoever watches lists anew.
+    /// were ever given, and history ends there: whoever watches lists anew. `seen` is the highest one that anybody else knows of.
     ///
     /// # Errors
     /// [`Error::Storage`] when it cannot be written.
-    pub fn install(mut self, storage: &Storage, owner: &Owner, member: Member) -> Result<(), Error> {
+    pub fn install(mut self, storage: &Storage, owner: &Owner, member: Member, seen: u64) -> Result<(), Error> {
         let epoch = Epoch::of_cluster(&owner.cluster).number();
         let by_time = epoch.saturating_sub(REVISIONS_SINCE).saturating_mul(REVISIONS_PER_SECOND);
         // It may have been removed, which nobody else is left to know.
@@ -108,7 +109,7 @@ impl Remains {
             };
             self.state.apply(self.last.1, &Command::Transact(vec![forget]))?;
         }
-        self.state.go_on_from(by_time.max(self.state.revision().0 + REVISIONS_SKIPPED));
+        self.state.go_on_from(by_time.max(self.state.revision().0.max(seen).saturating_add(REVISIONS_SKIPPED)));
         let (term, index) = (self.last.0.max(self.voted) + 1, self.last.1 + 1);
         let last = LogId::new(CommittedLeaderId::new(term, owner.id), index);
         let alone = openraft::Membership::new(vec![BTreeSet::from([owner.id])], BTreeMap::from([(owner.id, member)]));
@@ -174,7 +175,7 @@ mod tests {
         let remains = Remains::read(&storage).unwrap();
         assert_eq!((remains.members.len(), remains.voters.len(), remains.unapplied, remains.last), (3, 3, 2, (3, 2)));
         let next = Owner { cluster: "c.9-x-1".into(), id: 1 };
-        remains.install(&storage, &next, member("a2")).unwrap();
+        remains.install(&storage, &next, member("a2"), 0).unwrap();
 
         storage.claim(&next).unwrap();
         let again = Remains::read(&storage).unwrap();
@@ -184,10 +185,27 @@ mod tests {
         );
         assert_eq!((again.state.len(), again.state.revision().0), (2, 2 + REVISIONS_SKIPPED));
         assert_eq!(again.state.compacted(), again.state.revision(), "every older watch has to list anew");
+    }
 
-        // An older state that is taken up later must not fall behind what was given since.
-        let later = Owner { cluster: format!("c.{}-y-1", REVISIONS_SINCE + 300_000), id: 1 };
-        again.install(&storage, &later, member("a2")).unwrap();
-        assert_eq!(Remains::read(&storage).unwrap().state.revision().0, 3_000_000_000);
+    #[test]
+    fn an_older_state_that_is_taken_up_later_falls_behind_no_revision_that_was_given() {
+        let folder = tempfile::tempdir().unwrap();
+        // A recovery so many seconds after the first one; returns the revision that it goes on from.
+        let recover = |second: u64, revision: u64, seen: u64| {
+            let storage = Storage::open(&folder.path().join(second.to_string())).unwrap();
+            let owner = Owner { cluster: format!("c.{}-x-1", 1_800_000_000 + second), id: 1 };
+            storage.claim(&owner).unwrap();
+            let mut remains = Remains::read(&storage).unwrap();
+            remains.state.go_on_from(revision);
+            remains.install(&storage, &owner, member("a"), seen).unwrap();
+            Remains::read(&storage).unwrap().state.revision().0
+        };
+        let restored = recover(0, 7, 0);
+        let rebuilt = recover(1, restored, 0);
+        assert_eq!(rebuilt, restored + REVISIONS_SKIPPED);
+        let at_once = recover(2, 7, rebuilt);
+        assert_eq!(at_once, rebuilt + REVISIONS_SKIPPED, "by the word of an agent");
+        let later = recover(3_600, 7, 0);
+        assert!(at_once < later && later < 1 << 53, "by the time: {at_once} {later}");
     }
 }

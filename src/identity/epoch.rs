@@ -23,7 +23,7 @@ pub struct Epoch {
     /// The second at which it began; 0 for the first one.
     number: u64,
     mark: String,
-    /// The second of the newest change in the state that it went on from.
+    /// The second until which the state that it went on from is complete.
     state_of: u64,
 }
 
@@ -34,7 +34,7 @@ impl Epoch {
         id.split_once('.').and_then(|(_, epoch)| epoch.parse().ok()).unwrap_or_default()
     }
 
-    /// The epoch that begins now, with a state whose newest change was made at the second `state_of`.
+    /// The epoch that begins now, with a state that is complete until the second `state_of`.
     pub fn next(&self, now: Timestamp, state_of: u64) -> Self {
         let second = u64::try_from(now.as_second()).unwrap_or(0);
         Self { number: second.max(self.number + 1), mark: base::random::suffix(MARK_CHARS), state_of }

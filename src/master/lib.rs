@@ -46,7 +46,7 @@ pub use consensus::backup as consensus_backup;
 pub use consensus::{Member, Timers};
 pub use error::Error;
 pub use objects::allocation::Network;
-pub use rebuild::{Rebuilt, rebuild};
+pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::restore;
 pub use state::level::known as known_level;

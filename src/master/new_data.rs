@@ -12,6 +12,7 @@ use state::{State, Stored};
 use storage::{Owner, Storage};
 
 use crate::record::{DATA, NEW_DATA, Record};
+use crate::survivors::Hearsay;
 use crate::{Error, Options, record};
 
 /// The new data. They are removed again unless they take over.
@@ -28,11 +29,23 @@ pub struct NewData {
 /// When the last change was made. The log's time alone can be hours behind after an outage; agents renew their Leases every few
 /// seconds.
 pub fn newest_change_ms(state: &State) -> u64 {
-    let renewed = |lease: &Arc<Stored>| lease.to_value().ok()?["spec"]["renewTime"].as_str()?.parse::<Timestamp>().ok();
-    let newest = state.list(&"leases.coordination.k8s.io".into()).filter_map(renewed).max();
     // A node's clock may be wrong.
-    let newest = newest.map_or(0, |at| u64::try_from(at.min(base::clock::now()).as_millisecond()).unwrap_or(0));
-    newest.max(state.time_ms())
+    let newest = renewals(state).into_iter().max().map(|at| at.min(base::clock::now()));
+    newest.map_or(0, |at| u64::try_from(at.as_millisecond()).unwrap_or(0)).max(state.time_ms())
+}
+
+/// When each node has last renewed its Lease, by its own clock.
+fn renewals(state: &State) -> Vec<Timestamp> {
+    let renewed = |lease: &Arc<Stored>| lease.to_value().ok()?["spec"]["renewTime"].as_str()?.parse().ok();
+    state.list_in(&"leases.coordination.k8s.io".into(), "kube-node-lease").filter_map(renewed).collect()
+}
+
+/// The second until which a state certainly has all pods, if it was taken at the time `taken` or before. Agents stop older pods that
+/// it lacks, so this errs on the early side, whichever clock is ahead. Pure.
+fn complete_until(mut renewals: Vec<Timestamp>, taken: Timestamp) -> u64 {
+    renewals.sort();
+    let median = renewals.get(renewals.len().saturating_sub(1) / 2);
+    median.map_or(0, |at| u64::try_from(taken.min(*at).as_second()).unwrap_or(0))
 }
 
 /// A folder that is removed unless it is kept.
@@ -72,24 +85,25 @@ impl NewData {
         &self.storage
     }
 
-    /// Makes the master the only one of its cluster, with this state, in an epoch after that of the record and after `seen`.
+    /// Makes the master the only one of its cluster, with this state, which was taken at the time `taken` or before. Its epoch
+    /// comes after that of the record and after all that agents have seen.
     pub fn take_over(
         self,
         options: &Options,
-        remains: Remains,
-        seen: &Epoch,
+        (remains, taken): (Remains, Timestamp),
+        seen: &Hearsay,
         record: &mut Record,
     ) -> Result<(), Error> {
         let own = Epoch::of_cluster(&record.cluster);
-        let newest = if seen.is_after(&own) { seen } else { &own };
-        let cluster =
-            newest.next(base::clock::now(), newest_change_ms(&remains.state) / 1000).id_of_cluster(&record.cluster);
+        let newest = if seen.epoch.is_after(&own) { &seen.epoch } else { &own };
+        let epoch = newest.next(base::clock::now(), complete_until(renewals(&remains.state), taken));
+        let cluster = epoch.id_of_cluster(&record.cluster);
         let member = Member {
             name: options.name.clone(),
             peer: options.peers.advertise.clone(),
             api: format!("https://{}", options.api.advertise),
         };
-        remains.install(&self.storage, &Owner { cluster: cluster.clone(), id: record.id }, member)?;
+        remains.install(&self.storage, &Owner { cluster: cluster.clone(), id: record.id }, member, seen.revision)?;
         let Self { storage, mut folder, _original, _turn } = self;
         drop(storage);
         folder.kept = true;
@@ -120,6 +134,22 @@ impl Folder {
                 Err(Error::Replacement { place: path, reason: format!("it cannot be removed: {error}") })
             }
             _ => Ok(Self { path, kept: false }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_is_ahead_makes_no_state_younger() {
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        for (renewals, taken, expected) in
+            [(&[100, 9_000, 98][..], 5_000, 100), (&[9_000, 100], 5_000, 100), (&[9_000], 101, 101), (&[], 101, 0)]
+        {
+            let found = complete_until(renewals.iter().copied().map(at).collect(), at(taken));
+            assert_eq!(found, expected, "{renewals:?}");
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{Member, Remains};
+use identity::Epoch;
 use jiff::Timestamp;
 use storage::Storage;
 
@@ -30,16 +31,25 @@ pub struct Rebuilt {
     pub agents: (usize, usize),
 }
 
-/// Makes the master in this folder the only one of its cluster. `lost` names all the others; `dry_run` only says what would
-/// be left. `progress` is told what is being done.
+/// What an administrator asks for.
+#[derive(Debug, Clone, Default)]
+pub struct RebuildRequest {
+    /// The names of all other masters.
+    pub lost: Vec<String>,
+    /// Whether to go on from this master even if the cluster was rebuilt or restored without it.
+    pub accepts_older: bool,
+    /// Whether only to say what would be left.
+    pub dry_run: bool,
+}
+
+/// Makes the master in this folder the only one of its cluster. `progress` is told what is being done.
 ///
 /// # Errors
 /// [`Error::Refused`] with the reason when another master answers or is not named as lost; otherwise why the folder cannot be
 /// read or written. Nothing has changed then.
 pub async fn rebuild(
     options: &Options,
-    lost: &[String],
-    dry_run: bool,
+    request: &RebuildRequest,
     progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Rebuilt, Error> {
     let dir = options.dir.as_path();
@@ -52,7 +62,7 @@ pub async fn rebuild(
     progress("reading the copy");
     let remains = Remains::read(new.storage())?;
     let known = remains.members.get(&record.id).cloned();
-    check_lost(&remains.members, record.id, lost)?;
+    check_lost(&remains.members, record.id, &request.lost)?;
     progress("asking the other masters");
     let answering = survivors::masters(&authority, record.id, &remains.members, &options.other_masters).await?;
     check_silence(&answering, remains.voters.len())?;
@@ -63,6 +73,13 @@ pub async fn rebuild(
         return Err(Error::Refused(format!(
             "the node {node} is in contact with the master {master}: a part of the cluster lives on there. Start this master as \
              usual, and see that the masters reach each other"
+        )));
+    }
+    let is_older = hearsay.epoch.is_after(&Epoch::of_cluster(&record.cluster));
+    if let Some(began) = hearsay.epoch.began().filter(|_| is_older && !request.accepts_older) {
+        return Err(Error::Refused(format!(
+            "the cluster was rebuilt or restored without this master at {began}, and all changes since would be lost: start a master \
+             of that time or later, or restore one of their backups. If none is left, add --accept-older-data"
         )));
     }
     let rebuilt = Rebuilt {
@@ -76,9 +93,9 @@ pub async fn rebuild(
         objects: remains.state.len(),
         agents: (hearsay.asked, hearsay.silent),
     };
-    if !dry_run {
+    if !request.dry_run {
         progress("writing the new data");
-        new.take_over(options, remains, &hearsay.epoch, &mut record)?;
+        new.take_over(options, (remains, base::clock::now()), &hearsay, &mut record)?;
     }
     Ok(rebuilt)
 }
@@ -117,8 +134,8 @@ fn check_silence(answering: &[String], voters: usize) -> Result<(), Error> {
             "{names} can be reached: with this master that is a majority of {voters}. Start this one as usual, and nothing is lost"
         ))),
         _ => Err(Error::Refused(format!(
-            "{names} can be reached, and may have changes that this master lacks: stop it, compare what `--dry-run` says of the last \
-             change there and here, and rebuild from the later one"
+            "{names} can be reached, and may have changes that this master lacks: stop it, compare the term and then the entry that \
+             `--dry-run` names there and here, and rebuild from the later one"
         ))),
     }
 }

@@ -52,13 +52,17 @@ pub async fn restore(
         progress("writing the data");
         let new = NewData::empty(dir)?;
         authority.save(&dir.join(record::AUTHORITY))?;
-        let cluster = head.cluster.clone();
+        // Masters that come back call this address by the id that they know. Only under that id they hear that they were given up.
+        let former = remains.members.iter().find(|(_, member)| member.peer == options.peers.advertise);
+        let (id, cluster) = (former.map_or(id, |(id, _)| *id), head.cluster.clone());
         let mut record =
             Record { version: 1, cluster, id, founder: false, begun: true, replaced: false, removed: false };
         if dir.join(record::FILE).exists() {
             return Err(Error::Refused(format!("{} holds a master since a moment ago", dir.display())));
         }
-        new.take_over(options, remains, &hearsay.epoch, &mut record)?;
+        let now = base::clock::now();
+        let taken = head.made.parse().map_or(now, |made| now.min(made));
+        new.take_over(options, (remains, taken), &hearsay, &mut record)?;
     }
     Ok(head)
 }

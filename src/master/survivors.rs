@@ -69,6 +69,8 @@ pub struct Hearsay {
     pub heard: Option<(String, String)>,
     /// The newest epoch that any of them has seen.
     pub epoch: Epoch,
+    /// The highest revision that any of them has seen.
+    pub revision: u64,
 }
 
 /// Asks the agents of all nodes in `state` whether they are in contact with another master than that at `own`.
@@ -102,6 +104,9 @@ async fn ask(tls: &Arc<ClientConfig>, nodes: Vec<Value>, own: &str) -> Hearsay {
             continue;
         };
         hearsay.asked += 1;
+        // Clients read revisions as signed numbers: one near their limit is nothing that a cluster gave.
+        let revision = answer["revision"].as_u64().filter(|revision| *revision < 1 << 62);
+        hearsay.revision = hearsay.revision.max(revision.unwrap_or(0));
         // Text is always an epoch.
         let seen: Epoch = answer["epoch"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default();
         if seen.is_after(&hearsay.epoch) {

@@ -7,14 +7,18 @@ use std::time::Duration;
 use chaos::Cluster;
 use serde_json::{Value, json};
 
-use crate::masters::{BARQUE, ask, config, kill, run, wait};
+use crate::masters::{BARQUE, ask, config, configure_backups, kill, make_backup, run, wait};
 use crate::{barque, done, refusal};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A pod that runs for as long as nobody stops it.
-fn start_pod(cluster: &Cluster, name: &str) {
+fn create_pod(cluster: &Cluster, name: &str) {
     cluster.kubectl(&["run", name, "--image=any", r#"--overrides={"spec": {"nodeName": "node-1"}}"#]).expect("a pod");
+}
+
+fn start_pod(cluster: &Cluster, name: &str) {
+    create_pod(cluster, name);
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=30s", "pod", name]).expect("it runs");
 }
 
@@ -66,11 +70,8 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let others = refusal(&restore(&changed, &keys));
     assert!(others.contains("the cluster lives: a master at 127."), "{others}");
 
-    // Nothing of any master is left, and what is damaged or another cluster's brings nothing back.
-    for master in &masters[1..] {
-        kill(cluster, master);
-        std::fs::remove_dir_all(cluster.dir().join(&master.name)).unwrap();
-    }
+    // No master is left, and what is damaged or another cluster's brings nothing back.
+    masters[1..].iter().for_each(|master| kill(cluster, master));
     let whole = std::fs::read(&backup).unwrap();
     let cut = aside.path().join("cut");
     std::fs::write(&cut, &whole[..whole.len() / 2]).unwrap();
@@ -97,16 +98,33 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let status = wait(&first, "/barque/v1/status", "the node returns, with a pod that is not known", |status| {
         status["nodes"][0]["ready"] == true && unknown(status)
     });
-    let status = status.await;
+    let revision = status.await["revision"].as_u64().unwrap();
+
+    // Once more, as after a mistake: no revision is given twice.
+    running.kill();
+    empty();
+    done(&restore(&backup, &keys));
+    let mut running = run(cluster, "master-1");
+    let status = wait(&first, "/barque/v1/status", "the node returns again", unknown).await;
+    assert!(status["revision"].as_u64().unwrap() > revision + 999_000_000, "{revision} {status}");
     assert!(!status["nodes"][0]["unknown_pods"].as_str().unwrap().contains("older"), "{status}");
     let secret = ask(&first, "/api/v1/namespaces/default/secrets/s").await.expect("it is back");
     assert_eq!(secret["data"]["word"], "aHVudGVyMg==");
     let older = ask(&first, "/api/v1/namespaces/default/pods/older").await.expect("it is back");
     assert_eq!(older["status"]["containerStatuses"][0]["restartCount"], 0, "it ran on: {older}");
 
-    // The others join anew, and an administrator has the rest stopped.
+    // The others were only switched off. They end when they come back.
+    for (name, mut old) in ["master-2", "master-3"].map(|name| (name, run(cluster, name))) {
+        old.ends_as_removed().await;
+        std::fs::remove_dir_all(cluster.dir().join(name)).unwrap();
+    }
+
+    // They join anew. A pod waits for the one of its name that is not known, until an administrator has that stopped.
     running.kill();
     cluster.up().unwrap();
+    create_pod(cluster, "younger");
+    start_pod(cluster, "later");
+    assert_eq!(cluster.kubectl(&["get", "pod", "younger", "-o", "jsonpath={.status.startTime}"]).unwrap(), "");
     let message = status["nodes"][0]["unknown_pods"].as_str().and_then(|text| text.split_once("annotate node node-1 "));
     let (_, stop) = message.expect("it says how to stop them");
     cluster.kubectl(&["annotate", "node", "node-1", stop]).unwrap();
@@ -115,7 +133,7 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
         Ok((!status.contains("younger") && !status.contains("stop-unknown-pods")).then_some(()))
     });
     gone.unwrap();
-    cluster.kubectl(&["get", "pod", "older"]).unwrap();
+    cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=30s", "pod", "older", "younger"]).unwrap();
 }
 
 /// Copies a backup with another head.
@@ -142,17 +160,10 @@ pub async fn backups_leave_the_machine_and_are_never_stale(cluster: &Cluster) {
     assert!(warns());
     let masters = cluster.masters().unwrap();
     kill(cluster, &masters[0]);
-    let path = config(cluster, "master-1");
-    let mut file: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    file["backups"] = json!({"copyTo": share.path(), "everyMinutes": 0});
-    std::fs::write(&path, file.to_string()).unwrap();
+    configure_backups(cluster, "master-1", json!({"copyTo": share.path(), "everyMinutes": 0}));
     let (_running, first) = (run(cluster, "master-1"), cluster.master_client("master-1").unwrap());
     wait(&first, "/api/v1/namespaces", "it is back", |_| true).await;
-    let make = async || {
-        let call = client::Call::new(http::Method::POST, "/barque/v1/backups").deadline(PATIENCE);
-        first.request_to(&first.endpoints().current(), call).await.unwrap().json("a backup")
-    };
-    let made = make().await.unwrap();
+    let made = make_backup(&first).await.unwrap();
     wait(&first, "/barque/v1/status", "a copy", |status| status["backups"]["elsewhere"].is_string()).await;
     master::backups::verify(&share.path().join(made["name"].as_str().unwrap()), None).unwrap();
     assert!(!warns());
@@ -162,6 +173,6 @@ pub async fn backups_leave_the_machine_and_are_never_stale(cluster: &Cluster) {
     let before = losses();
     masters[1..].iter().for_each(|master| kill(cluster, master));
     cluster.wait("the lost quorum in its log", PATIENCE, || Ok((losses() > before).then_some(()))).unwrap();
-    let refused = make().await.unwrap_err().to_string();
+    let refused = make_backup(&first).await.unwrap_err().to_string();
     assert!(refused.contains("may be out of date"), "{refused}");
 }

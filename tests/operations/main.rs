@@ -2,6 +2,8 @@
 
 #[cfg(test)]
 mod backup;
+#[cfg(test)]
+mod backup_disks;
 mod masters;
 #[cfg(test)]
 mod rebuild;

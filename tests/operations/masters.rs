@@ -33,6 +33,16 @@ impl Running {
         self.0.kill().expect("it runs");
         self.0.wait().expect("it ends");
     }
+
+    /// Waits until it has ended as one that is no member any longer.
+    pub async fn ends_as_removed(&mut self) {
+        let end = tokio::time::Instant::now() + PATIENCE;
+        while self.0.try_wait().expect("its state").is_none() {
+            assert!(tokio::time::Instant::now() < end, "a master that was given up runs on");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(self.0.wait().expect("it has ended").code(), Some(3));
+    }
 }
 
 impl Drop for Running {
@@ -45,10 +55,36 @@ impl Drop for Running {
 
 /// Runs a master as its service would.
 pub fn run(cluster: &Cluster, master: &str) -> Running {
-    let log = std::fs::File::options().append(true).open(cluster.dir().join(master).join("log")).expect("its log");
-    let mut command = Command::new(BARQUE);
-    command.args(["master", "--config"]).arg(config(cluster, master)).stdout(Stdio::null()).stderr(log);
-    Running(command.spawn().expect("the program"))
+    spawn(cluster, master, Command::new(BARQUE).args(["master", "--config"]).arg(config(cluster, master)))
+}
+
+/// Runs a command in the place of a master or node, with its log.
+pub fn spawn(cluster: &Cluster, name: &str, command: &mut Command) -> Running {
+    let log = std::fs::File::options().append(true).open(cluster.dir().join(name).join("log")).expect("its log");
+    Running(command.stdout(Stdio::null()).stderr(log).spawn().expect("the program"))
+}
+
+/// A shell that runs `script` while a copy of a master's folder on a disk of 400 MiB stands in its place. It has the program in `$0`,
+/// the configuration in `$1` and the folder in `$folder`.
+pub fn on_small_disk(cluster: &Cluster, master: &str, script: &str) -> Command {
+    let mount = r#"folder=$(dirname "$1"); cd "$folder" && mount -t tmpfs -o size=400m small "$folder" && cp -a . "$folder" && cd / || exit"#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", &format!("{mount}\n{script}"), BARQUE]).arg(config(cluster, master));
+    command
+}
+
+/// Sets the part `backups` in the configuration of a master.
+pub fn configure_backups(cluster: &Cluster, master: &str, backups: Value) {
+    let path = config(cluster, master);
+    let mut file: Value = serde_json::from_slice(&std::fs::read(&path).expect("a file")).expect("JSON");
+    file["backups"] = backups;
+    std::fs::write(&path, file.to_string()).expect("a file");
+}
+
+/// Has one master make a backup.
+pub async fn make_backup(client: &Client) -> Result<Value, client::Error> {
+    let call = Call::new(http::Method::POST, "/barque/v1/backups").deadline(PATIENCE);
+    client.request_to(&client.endpoints().current(), call).await?.json("a backup")
 }
 
 /// One answer of one master; text where it is no JSON.

@@ -5,15 +5,39 @@ use std::time::Duration;
 
 use chaos::Cluster;
 use client::Call;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::masters::{BARQUE, ask, config, kill, run, wait};
+use crate::masters::{BARQUE, ask, config, kill, on_small_disk, run, spawn, wait};
 use crate::refusal;
 
 fn rebuild(cluster: &Cluster, arguments: &[&str]) -> Output {
     let command = ["master", "rebuild", "--config"];
     let output = Command::new(BARQUE).args(command).arg(config(cluster, "master-1")).args(arguments).output();
     output.expect("the program")
+}
+
+/// It is refused with the reason, and harms nothing: with more room the same command works.
+fn rebuild_on_a_full_disk(cluster: &Cluster) {
+    let script = r#"set -- "$0" master rebuild --config "$1" --lost master-2 --lost master-3
+        cat /dev/zero > "$folder/filler" 2> /dev/null
+        ! "$@" && rm "$folder/filler" && "$@""#;
+    let output = on_small_disk(cluster, "master-1", script).output().expect("a shell");
+    assert!(crate::done(&output).contains("goes on with master"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
+}
+
+/// An agent that restarts while only masters answer that were given up knows that they were.
+fn an_agent_remembers_the_epoch(cluster: &Cluster, agent: i32) -> crate::masters::Running {
+    let line = std::fs::read_to_string(format!("/proc/{agent}/cmdline")).expect("it runs");
+    cluster.signal(agent, Signal::SIGKILL).expect("it runs");
+    cluster.ended(agent).expect("it ends");
+    let log = cluster.dir().join("node-1/log");
+    std::fs::write(&log, "").expect("its log");
+    let running = spawn(cluster, "node-1", Command::new(BARQUE).args(line.split_terminator('\0').skip(1)));
+    let refuses = || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("before it was rebuilt or restored"));
+    cluster.wait("its refusal", Duration::from_secs(30), || Ok(refuses().then_some(()))).expect("it remembers");
+    running
 }
 
 fn nodes_are_ready(status: &Value) -> bool {
@@ -26,7 +50,7 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
     let others = ["--lost", "master-2", "--lost", "master-3"];
     assert!(refusal(&rebuild(cluster, &others)).contains("in use by another process"));
 
-    let masters = cluster.masters().unwrap();
+    let (masters, nodes) = (cluster.masters().unwrap(), cluster.nodes().unwrap());
     kill(cluster, &masters[0]);
     let alive = refusal(&rebuild(cluster, &others));
     assert!(alive.contains("master-2, master-3 can be reached") && alive.contains("majority of 3"), "{alive}");
@@ -38,6 +62,7 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
     let shown = String::from_utf8_lossy(&planned.stdout);
     assert!(planned.status.success() && shown.contains("Nothing was changed"), "{planned:?}");
 
+    rebuild_on_a_full_disk(cluster);
     let done = rebuild(cluster, &[&others[..], &["-o", "json"]].concat());
     let done: Value = serde_json::from_slice(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
     assert_eq!(done["agents"]["asked"], 2, "{done}");
@@ -59,23 +84,32 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
 
     // The others return while the survivor is off. They lead each other, and nobody follows them.
     first.kill();
+    let older = |flags: &[&str]| {
+        let mut command = Command::new(BARQUE);
+        command.args(["master", "rebuild", "--lost", "master-1", "--lost", "master-3", "--dry-run", "--config"]);
+        command.arg(config(cluster, "master-2")).args(flags).output().unwrap()
+    };
+    assert!(refusal(&older(&[])).contains("all changes since would be lost"));
+    assert!(crate::done(&older(&["--accept-older-data"])).contains("would go on"));
     let (mut second, mut third) = (run(cluster, "master-2"), run(cluster, "master-3"));
     let returned = cluster.master_client("master-2").unwrap();
     wait(&returned, "/barque/v1/status", "they have a leader", |status| status["quorum"] == true).await;
     let refusals = |metrics: &Value| metrics.as_str().is_some_and(|text| text.contains("code=\"421\""));
     wait(&returned, "/metrics", "the agent turns away from them", refusals).await;
     assert!(ask(&gateway, kept).await.is_none(), "the gateway leads to none of them");
+    let mut agent = an_agent_remembers_the_epoch(cluster, nodes[0].pid);
 
     // Once it is back they end, and can join as new ones.
     let mut first = run(cluster, "master-1");
     for old in [&mut second, &mut third] {
-        assert_eq!(old.0.wait().unwrap().code(), Some(3));
+        old.ends_as_removed().await;
     }
     wait(&survivor, "/barque/v1/status", "its node returns again", nodes_are_ready).await;
     for name in ["master-2", "master-3"] {
         std::fs::remove_dir_all(cluster.dir().join(name)).unwrap();
     }
     first.kill();
+    agent.kill();
     cluster.up().unwrap();
     let status = cluster.status().unwrap();
     assert_eq!(status["tolerates"], 1, "{status}");

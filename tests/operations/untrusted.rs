@@ -1,5 +1,6 @@
 //! A master is removed whose disk others may have: afterwards nothing on that disk is of any use.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -8,10 +9,11 @@ use chaos::Cluster;
 use client::{Call, Client, Endpoints, Kubeconfig};
 use identity::{Authority, Credential, JoinToken, ReloadableCert, names, tls};
 use nix::sys::signal::Signal;
+use objects::sealing;
 use serde_json::Value;
 
 use crate::done;
-use crate::masters::{BARQUE, ask, kill, run, wait};
+use crate::masters::{BARQUE, ask, kill, make_backup, run, wait};
 
 const SECRET: &str = "/api/v1/namespaces/default/secrets/kept";
 
@@ -60,6 +62,19 @@ async fn answers_with(client: &Client, token: &str) -> u16 {
     client.request_to(&client.endpoints().current(), call).await.expect("an answer").status.as_u16()
 }
 
+/// The numbers of the data keys that these authorities open, and of those that seal a Secret.
+async fn data_keys(cluster: &Cluster, authority: &Authority) -> [BTreeSet<u32>; 2] {
+    let made = make_backup(&cluster.master_client("master-1").expect("a client")).await.expect("a backup");
+    let path = cluster.dir().join("master-1/backups").join(made["name"].as_str().expect("a name"));
+    let (_, remains) = master::backups::read(&path, None).expect("a backup");
+    let keys = authority.data_keys().expect("sound authorities");
+    let opened = remains.state.list(&sealing::DATA_KEYS.into()).filter_map(|stored| {
+        sealing::number_of(&stored.key).filter(|number| keys.sealed_anew(*number, &stored.object, &keys).is_ok())
+    });
+    let in_use = remains.state.list(&"secrets".into()).map(|stored| stored.object.sealed().expect("it is sealed").0);
+    [opened.collect(), in_use.collect()]
+}
+
 pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     cluster.kubectl(&["create", "secret", "generic", "kept", "--from-literal=a=hunter2"]).unwrap();
     let token = cluster.kubectl(&["create", "token", "default"]).unwrap().trim().to_owned();
@@ -67,6 +82,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let thief = client(cluster, &stolen, Some(stolen.administrator("thief").unwrap()));
     assert!(ask(&thief, SECRET).await.is_some() && passes_for_a_master(cluster, &stolen).await, "so far it is of use");
     assert_eq!(answers_with(&client(cluster, &stolen, None), &token).await, 403);
+    let [known, in_use] = data_keys(cluster, &stolen).await;
+    assert!(!in_use.is_empty() && in_use.is_subset(&known), "{in_use:?} {known:?}");
     let old = cluster.dir().join("kubeconfig.old");
     std::fs::copy(cluster.kubeconfig(), &old).unwrap();
 
@@ -99,6 +116,16 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let trusting = client(cluster, &newest, Some(stolen.administrator("thief").unwrap()));
     assert!(ask(&trusting, SECRET).await.is_none(), "certificates made with the old keys are refused");
     assert_eq!(answers_with(&client(cluster, &newest, None), &token).await, 401, "and so are tokens");
+    let end = tokio::time::Instant::now() + Duration::from_secs(30);
+    loop {
+        let [opened, in_use] = data_keys(cluster, &stolen).await;
+        assert!(opened.is_empty(), "all keys are sealed anew: {opened:?}");
+        if in_use.is_disjoint(&known) {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < end, "Secrets keep a key that the thief knows: {in_use:?}");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
 
     // Every Secret opens, on masters that start anew as well.
     for master in cluster.masters().unwrap() {

@@ -50,7 +50,7 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
 }
 
 async fn finish(options: AdministratorOptions) -> Result<(), Error> {
-    let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
+    let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
     let (cluster, own) = (look(&client).await?, own());
     if cluster.level > own.level {
         return Err(Error::Upgrade(cluster.obstacles(&own).join(" ")));
@@ -102,14 +102,16 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         });
     }
     masters.sort_by(|one, other| one.name.cmp(&other.name));
-    let nodes = client.list("/api/v1/nodes").await?;
+    let quorum = best["quorum"] == true;
+    // Without one nodes cannot be listed, and only the masters matter.
+    let nodes = if quorum { client.list("/api/v1/nodes").await? } else { Value::Null };
     let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice).iter().map(|node| Node {
         name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
         version: barque_version(&node["status"]["nodeInfo"]["kubeletVersion"]).unwrap_or_default(),
         ready: objects::conditions::is_true(&node["status"], "Ready"),
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
-    Ok(Cluster { level, quorum: best["quorum"] == true, masters, nodes: nodes.collect() })
+    Ok(Cluster { level, quorum, masters, nodes: nodes.collect() })
 }
 
 /// What a master runs. Releases that do not name their level know the first one only.

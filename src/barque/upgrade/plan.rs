@@ -86,10 +86,14 @@ impl Cluster {
         if let Some(master) = self.masters_left(release).first() {
             return Step::Master(master.name.clone());
         }
-        if let Some(node) = self.nodes_left(release).first() {
-            return Step::Node(node.name.clone());
+        // Nodes that are away hold up nothing: agents do not depend on the level.
+        let nodes = self.nodes_left(release);
+        let is_raised = self.level >= release.level;
+        match nodes.iter().find(|node| node.ready).or(nodes.first().filter(|_| is_raised)) {
+            Some(node) => Step::Node(node.name.clone()),
+            None if is_raised => Step::Done,
+            None => Step::Finish,
         }
-        if self.level < release.level { Step::Finish } else { Step::Done }
     }
 
     /// Why no master may be restarted now, or none with `release` at all.
@@ -163,6 +167,18 @@ mod tests {
         assert_eq!(finished.next(&two), Step::Done);
         // The way back is the same way.
         assert_eq!(cluster(["2", "1", "2"], ["1", "1"]).next(&release("1", 1)), Step::Master("m3".into()));
+    }
+
+    #[test]
+    fn a_node_that_is_away_comes_last() {
+        let next = |level, nodes| {
+            let mut cluster = Cluster { level, ..cluster(["2", "2", "2"], nodes) };
+            cluster.nodes[0].ready = false;
+            cluster.next(&release("2", 2))
+        };
+        assert_eq!(next(1, ["1", "1"]), Step::Node("n2".into()));
+        assert_eq!(next(1, ["1", "2"]), Step::Finish);
+        assert_eq!(next(2, ["1", "2"]), Step::Node("n1".into()));
     }
 
     #[test]

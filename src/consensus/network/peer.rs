@@ -200,7 +200,7 @@ impl Peer {
             disk_pressure: AtomicBool::default(),
             current_address: watch::channel(address.clone()).0,
         });
-        let running = run(caller, id, Arc::clone(&shared));
+        let running = run(caller, id, address.clone(), Arc::clone(&shared));
         let stop = scope.stopping();
         base::task::spawn("peer", async move {
             // Ends with the scope.
@@ -282,8 +282,8 @@ impl Drop for PendingResponse {
     }
 }
 
-/// Connects again and again. Logs each change, not each attempt.
-async fn run(caller: Arc<Caller>, id: u64, shared: Arc<Shared>) {
+/// Connects again and again. Logs each change, not each attempt. `in_log` is the address that the log has.
+async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) {
     let mut current_address = shared.current_address.subscribe();
     let mut last_failure = String::new();
     loop {
@@ -306,6 +306,15 @@ async fn run(caller: Arc<Caller>, id: u64, shared: Arc<Shared>) {
         if failure != last_failure {
             info!(peer = id, %address, "{failure}");
             last_failure = failure;
+        }
+        // A master that has gone back to its address in the log announces nothing.
+        if address != in_log {
+            tokio::select! {
+                connected = timeout(CONNECT_DEADLINE, connect(&caller, id, &in_log)) => if matches!(connected, Ok(Ok(_))) {
+                    shared.current_address.send_replace(in_log.clone());
+                },
+                Ok(()) = current_address.changed() => continue,
+            }
         }
         tokio::time::sleep(RECONNECT_EVERY).await;
     }

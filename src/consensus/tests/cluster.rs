@@ -45,7 +45,7 @@ pub struct Cluster {
 pub struct Node {
     pub id: u64,
     dir: PathBuf,
-    address: SocketAddr,
+    pub address: SocketAddr,
     running: Option<Running>,
     pub fatal: Arc<Mutex<Vec<String>>>,
 }

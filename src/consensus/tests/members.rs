@@ -146,6 +146,41 @@ fn masters_that_all_moved_find_each_other_where_they_are_told_to_look() {
 }
 
 #[test]
+fn a_master_that_goes_back_to_its_address_is_found_there() {
+    let mut cluster = Cluster::new(5);
+    let [stays, moves, ..] = cluster.followers()[..] else { panic!("four followers") };
+    (0..5).filter(|position| *position != stays).for_each(|position| cluster.nodes[position].kill());
+    let (id, address) = (cluster.nodes[moves].id, cluster.nodes[moves].address);
+    // Without a leader the log keeps its address.
+    cluster.start_elsewhere(moves);
+    wait_until("the other one calls it at the new address", || {
+        let members = cluster.nodes[stays].live().consensus.status().members;
+        members.iter().any(|member| member.id == id && member.moved_to.is_some())
+    });
+    cluster.nodes[moves].kill();
+    cluster.nodes[moves].address = address;
+    cluster.start(moves);
+    wait_until("it is called at the old address", || is_found(&cluster, moves));
+}
+
+#[test]
+fn a_dead_learner_is_replaced_by_one_of_its_name() {
+    let mut cluster = Cluster::new(1);
+    let dead = cluster.join();
+    let name = cluster.nodes[dead].member().name;
+    cluster.nodes[dead].kill();
+    let new = cluster.add();
+    let (id, member) = (cluster.nodes[new].id, Member { name, ..cluster.nodes[new].member() });
+    wait_until("it is added", || {
+        let member = member.clone();
+        cluster.nodes[0].block_on(|node| async move { node.add_member(id, member).await.is_ok() })
+    });
+    wait_until("the dead one is no member", || {
+        cluster.nodes[0].live().consensus.status().members.iter().map(|member| member.id).eq([1, id])
+    });
+}
+
+#[test]
 fn a_master_alone_may_move() {
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].kill();

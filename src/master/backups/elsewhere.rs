@@ -4,13 +4,15 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::process::Command;
-use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
-use super::{files, maker};
+use super::{files, maker, plan};
 
 /// How the name of a copy ends until it is whole.
 const PART: &str = ".part";
@@ -32,45 +34,55 @@ impl Elsewhere {
         self.folder.is_none() && self.hook.is_none()
     }
 
-    /// Copies a backup, and removes older copies of the same master beyond `most`. `turn` is held until the copy has ended, also
-    /// when this has given up.
+    /// Copies a backup, and removes older copies of the same master beyond `most`. `turn` is held until the copy into the folder has
+    /// ended, also when this has given up. Folder and hook do not depend on each other.
     ///
     /// # Errors
     /// What is in the way, and where.
-    pub async fn send(&self, backup: &Path, most: usize, turn: OwnedMutexGuard<()>) -> Result<(), String> {
-        if let Some(folder) = &self.folder {
-            let failed = |reason: &dyn std::fmt::Display| format!("copying it to {}: {reason}", folder.display());
-            let (from, to, (done, copied)) = (backup.to_owned(), folder.clone(), oneshot::channel());
-            // A thread of its own: one that hangs on a dead server must not keep the process from ending.
-            let copying = move || {
-                // The receiver may have given up.
-                let _ = done.send(copy(&from, &to, most));
-                drop(turn);
-            };
-            std::thread::Builder::new().name("backup copy".into()).spawn(copying).map_err(|error| failed(&error))?;
-            match timeout(DEADLINE, copied).await {
-                Ok(Ok(Ok(()))) => {}
-                Ok(Ok(Err(error))) => return Err(failed(&error)),
-                Ok(Err(_)) => return Err(failed(&"it was interrupted")),
-                Err(_) => return Err(failed(&format!("it has not ended after {DEADLINE:?}"))),
-            }
-        }
-        if let Some(hook) = &self.hook {
-            let mut command = Command::new(hook);
-            command.arg(backup).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-            let failed = |reason: String| format!("{} {}: {reason}", hook.display(), backup.display());
-            let ended = timeout(DEADLINE, command.output()).await;
-            let output = ended.map_err(|_| failed(format!("it has not ended after {DEADLINE:?}")))?;
-            let output = output.map_err(|error| failed(error.to_string()))?;
-            if !output.status.success() {
-                let said = String::from_utf8_lossy(&output.stderr);
-                let last = said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-                let last: String = last.trim().chars().filter(|letter| !letter.is_control()).take(200).collect();
-                return Err(failed(format!("it ended with {}: {last}", output.status)));
-            }
-        }
-        Ok(())
+    pub async fn send(&self, backup: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Result<(), String> {
+        let copied =
+            OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, most, turn)));
+        let hooked = OptionFuture::from(self.hook.as_deref().map(|hook| run_hook(hook, backup)));
+        let outcomes: [_; 2] = futures::future::join(copied, hooked).await.into();
+        let failures: Vec<String> = outcomes.into_iter().filter_map(|outcome| outcome?.err()).collect();
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
+}
+
+async fn copy_on_thread(backup: &Path, folder: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Result<(), String> {
+    let failed = |reason: &dyn std::fmt::Display| format!("copying it to {}: {reason}", folder.display());
+    let turn = Arc::clone(turn).try_lock_owned();
+    let turn = turn.map_err(|_| failed(&"an earlier copy has not ended: does its server answer?"))?;
+    let (from, to, (done, copied)) = (backup.to_owned(), folder.to_owned(), oneshot::channel());
+    // A thread of its own: one that hangs on a dead server must not keep the process from ending.
+    let copying = move || {
+        let outcome = copy(&from, &to, most);
+        drop(turn);
+        // The receiver may have given up.
+        let _ = done.send(outcome);
+    };
+    std::thread::Builder::new().name("backup copy".into()).spawn(copying).map_err(|error| failed(&error))?;
+    match timeout(DEADLINE, copied).await {
+        Ok(Ok(outcome)) => outcome.map_err(|error| failed(&error)),
+        Ok(Err(_)) => Err(failed(&"it was interrupted")),
+        Err(_) => Err(failed(&format!("it has not ended after {DEADLINE:?}"))),
+    }
+}
+
+async fn run_hook(hook: &Path, backup: &Path) -> Result<(), String> {
+    let mut command = Command::new(hook);
+    command.arg(backup).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
+    let failed = |reason: String| format!("{} {}: {reason}", hook.display(), backup.display());
+    let ended = timeout(DEADLINE, command.output()).await;
+    let output = ended.map_err(|_| failed(format!("it has not ended after {DEADLINE:?}")))?;
+    let output = output.map_err(|error| failed(error.to_string()))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let last = said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+    let last: String = last.trim().chars().filter(|letter| !letter.is_control()).take(200).collect();
+    Err(failed(format!("it ended with {}: {last}", output.status)))
 }
 
 fn copy(from: &Path, folder: &Path, most: usize) -> std::io::Result<()> {
@@ -96,7 +108,7 @@ fn copy(from: &Path, folder: &Path, most: usize) -> std::io::Result<()> {
     }
     copied?;
     let copies: Vec<_> = files(folder)?.into_iter().filter(|(name, _)| maker(name) == own).collect();
-    for (old, _) in copies.iter().rev().skip(most) {
+    for (old, _) in plan::by_age(copies, &name.to_string_lossy()).iter().rev().skip(most) {
         fs::remove_file(folder.join(old))?;
     }
     Ok(())
@@ -109,10 +121,6 @@ mod tests {
     use super::super::SUFFIX;
     use super::*;
 
-    fn turn() -> OwnedMutexGuard<()> {
-        std::sync::Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap()
-    }
-
     #[tokio::test]
     async fn copies_are_whole_and_few() {
         // Another disk than that of the data.
@@ -120,21 +128,28 @@ mod tests {
         let elsewhere = Elsewhere { folder: Some(share.path().to_owned()), hook: None };
         fs::write(share.path().join(format!("20250101T000000Z-eu-m{SUFFIX}")), "o").unwrap();
         fs::write(share.path().join(format!("20251231T000000Z-m{SUFFIX}{PART}")), "half").unwrap();
+        for year in [2030, 2031] {
+            // From a time when the clock was ahead.
+            fs::write(share.path().join(format!("{year}0101T000000Z-m{SUFFIX}")), "older").unwrap();
+        }
         for day in 1..=3 {
             let backup = own.path().join(format!("2026010{day}T000000Z-m{SUFFIX}"));
             fs::write(&backup, format!("{day}")).unwrap();
-            elsewhere.send(&backup, 2, turn()).await.unwrap();
+            elsewhere.send(&backup, 2, &Arc::default()).await.unwrap();
         }
         let names: Vec<String> = files(share.path()).unwrap().into_iter().map(|(name, _)| name).collect();
         let expected = ["20250101T000000Z-eu-m", "20260102T000000Z-m", "20260103T000000Z-m"];
         assert_eq!(names, expected.map(|name| format!("{name}{SUFFIX}")));
         assert_eq!(fs::read_dir(share.path()).unwrap().count(), 3, "nothing is left of an interrupted one");
         let gone = Elsewhere { folder: Some(share.path().join("missing")), hook: None };
-        let refused = gone.send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, turn()).await.unwrap_err();
+        let refused =
+            gone.send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, &Arc::default()).await.unwrap_err();
         assert!(refused.contains("missing"), "{refused}");
         let unmounted = Elsewhere { folder: Some(own.path().to_owned()), hook: None };
-        let refused =
-            unmounted.send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, turn()).await.unwrap_err();
+        let refused = unmounted
+            .send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, &Arc::default())
+            .await
+            .unwrap_err();
         assert!(refused.contains("is the share mounted?"), "{refused}");
     }
 
@@ -145,8 +160,11 @@ mod tests {
         fs::write(&hook, "#!/bin/sh\n[ \"$1\" = /b ] && exit 0\necho 'no bucket' >&2\nexit 4\n").unwrap();
         fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
         let elsewhere = Elsewhere { folder: None, hook: Some(hook) };
-        assert_eq!(elsewhere.send(Path::new("/b"), 1, turn()).await, Ok(()));
-        let failed = elsewhere.send(Path::new("/c"), 1, turn()).await.unwrap_err();
+        assert_eq!(elsewhere.send(Path::new("/b"), 1, &Arc::default()).await, Ok(()));
+        let failed = elsewhere.send(Path::new("/c"), 1, &Arc::default()).await.unwrap_err();
         assert!(failed.contains("exit status: 4: no bucket"), "{failed}");
+        let both = Elsewhere { folder: Some(folder.path().join("unmounted")), ..elsewhere };
+        let failed = both.send(Path::new("/c"), 1, &Arc::default()).await.unwrap_err();
+        assert!(failed.contains("unmounted") && failed.contains("no bucket"), "both are tried: {failed}");
     }
 }

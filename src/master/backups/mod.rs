@@ -183,7 +183,10 @@ impl Backups {
     fn write(&self) -> Result<String, String> {
         let remains = self.consensus.remains();
         private_folder(&self.folder)?;
+        let now = base::clock::now();
+        let name = self.name_at(now);
         let kept = files(&self.folder).map_err(|error| format!("{}: {error}", self.folder.display()))?;
+        let kept = plan::by_age(kept, &name);
         // Compressed it is a fraction; the first one, of which nothing is known, may be as large as the state.
         let expected = kept.last().map_or(remains.state.bytes(), |(_, bytes)| 2 * bytes);
         let room = plan::make_room(&kept, self.options.kept, expected, self.disk.seen().0, self.disk.reserve());
@@ -196,15 +199,6 @@ impl Backups {
             let free = self.disk.seen().0 >> 20;
             return Err(format!("the disk has {free} MiB left, which the log needs: free space there"));
         }
-        let now = base::clock::now();
-        let mut cluster: String = self.cluster.chars().take(CLUSTER_CHARS).collect();
-        // Those from before a restore stay: it may have been the wrong one.
-        if let epoch = Epoch::of_cluster(&self.cluster)
-            && !epoch.is_first()
-        {
-            cluster += &format!("-{}", epoch.number());
-        }
-        let name = format!("{}-{cluster}-{}{SUFFIX}", now.strftime("%Y%m%dT%H%M%SZ"), in_name(&self.master));
         let (path, draft) = (self.folder.join(&name), self.folder.join("making"));
         let keys = authorities::fingerprint(&remains.state, &self.authority).map_err(|error| error.to_string())?;
         let written = self.write_file(&draft, &self.head(&remains, keys, now), &remains);
@@ -217,6 +211,18 @@ impl Backups {
             let _ = fs::remove_file(&draft);
         }
         written.map(|()| name)
+    }
+
+    /// The name of the backup that is made at this time.
+    fn name_at(&self, now: Timestamp) -> String {
+        let mut cluster: String = self.cluster.chars().take(CLUSTER_CHARS).collect();
+        // Those from before a restore stay: it may have been the wrong one.
+        if let epoch = Epoch::of_cluster(&self.cluster)
+            && !epoch.is_first()
+        {
+            cluster += &format!("-{}", epoch.number());
+        }
+        format!("{}-{cluster}-{}{SUFFIX}", now.strftime("%Y%m%dT%H%M%SZ"), in_name(&self.master))
     }
 
     fn write_file(&self, draft: &Path, head: &Head, remains: &Remains) -> Result<(), String> {
@@ -254,10 +260,7 @@ impl Backups {
         if self.options.elsewhere.is_nowhere() {
             return;
         }
-        let copied = match Arc::clone(&self.sending).try_lock_owned() {
-            Ok(turn) => self.options.elsewhere.send(&self.folder.join(&newest), self.options.kept, turn).await,
-            Err(_) => Err("an earlier copy has not ended: does the other place answer?".into()),
-        };
+        let copied = self.options.elsewhere.send(&self.folder.join(&newest), self.options.kept, &self.sending).await;
         let sent = match copied {
             Ok(()) => {
                 let sent = Sent { name: newest, at: base::clock::now() };

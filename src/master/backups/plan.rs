@@ -12,6 +12,14 @@ pub struct Room {
     pub suffices: bool,
 }
 
+/// Puts backups that are in the order of their names into that of their age, for the one named `newest`. Those with later names are
+/// from a time when the clock was ahead, and count as the oldest.
+pub fn by_age(mut kept: Vec<Kept>, newest: &str) -> Vec<Kept> {
+    let earlier = kept.partition_point(|(name, _)| name.as_str() <= newest);
+    kept.rotate_left(earlier);
+    kept
+}
+
 /// Makes room for a backup of at most `expected` bytes: no more than `most` are kept, and `reserve` bytes of the disk stay
 /// free, which the log needs. `kept` is in order of age; the newest stays in any case, and without room for another one only so
 /// many go that the log has its own.
