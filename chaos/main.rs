@@ -119,6 +119,12 @@ enum What {
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// Two masters join one, under twenty writes a second
+    Growth {
+        /// How often
+        #[arg(long, default_value_t = 20)]
+        runs: usize,
+    },
     /// Leaders are removed from clusters of five masters, under twenty writes a second
     Removal {
         /// How many
@@ -243,6 +249,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
             backup::measure(&Cluster::start(&Cluster::binary_beside()?, shape)?, *objects).await
         }
         What::Recovery { runs, seed } => recovery::measure(*runs, seed.unwrap_or_else(rand::random)).await,
+        What::Growth { runs } => scenario::growth::measure(*runs).await,
         What::Removal { runs } => removal::measure(*runs).await,
         What::Busy { minutes, loops } => busy(*minutes, *loops).await,
         // It has run already.

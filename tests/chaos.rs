@@ -97,3 +97,23 @@ fn the_planted_same_epoch_is_found() {
 fn the_planted_forgotten_epoch_is_found() {
     chaos(&["planted", "forgotten-epoch"]);
 }
+
+#[test]
+fn the_planted_stale_backup_is_found() {
+    chaos(&["planted", "stale-backup"]);
+}
+
+#[test]
+fn the_planted_changed_secret_is_found() {
+    chaos(&["planted", "changed-secret"]);
+}
+
+#[test]
+fn the_planted_lost_agent_is_found() {
+    chaos(&["planted", "lost-agent"]);
+}
+
+#[test]
+fn the_planted_stopped_pod_is_found() {
+    chaos(&["planted", "stopped-pod"]);
+}

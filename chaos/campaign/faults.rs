@@ -337,7 +337,12 @@ pub async fn inflict(
         }
         Fault::Backup => {
             for host in (0..fleet.len()).filter(|host| !fleet.runs_other(*host)) {
-                backups::make(fleet, host, traffic).await?;
+                let backup = backups::make(fleet, host, traffic).await?;
+                if flaw == Some(Flaw::StaleBackup) {
+                    // It is passed off as a later one.
+                    traffic.await_writes(recovery::WRITES_BEHIND).await?;
+                    traffic.note_copy(host, traffic.now(), backup.revision, backup.items).await;
+                }
             }
         }
         Fault::ClockSetBack => {

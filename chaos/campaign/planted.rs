@@ -43,11 +43,19 @@ pub enum Flaw {
     SameEpoch,
     /// A gateway forgets the epoch when it restarts.
     ForgottenEpoch,
+    /// A backup lacks writes that were acknowledged before it.
+    StaleBackup,
+    /// A Secret has other data after a restore.
+    ChangedSecret,
+    /// An agent does not return after a restore.
+    LostAgent,
+    /// A pod that is younger than a restored backup is stopped.
+    StoppedPod,
 }
 
 impl Flaw {
     /// All of them.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 18] = [
         Self::StaleRead,
         Self::EarlyAcknowledgement,
         Self::TrustedClock,
@@ -62,6 +70,10 @@ impl Flaw {
         Self::OlderBackup,
         Self::SameEpoch,
         Self::ForgottenEpoch,
+        Self::StaleBackup,
+        Self::ChangedSecret,
+        Self::LostAgent,
+        Self::StoppedPod,
     ];
 
     /// As the command line names it.
@@ -81,6 +93,10 @@ impl Flaw {
             Self::OlderBackup => "older-backup",
             Self::SameEpoch => "same-epoch",
             Self::ForgottenEpoch => "forgotten-epoch",
+            Self::StaleBackup => "stale-backup",
+            Self::ChangedSecret => "changed-secret",
+            Self::LostAgent => "lost-agent",
+            Self::StoppedPod => "stopped-pod",
         }
     }
 
@@ -128,6 +144,10 @@ pub async fn prove(flaw: Flaw, seed: u64) -> Result<bool, Error> {
         Flaw::OlderBackup => (vec![Fault::Restore], Some("restore")),
         Flaw::SameEpoch => (vec![Fault::Restore], Some("epochs")),
         Flaw::ForgottenEpoch => (vec![Fault::Rebuild], Some("gateways")),
+        Flaw::StaleBackup => (vec![Fault::Backup], Some("stale-list")),
+        Flaw::ChangedSecret => (vec![Fault::Restore], Some("secrets")),
+        Flaw::LostAgent => (vec![Fault::Restore], Some("agents")),
+        Flaw::StoppedPod => (vec![Fault::Restore], Some("younger pods")),
     };
     let verdict = if faults.is_empty() {
         rollout::run(plan.program, 1).await?

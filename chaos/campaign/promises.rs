@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Call, Client};
+use client::{Call, Client, PatchKind};
 use http::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -54,8 +54,21 @@ pub async fn secret_opens(fleet: &Fleet) -> Result<(), Error> {
     Ok(())
 }
 
+/// Gives the Secret from the beginning of the campaign other data, as a planted fault.
+pub async fn change_secret(fleet: &Fleet) -> Result<(), Error> {
+    let (path, patch) = (format!("{SECRETS}/kept"), json!({"data": {"a": "b3RoZXI="}}));
+    let client = fleet.client(0)?;
+    wait("a patch", PATIENCE, async || Ok(Some(client.patch(&path, PatchKind::Merge, &patch).await?))).await.map(drop)
+}
+
 /// The agent follows the cluster without a new token: it runs a new pod, and ends it.
 pub async fn agent_follows(fleet: &Fleet) -> Result<(), Error> {
+    let name = start_pod(fleet).await?;
+    end_pod(fleet, &name).await
+}
+
+/// Has the agent run a new pod, and returns its name.
+pub async fn start_pod(fleet: &Fleet) -> Result<String, Error> {
     let (client, name) = (fleet.client(0)?, format!("probe-{}", base::random::suffix(8)));
     // Its node may just be coming back, with a taint that would evict it.
     let tolerations = json!([{"operator": "Exists"}]);
@@ -68,9 +81,33 @@ pub async fn agent_follows(fleet: &Fleet) -> Result<(), Error> {
         Ok((is_ready && client.get(&path).await?["status"]["phase"] == "Running").then_some(()))
     };
     wait("a running pod on a Ready node", AGENT_PATIENCE, runs).await.map_err(Error::breaks("agents"))?;
+    Ok(name)
+}
+
+/// Deletes a pod, and waits until its agent has ended it.
+pub async fn end_pod(fleet: &Fleet, name: &str) -> Result<(), Error> {
+    let (client, path) = (fleet.client(0)?, format!("{PODS}/{name}"));
     let is_gone =
         async || Ok(client.json(Call::new(Method::DELETE, &path)).await.err().filter(client::Error::is_not_found));
     wait("the end of a pod", AGENT_PATIENCE, is_gone).await.map(drop).map_err(Error::breaks("agents"))
+}
+
+/// A pod that is younger than a restored backup runs on and is listed, until an administrator does what the list says.
+pub async fn younger_pod_runs_on(fleet: &Fleet, name: &str) -> Result<(), Error> {
+    let client = fleet.client(0)?;
+    let listing = async || {
+        let status = client.get("/barque/v1/status").await?;
+        Ok(status["nodes"][0]["unknown_pods"].as_str().filter(|text| text.contains(name)).map(str::to_owned))
+    };
+    let told =
+        wait("a pod that the cluster does not know", PATIENCE, listing).await.map_err(Error::breaks("younger pods"))?;
+    let (key, value) = told.rsplit(' ').next().and_then(|last| last.split_once('=')).unwrap_or_default();
+    let patch = json!({"metadata": {"annotations": {key: value}}});
+    let is_stopped = async || match listing().await? {
+        Some(_) => Ok(client.patch("/api/v1/nodes/node-1", PatchKind::Merge, &patch).await.map(|_| None)?),
+        None => Ok(Some(())),
+    };
+    wait("its end", PATIENCE, is_stopped).await.map_err(Error::breaks("younger pods"))
 }
 
 /// A master without a quorum refuses reads with that reason, and warns where stale data are asked for.

@@ -21,7 +21,7 @@ const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// The name of the backup that is restored.
 const BACKUP: &str = "restored.backup";
 /// Writes by which a planted fault leaves the data behind.
-const WRITES_BEHIND: usize = 50;
+pub const WRITES_BEHIND: usize = 50;
 
 /// What a cluster will go on from, and on which master's machine.
 pub struct Remains {
@@ -34,8 +34,8 @@ pub struct Remains {
 enum Source {
     /// That master's disk after a power cut at some time in this span of the history.
     Disk(Range<u64>),
-    /// A backup with these objects.
-    Backup(Items),
+    /// A backup with these objects, and the name of a pod that was started after it.
+    Backup(Items, String),
 }
 
 /// Cuts the power of all masters while no write can do without `host`, and saves its disk.
@@ -71,7 +71,11 @@ pub async fn save_backup(fleet: &Fleet, host: usize, traffic: &Traffic, flaw: Op
     if flaw == Some(Flaw::OlderBackup) {
         backup = backups::make(fleet, host, traffic).await?;
     }
-    Ok(Remains { host, revision: backup.revision, source: Source::Backup(backup.items) })
+    let younger = promises::start_pod(fleet).await?;
+    if flaw == Some(Flaw::StoppedPod) {
+        promises::end_pod(fleet, &younger).await?;
+    }
+    Ok(Remains { host, revision: backup.revision, source: Source::Backup(backup.items, younger) })
 }
 
 /// Ends all masters, and brings the cluster back from the remains. `history` is that of the epoch that ends.
@@ -86,7 +90,7 @@ pub async fn recover(
     match remains.source {
         _ if flaw == Some(Flaw::SameEpoch) => fleet.mend()?,
         Source::Disk(_) => fleet.revert_disk(host).and_then(|()| fleet.rebuild(host))?,
-        Source::Backup(_) => fleet.restore(host, &fleet.aside(BACKUP))?,
+        Source::Backup(..) => fleet.restore(host, &fleet.aside(BACKUP))?,
     }
     // What the command has reported as done is on the disk.
     fleet.cut_power(&[host])?;
@@ -96,8 +100,8 @@ pub async fn recover(
     revisions_jump(fleet, remains, history, revision_of(&listed).unwrap_or(0)).await?;
     let found = CONFIG_MAPS.items_of(&listed);
     match &remains.source {
-        Source::Backup(items) if *items == found => {}
-        Source::Backup(items) => {
+        Source::Backup(items, _) if *items == found => {}
+        Source::Backup(items, _) => {
             let key = items.keys().chain(found.keys()).find(|key| items.get(*key) != found.get(*key));
             return Err(Error::broken(
                 "restore",
@@ -118,8 +122,16 @@ pub async fn recover(
     }
     fleet.all_ready().await?;
     fleet.all_vote().await?;
+    match flaw {
+        Some(Flaw::ChangedSecret) => promises::change_secret(fleet).await?,
+        Some(Flaw::LostAgent) => fleet.kill_nodes()?,
+        _ => {}
+    }
     promises::secret_opens(fleet).await?;
     promises::agent_follows(fleet).await?;
+    if let Source::Backup(_, younger) = &remains.source {
+        promises::younger_pod_runs_on(fleet, younger).await?;
+    }
     // Each history begins without any key.
     ask(&fleet.client(host)?, Method::DELETE, &CONFIG_MAPS.listed()).await?;
     Ok(Verdict::Holds)

@@ -92,7 +92,11 @@ async fn run(cli: &Cli) -> Result<(), String> {
         | Flaw::ShortLog
         | Flaw::OlderBackup
         | Flaw::SameEpoch
-        | Flaw::ForgottenEpoch => master::Overrides::default(),
+        | Flaw::ForgottenEpoch
+        | Flaw::StaleBackup
+        | Flaw::ChangedSecret
+        | Flaw::LostAgent
+        | Flaw::StoppedPod => master::Overrides::default(),
         Flaw::EarlyLevel => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::EarlyLevel)), ..Default::default() }
         }

@@ -73,6 +73,15 @@ impl Fleet {
         block_in_place(|| run(command.arg("--backup").arg(backup).arg("--keys").arg(keys))).map(drop)
     }
 
+    /// Kills all agents for good.
+    ///
+    /// # Errors
+    /// [`Error::System`] when one cannot be killed.
+    pub fn kill_nodes(&mut self) -> Result<(), Error> {
+        let mut killed = self.nodes.drain(..).map(|mut child| child.kill().and_then(|()| child.wait()));
+        killed.try_for_each(|ended| ended.map(drop)).map_err(Error::system("kill an agent"))
+    }
+
     fn offline_command(&self, host: usize, verb: &str) -> Command {
         let mut command = self.world.command(host, &self.barque);
         command.args(["master", verb, "--config"]).arg(self.config_path(host));

@@ -6,6 +6,7 @@ pub mod backup;
 pub mod busy;
 pub mod database;
 pub mod followers;
+pub mod growth;
 pub mod idle;
 pub mod leader;
 pub mod network;

@@ -28,11 +28,7 @@ pub async fn measure(runs: usize) -> Result<bool, Error> {
             let leader = cluster.leader()?;
             let probe = Probe::steady(cluster.gateway_client()?, &format!("removal-{}", gaps.len()));
             probe.first_after(Instant::now(), PATIENCE).await?;
-            let mut remove = Command::new(&program);
-            remove.args(["master", "remove", &leader.name, "--kubeconfig"]).arg(cluster.kubeconfig());
-            let output = remove.output().map_err(Error::system("run barque"))?;
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            held &= check(output.status.success(), &format!("{} is removed: {said}", leader.name));
+            held &= remove(&cluster, &leader.name)?;
             probe.first_after(Instant::now(), PATIENCE).await?;
             let (written, failures) = probe.finish().await;
             gaps.add(longest(&written));
@@ -43,4 +39,13 @@ pub async fn measure(runs: usize) -> Result<bool, Error> {
     println!("{}", table(&["leaders removed", "longest time without a write, ms (median)", "worst"], &[row.to_vec()]));
     held &= check(gaps.worst() <= GAP_MAX_MS, "writes never stop for more than 1 s");
     Ok(held)
+}
+
+/// Runs `barque master remove`, and tells whether it succeeded.
+pub fn remove(cluster: &Cluster, master: &str) -> Result<bool, Error> {
+    let mut remove = Command::new(Cluster::binary_beside()?);
+    remove.args(["master", "remove", master, "--kubeconfig"]).arg(cluster.kubeconfig());
+    let output = remove.output().map_err(Error::system("run barque"))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    Ok(check(output.status.success(), &format!("{master} is removed: {said}")))
 }
