@@ -3,13 +3,15 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::Cluster;
+use chaos::{Cluster, Node};
 use client::Call;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::masters::{BARQUE, ask, config, kill, on_small_disk, run, spawn, wait};
+use crate::masters::{BARQUE, Running, ask, config, kill, on_small_disk, run, spawn, wait};
 use crate::refusal;
+
+const PATIENCE: Duration = Duration::from_secs(30);
 
 fn rebuild(cluster: &Cluster, arguments: &[&str]) -> Output {
     let command = ["master", "rebuild", "--config"];
@@ -27,17 +29,12 @@ fn rebuild_on_a_full_disk(cluster: &Cluster) {
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
 }
 
-/// An agent that restarts while only masters answer that were given up knows that they were.
-fn an_agent_remembers_the_epoch(cluster: &Cluster, agent: i32) -> crate::masters::Running {
-    let line = std::fs::read_to_string(format!("/proc/{agent}/cmdline")).expect("it runs");
-    cluster.signal(agent, Signal::SIGKILL).expect("it runs");
-    cluster.ended(agent).expect("it ends");
-    let log = cluster.dir().join("node-1/log");
-    std::fs::write(&log, "").expect("its log");
-    let running = spawn(cluster, "node-1", Command::new(BARQUE).args(line.split_terminator('\0').skip(1)));
-    let refuses = || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("before it was rebuilt or restored"));
-    cluster.wait("its refusal", Duration::from_secs(30), || Ok(refuses().then_some(()))).expect("it remembers");
-    running
+/// Kills the agent of a node, and starts it again.
+fn restart(cluster: &Cluster, node: &Node) -> Running {
+    let line = std::fs::read_to_string(format!("/proc/{}/cmdline", node.pid)).expect("it runs");
+    cluster.signal(node.pid, Signal::SIGKILL).expect("it runs");
+    cluster.ended(node.pid).expect("it ends");
+    spawn(cluster, &node.name, Command::new(BARQUE).args(line.split_terminator('\0').skip(1)))
 }
 
 fn nodes_are_ready(status: &Value) -> bool {
@@ -82,22 +79,27 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
     let gateway = cluster.gateway_client().unwrap();
     wait(&gateway, kept, "the gateway leads to it", |_| true).await;
 
-    // The others return while the survivor is off. They lead each other, and nobody follows them.
+    // Agents that restart while the survivor is off remember its epoch, and keep a master of before from being rebuilt.
+    let has_saved = |node: &Node| cluster.dir().join(&node.name).join("agent/epoch.json").exists();
+    cluster.wait("a saved epoch", PATIENCE, || Ok(nodes.iter().all(has_saved).then_some(()))).unwrap();
     first.kill();
+    let mut agents: Vec<Running> = nodes.iter().map(|node| restart(cluster, node)).collect();
     let older = |flags: &[&str]| {
         let mut command = Command::new(BARQUE);
         command.args(["master", "rebuild", "--lost", "master-1", "--lost", "master-3", "--dry-run", "--config"]);
         command.arg(config(cluster, "master-2")).args(flags).output().unwrap()
     };
-    assert!(refusal(&older(&[])).contains("all changes since would be lost"));
+    let is_refused = || String::from_utf8_lossy(&older(&[]).stderr).contains("all changes since would be lost");
+    cluster.wait("a refusal by the word of an agent", PATIENCE, || Ok(is_refused().then_some(()))).unwrap();
     assert!(crate::done(&older(&["--accept-older-data"])).contains("would go on"));
+
+    // The others return. They lead each other, and nobody follows them.
     let (mut second, mut third) = (run(cluster, "master-2"), run(cluster, "master-3"));
     let returned = cluster.master_client("master-2").unwrap();
     wait(&returned, "/barque/v1/status", "they have a leader", |status| status["quorum"] == true).await;
     let refusals = |metrics: &Value| metrics.as_str().is_some_and(|text| text.contains("code=\"421\""));
     wait(&returned, "/metrics", "the agent turns away from them", refusals).await;
     assert!(ask(&gateway, kept).await.is_none(), "the gateway leads to none of them");
-    let mut agent = an_agent_remembers_the_epoch(cluster, nodes[0].pid);
 
     // Once it is back they end, and can join as new ones.
     let mut first = run(cluster, "master-1");
@@ -109,7 +111,7 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
         std::fs::remove_dir_all(cluster.dir().join(name)).unwrap();
     }
     first.kill();
-    agent.kill();
+    agents.iter_mut().for_each(Running::kill);
     cluster.up().unwrap();
     let status = cluster.status().unwrap();
     assert_eq!(status["tolerates"], 1, "{status}");
