@@ -61,6 +61,8 @@ pub(crate) struct Drivers {
     known: Mutex<BTreeMap<String, Driver>>,
     /// The volumes that must not be detached, as a Node's status names them.
     pub in_use: watch::Sender<BTreeSet<String>>,
+    /// Those of them that the status certainly lists, whichever write of it is under way.
+    pub listed: watch::Sender<BTreeSet<String>>,
     /// One lock for each volume: it is released only while no other pod gets it.
     pub locks: NamedLocks,
 }
@@ -70,7 +72,13 @@ type Sockets = BTreeMap<PathBuf, (u64, i64, i64)>;
 
 impl Drivers {
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, known: Mutex::default(), in_use: watch::Sender::default(), locks: NamedLocks::default() }
+        Self {
+            folder,
+            known: Mutex::default(),
+            in_use: watch::Sender::default(),
+            listed: watch::Sender::default(),
+            locks: NamedLocks::default(),
+        }
     }
 
     /// A driver by its name.

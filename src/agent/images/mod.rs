@@ -4,4 +4,4 @@ mod logins;
 mod progress;
 mod pull;
 
-pub(crate) use pull::{ImageError, provide};
+pub(crate) use pull::{ImageError, NEEDLESS, Needless, provide};

@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::data_folder::PulledImages;
 use crate::limits::{CONFIG_AGE, PULL_PROGRESS_AFTER, PULL_PROGRESS_INTERVAL, PULLED_IMAGES_MAX};
 use crate::pod::view;
+use futures::future::{BoxFuture, Shared};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use runtime::{Image, PodRef, Progress, PullSpec};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,6 +21,12 @@ pub(crate) struct ImageError {
     pub message: String,
 }
 
+/// Ends when a pod does not need an image any longer.
+pub(crate) type Needless = Shared<BoxFuture<'static, ()>>;
+
+/// The reason of a pull that was given up for that, which no event tells.
+pub(crate) const NEEDLESS: &str = "Needless";
+
 /// Provides the image for a container's start. `used` are the ids of the images that the container was made from before.
 ///
 /// # Errors
@@ -29,11 +36,13 @@ pub(crate) async fn provide(
     pod: &Pod,
     container: &Container,
     used: &[String],
+    needless: Needless,
 ) -> Result<(), ImageError> {
     let reference = container.image.as_deref().unwrap_or_default();
-    let puller = Puller { context, pod, pod_ref: view::pod_ref(pod), container: &container.name, reference };
+    let puller = Puller { context, pod, pod_ref: view::pod_ref(pod), container: &container.name, reference, needless };
     puller.provide(container.image_pull_policy.as_deref(), used).await.inspect_err(|error| {
         let event = match error.reason {
+            NEEDLESS => return,
             ERR_IMAGE_PULL => ("Failed", format!("Failed to pull image \"{reference}\": {}", error.message)),
             reason => (reason, error.message.clone()),
         };
@@ -50,6 +59,7 @@ struct Puller<'a> {
     pod_ref: PodRef,
     container: &'a str,
     reference: &'a str,
+    needless: Needless,
 }
 
 impl Puller<'_> {
@@ -70,7 +80,7 @@ impl Puller<'_> {
         }
         let always = policy.map_or_else(|| is_latest(reference), |policy| policy == "Always");
         let mut logins = None;
-        if let Some(image) = present.filter(|_| !always) {
+        if let Some(image) = present.as_ref().filter(|_| !always) {
             // A container that was made from the image was allowed to. It goes on also while no master answers for its pull
             // secrets.
             let mut allowed = used.contains(&image.id) || !self.lock_pulled().is_private(&image.id);
@@ -96,7 +106,7 @@ impl Puller<'_> {
             Some(logins) => logins,
             None => self.logins().await,
         };
-        self.pull(&logins).await
+        self.pull(&logins, present.as_ref()).await
     }
 
     /// The logins for the image in the pod's pull secrets. A Secret that is missing or has none is told in an event.
@@ -126,18 +136,28 @@ impl Puller<'_> {
         logins::for_image(logins, self.reference)
     }
 
-    /// Pulls the image with each login in turn, and without one where there is none for it.
-    async fn pull(&self, logins: &[Login]) -> Result<(), ImageError> {
-        let Ok(_permit) = self.context.pulls.acquire().await else { return Ok(()) };
+    /// Pulls the image with each login in turn, and without one where there is none for it. `before` is the image that has its name
+    /// so far.
+    async fn pull(&self, logins: &[Login], before: Option<&Image>) -> Result<(), ImageError> {
+        let given_up = || Err(ImageError { reason: NEEDLESS, message: String::new() });
+        let Some(Ok(_permit)) = self.unless_needless(self.context.pulls.acquire()).await else { return given_up() };
         let reference = self.reference;
         self.record_event(false, "Pulling", format!("Pulling image \"{reference}\""));
         let attempts: Vec<Option<&Login>> =
             if logins.is_empty() { vec![None] } else { logins.iter().map(Some).collect() };
         let mut last = String::new();
         for login in attempts {
-            match self.pull_with(login).await {
+            let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {
+                // It may have come just now, and would be for all without a record.
+                let found = self.context.runtime.image_present(reference).await.ok().flatten();
+                if let Some(image) = found.filter(|image| before.is_none_or(|before| before.id != image.id)) {
+                    self.record_cancelled(&image, login).await;
+                }
+                return given_up();
+            };
+            match outcome {
                 Ok(image) => {
-                    self.record_pull(&image, login).await;
+                    self.record(&image, login.map(|login| login.digest(reference))).await;
                     let size = image.size_bytes;
                     let message = format!("Successfully pulled image \"{reference}\". Image size: {size} bytes.");
                     self.record_event(false, "Pulled", message);
@@ -148,6 +168,20 @@ impl Puller<'_> {
             }
         }
         Err(ImageError { reason: ERR_IMAGE_PULL, message: explain(&last, logins, reference) })
+    }
+
+    /// Keeps an image private that a pull may have brought. The login counts for nothing: another pod may have pulled it.
+    async fn record_cancelled(&self, image: &Image, login: Option<&Login>) {
+        if login.is_some() {
+            self.record(image, Some(String::new())).await;
+        }
+    }
+
+    async fn unless_needless<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = work => Some(done),
+            () = self.needless.clone() => None,
+        }
     }
 
     async fn pull_with(&self, login: Option<&Login>) -> runtime::Result<Image> {
@@ -171,11 +205,11 @@ impl Puller<'_> {
         }
     }
 
-    /// Records who may use the image from now on.
-    async fn record_pull(&self, image: &Image, login: Option<&Login>) {
+    /// Records who may use the image from now on, by the digest of a login; all without one.
+    async fn record(&self, image: &Image, login: Option<String>) {
         let known: Vec<String> = {
             let mut pulled = self.lock_pulled();
-            pulled.record(&image.id, login.map(|login| login.digest(self.reference)));
+            pulled.record(&image.id, login);
             pulled.ids().map(str::to_owned).collect()
         };
         if known.len() > PULLED_IMAGES_MAX {

@@ -55,14 +55,21 @@ pub(crate) async fn keep_registered(
         let missing = reflector.snapshot().synced && seen.is_none();
         let marked = seen.as_deref().is_some_and(is_marked_unreachable) && problems.runtime.is_none();
         facts.ipv6 = *ipv6.borrow_and_update();
-        facts.volumes_in_use.clone_from(&attached.borrow_and_update());
+        {
+            // While it is borrowed no pod adds a volume, which would take an outdated listing for its own.
+            let in_use = attached.borrow_and_update();
+            context.drivers.listed.send_modify(|listed| listed.retain(|name| in_use.contains(name)));
+            facts.volumes_in_use.clone_from(&in_use);
+        }
         let state = (problems, facts.ipv6, facts.volumes_in_use.clone());
-        let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL);
+        let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL)
+            || *context.drivers.listed.borrow() != facts.volumes_in_use;
         if due || missing || marked {
             match stopping.unless(write(&context, &facts, &state.0)).await {
                 None => return,
                 Some(Ok(node)) => {
                     pause.reset();
+                    context.drivers.listed.send_replace(facts.volumes_in_use.clone());
                     let found = node["metadata"]["uid"].as_str().map(str::to_owned);
                     uid.send_if_modified(|known| {
                         let changed = *known != found;

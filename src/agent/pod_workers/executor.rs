@@ -77,6 +77,8 @@ pub(crate) struct Executor {
     pub ipv6: Option<Ipv6Addr>,
     /// The time for the names of updated volumes' folders.
     pub stamp: String,
+    /// Ends when the image that the action pulls is not needed any longer.
+    pub image_needless: images::Needless,
 }
 
 impl Executor {
@@ -202,7 +204,8 @@ impl Executor {
         let earlier = snapshot.pods.get(&self.pod_ref.uid).into_iter().flat_map(|(_, pod)| pod.instances(&name));
         let used: Vec<String> = earlier.map(|instance| instance.image_id.clone()).collect();
         let image = container.image.clone().unwrap_or_default();
-        match images::provide(&self.context, pod, &container, &used).await {
+        match images::provide(&self.context, pod, &container, &used, self.image_needless.clone()).await {
+            Err(error) if error.reason == images::NEEDLESS => Outcome::Completed,
             Ok(()) => Outcome::ImageReady { container: name, attempt, image },
             Err(images::ImageError { reason, message }) => Outcome::ImageFailed { container: name, reason, message },
         }

@@ -321,16 +321,6 @@ impl Worker {
             }
             _ => {}
         }
-        let executor = Executor {
-            context: self.context.clone(),
-            pod_ref: self.pod_ref.clone(),
-            pod: pod.cloned(),
-            address: self.record.address,
-            ipv6: self.record.ipv6,
-            stamp: stamp(now),
-        };
-        let final_status =
-            matches!(action, Action::Finalize).then(|| self.status_writer.wait_until_written(FINAL_STATUS_DEADLINE));
         let needless = match (&action, pod) {
             (Action::PullImage { container, .. }, Some(pod)) => {
                 until_image_is_needless(self.desired.clone(), container.clone(), view::image(pod, container).to_owned())
@@ -338,15 +328,23 @@ impl Worker {
             }
             _ => std::future::pending().boxed(),
         };
+        let executor = Executor {
+            context: self.context.clone(),
+            pod_ref: self.pod_ref.clone(),
+            pod: pod.cloned(),
+            address: self.record.address,
+            ipv6: self.record.ipv6,
+            stamp: stamp(now),
+            image_needless: needless.shared(),
+        };
+        let final_status =
+            matches!(action, Action::Finalize).then(|| self.status_writer.wait_until_written(FINAL_STATUS_DEADLINE));
         let finished = self.finished.clone();
         base::task::spawn(format!("{key} of {}", self.pod_ref), async move {
             if let Some(written) = final_status {
                 written.await;
             }
-            let outcome = tokio::select! {
-                outcome = executor.execute(action) => outcome,
-                () = needless => Outcome::Completed,
-            };
+            let outcome = executor.execute(action).await;
             if let Outcome::Failed(reason) = &outcome {
                 tracing::debug!(pod = %executor.pod_ref, key, reason, "an action failed, retrying");
                 // The action still counts as in progress, which delays the retry.

@@ -50,6 +50,8 @@ pub(super) struct Cluster {
     pub status_write: Mutex<Duration>,
     /// The number of received pod statuses, written or not.
     pub statuses: AtomicUsize,
+    /// The path of a node that lists the same volumes as the next one that lists any, at the same moment.
+    pub rival: Mutex<Option<String>>,
 }
 
 impl Cluster {
@@ -64,6 +66,7 @@ impl Cluster {
             token_seconds: Mutex::new(3607),
             status_write: Mutex::default(),
             statuses: AtomicUsize::new(0),
+            rival: Mutex::default(),
         })
     }
 
@@ -199,6 +202,10 @@ impl Cluster {
             }
             "PATCH" => {
                 assert!(!subresource || body["spec"].is_null(), "a status is no place for a spec");
+                let in_use = &body["status"]["volumesInUse"];
+                if let Some(rival) = self.rival.lock().unwrap().take_if(|_| !in_use.is_null()) {
+                    self.change(&rival, |node| node["status"]["volumesInUse"] = in_use.clone());
+                }
                 self.patch(object_path, &body)
             }
             "DELETE" => match self.get(path) {

@@ -85,19 +85,48 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
         volume["spec"]["nfs"] = json!({"server": "nas.example.com", "path": "/export"});
     });
     let (other, in_use) = ("/api/v1/nodes/other", json!(["kubernetes.io/nfs/pv"]));
-    cluster.put(other, json!({"metadata": {"name": "other"}, "status": {"volumesInUse": in_use}}));
+    cluster.put(other, json!({"metadata": {"name": "other"}, "status": {}}));
+    *cluster.rival.lock().unwrap() = Some(other.to_owned());
     let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
     cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
     told(&cluster, "a pod on other uses it, and its access modes allow one node only").await;
     let listed = || cluster.get("/api/v1/nodes/n").unwrap()["status"]["volumesInUse"].take();
-    assert!(listed().is_null());
+    eventually("it has stepped back", async || listed().is_null().then_some(())).await;
 
     cluster.change(other, |node| {
         node["spec"] = json!({"taints": [{"key": claims::OUT_OF_SERVICE, "effect": "NoExecute"}]})
     });
     phase(&cluster, "a", "Running").await;
-    assert_eq!(listed(), in_use, "before the pod starts");
+    assert_eq!(listed(), in_use);
+
+    // After a reboot, during which the other node has got the volume.
+    agent.stop().await;
+    umount2(&point, MntFlags::empty()).unwrap();
+    cluster.change(other, |node| node["spec"] = json!({}));
+    for event in cluster.all("/events/") {
+        cluster.remove(&format!("/api/v1/namespaces/ns/events/{}", event["metadata"]["name"].as_str().unwrap()));
+    }
+    let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
+    told(&cluster, "a pod on other uses it").await;
     delete(&cluster, "a").await;
     eventually("the volume is free", async || listed().is_null().then_some(())).await;
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_server_behind_a_folder_of_the_machine_is_named_and_its_pod_can_go() {
+    let (dir, share) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let Some(_dead) = mount_dead(share.path()) else { return };
+    let cluster = Cluster::at(10);
+    let master = Master::start(&cluster).await;
+    prepare(&cluster);
+    cluster.change(VOLUME, |volume| {
+        volume["spec"]["csi"] = Value::Null;
+        volume["spec"]["hostPath"] = json!({"path": share.path().join("data")});
+    });
+    let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
+    cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
+    told(&cluster, "/data does not answer").await;
+    delete(&cluster, "a").await;
     agent.stop().await;
 }

@@ -10,6 +10,7 @@ use crate::blocking::blocking;
 use crate::context::Context;
 use crate::csi;
 use crate::local_volumes::LocalVolume;
+use crate::mounts::is_listed;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, Container, PersistentVolume, PersistentVolumeClaim,
@@ -67,9 +68,10 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
             let_copies_go_first(context, &local.name).await?;
         }
     }
+    // Also after a reboot: another node may have got the volume meanwhile.
     let mut of_one_node = Vec::new();
     for volume in volumes() {
-        let Some(entry) = claimed.0.get(&volume.name).filter(|entry| entry.path.as_os_str().is_empty()) else {
+        let Some(entry) = claimed.0.get(&volume.name).filter(|entry| !is_listed(&entry.path).unwrap_or(false)) else {
             continue;
         };
         let found = OneNodeVolume::if_free(context, &entry.volume).await.map_err(|it| failed(volume, it))?;
@@ -101,6 +103,9 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
         let provided = provided.map_err(|it| failed(volume, it))?;
         entry.path.clone_from(&provided.path);
         if provided.takes_group && !read_only {
+            if !claims::is_local(&entry.volume) {
+                nfs::look_at(&provided.path).await.map_err(|it| failed(volume, it))?;
+            }
             let (path, pod) = (provided.path, pod.clone());
             blocking(move || give_to_group(&path, &pod)).await.map_err(|it| failed(volume, it))?;
         }
@@ -152,8 +157,7 @@ pub(crate) async fn check_servers(context: &Context, pod: &Pod, container: &Cont
             nfs::check(&claimed.path, source).await?;
         } else if !claims::is_local(&claimed.volume) {
             // Drivers and the machine mount folders of servers, too.
-            let looked = nfs::look_at(&claimed.path).await;
-            looked.map_err(|reason| format!("the file system of volume {:?} does not answer: {reason}", mount.name))?;
+            nfs::look_at(&claimed.path).await.map_err(|reason| format!("volume {:?}: {reason}", mount.name))?;
         }
     }
     Ok(())

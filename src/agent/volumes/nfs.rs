@@ -56,14 +56,23 @@ fn mount_arguments(source: &NFSVolumeSource, options: &[String], read_only: bool
 /// # Errors
 /// With a message that names the server.
 pub(super) async fn check(point: &Path, source: &NFSVolumeSource) -> Result<(), String> {
-    look_at(point).await.map_err(|reason| format!("the NFS server {} does not answer: {reason}", source.server))
+    stat(point).await.map_err(|reason| format!("the NFS server {} does not answer: {reason}", source.server))
 }
 
-/// Whether the file system of a path answers, of whatever kind it is.
+/// Whether the file system of a path answers, of whatever kind it is. That the path is missing is an answer.
 ///
 /// # Errors
-/// With the reason.
+/// With a message.
 pub(super) async fn look_at(path: &Path) -> Result<(), String> {
+    match stat(path).await {
+        Err(reason) if !reason.ends_with("No such file or directory") => {
+            Err(format!("the file system of {} does not answer: {reason}", path.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn stat(path: &Path) -> Result<(), String> {
     run_within(ANSWER_DEADLINE, "stat", &["--file-system", &path.display().to_string()]).await.map(drop)
 }
 

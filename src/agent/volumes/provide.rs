@@ -75,7 +75,8 @@ pub(super) async fn provide(
         .is_some_and(|source| matches!(source.type_.as_deref().unwrap_or_default(), "" | "DirectoryOrCreate"));
     // What is in a hostPath belongs to the machine.
     let takes_group = spec.host_path.is_none();
-    // It may lie on a server that does not answer.
+    // It may lie on a server.
+    nfs::look_at(&path).await?;
     blocking(move || match fs::metadata(&path) {
         Ok(_) => Ok(Provided { path, takes_group }),
         Err(error) if error.kind() == io::ErrorKind::NotFound && makes => {
@@ -105,9 +106,11 @@ async fn provide_local(
                 format!("The volume of claim {claim:?} is a plain folder, whose size nothing limits: {reason}");
             context.record_event(pod, None, false, "VolumeWithoutLimit", message);
         }
+        // A copy counts as smaller than its claim until it has grown to that, when it is mounted: its file may have that size
+        // already, and its file system not.
+        let bytes = if local.copy_of.is_some() { bytes.min(local.bytes.saturating_sub(1)) } else { bytes };
         claimed.volume = record_size(context, &claimed.volume, bytes).await?;
-        // A copy grows to the size of its claim when it is mounted. Its file may have that size already, and its file system not.
-        (local.is_made, local.is_growing) = (true, local.copy_of.is_some() || claims::is_growing(&claimed.volume));
+        (local.is_made, local.is_growing) = (true, claims::is_growing(&claimed.volume));
     }
     let mounted = context.local_volumes.mount(&local).await?;
     if mounted.has_grown && is_fresh {

@@ -52,6 +52,11 @@ fn next(cluster: &Cluster, own: &Release) -> String {
             "install release {version} on {name} and restart its agent (systemctl restart barque-node);\nits pods run \
              on. Then run this command again."
         ),
+        Step::Finish if !cluster.nodes_left(own).is_empty() => format!(
+            "find out why the nodes that are not upgraded are away. If this release is not the reason, barque\nupgrade finish \
+             begins what level {} adds. Masters that do not know it cannot come back after that.",
+            own.level
+        ),
         Step::Finish => format!(
             "barque upgrade finish, which begins what level {} adds. Masters that do not know it cannot\ncome back \
              after that.",

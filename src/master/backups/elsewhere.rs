@@ -36,16 +36,13 @@ impl Elsewhere {
 
     /// Copies a backup, and removes older copies of the same master beyond `most`. `turn` is held until the copy into the folder has
     /// ended, also when this has given up. Folder and hook do not depend on each other.
-    ///
-    /// # Errors
-    /// What is in the way, and where.
-    pub async fn send(&self, backup: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Result<(), String> {
+    /// Returns for each of them what is in the way, if anything.
+    pub async fn send(&self, backup: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Vec<Result<(), String>> {
         let copied =
             OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, most, turn)));
         let hooked = OptionFuture::from(self.hook.as_deref().map(|hook| run_hook(hook, backup)));
         let outcomes: [_; 2] = futures::future::join(copied, hooked).await.into();
-        let failures: Vec<String> = outcomes.into_iter().filter_map(|outcome| outcome?.err()).collect();
-        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+        outcomes.into_iter().flatten().collect()
     }
 }
 
@@ -121,6 +118,10 @@ mod tests {
     use super::super::SUFFIX;
     use super::*;
 
+    async fn send(elsewhere: &Elsewhere, backup: &Path, most: usize) -> Result<(), String> {
+        elsewhere.send(backup, most, &Arc::default()).await.into_iter().collect()
+    }
+
     #[tokio::test]
     async fn copies_are_whole_and_few() {
         // Another disk than that of the data.
@@ -135,21 +136,17 @@ mod tests {
         for day in 1..=3 {
             let backup = own.path().join(format!("2026010{day}T000000Z-m{SUFFIX}"));
             fs::write(&backup, format!("{day}")).unwrap();
-            elsewhere.send(&backup, 2, &Arc::default()).await.unwrap();
+            send(&elsewhere, &backup, 2).await.unwrap();
         }
         let names: Vec<String> = files(share.path()).unwrap().into_iter().map(|(name, _)| name).collect();
         let expected = ["20250101T000000Z-eu-m", "20260102T000000Z-m", "20260103T000000Z-m"];
         assert_eq!(names, expected.map(|name| format!("{name}{SUFFIX}")));
         assert_eq!(fs::read_dir(share.path()).unwrap().count(), 3, "nothing is left of an interrupted one");
         let gone = Elsewhere { folder: Some(share.path().join("missing")), hook: None };
-        let refused =
-            gone.send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, &Arc::default()).await.unwrap_err();
+        let refused = send(&gone, &own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2).await.unwrap_err();
         assert!(refused.contains("missing"), "{refused}");
         let unmounted = Elsewhere { folder: Some(own.path().to_owned()), hook: None };
-        let refused = unmounted
-            .send(&own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2, &Arc::default())
-            .await
-            .unwrap_err();
+        let refused = send(&unmounted, &own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2).await.unwrap_err();
         assert!(refused.contains("is the share mounted?"), "{refused}");
     }
 
@@ -160,11 +157,11 @@ mod tests {
         fs::write(&hook, "#!/bin/sh\n[ \"$1\" = /b ] && exit 0\necho 'no bucket' >&2\nexit 4\n").unwrap();
         fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
         let elsewhere = Elsewhere { folder: None, hook: Some(hook) };
-        assert_eq!(elsewhere.send(Path::new("/b"), 1, &Arc::default()).await, Ok(()));
-        let failed = elsewhere.send(Path::new("/c"), 1, &Arc::default()).await.unwrap_err();
+        assert_eq!(send(&elsewhere, Path::new("/b"), 1).await, Ok(()));
+        let failed = send(&elsewhere, Path::new("/c"), 1).await.unwrap_err();
         assert!(failed.contains("exit status: 4: no bucket"), "{failed}");
         let both = Elsewhere { folder: Some(folder.path().join("unmounted")), ..elsewhere };
-        let failed = both.send(Path::new("/c"), 1, &Arc::default()).await.unwrap_err();
-        assert!(failed.contains("unmounted") && failed.contains("no bucket"), "both are tried: {failed}");
+        let outcomes = both.send(Path::new("/b"), 1, &Arc::default()).await;
+        assert!(matches!(outcomes[..], [Err(_), Ok(())]), "both are tried: {outcomes:?}");
     }
 }

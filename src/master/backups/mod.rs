@@ -123,7 +123,7 @@ impl Backups {
 
     /// What the status of the cluster says of them.
     pub fn status(&self) -> Value {
-        let files = files(&self.folder).unwrap_or_default();
+        let files = plan::by_age(files(&self.folder).unwrap_or_default(), &self.name_at(base::clock::now()));
         let failures = self.failures();
         let failure = failures.making.as_ref().or(failures.sending.as_ref());
         json!({
@@ -260,19 +260,18 @@ impl Backups {
         if self.options.elsewhere.is_nowhere() {
             return;
         }
-        let copied = self.options.elsewhere.send(&self.folder.join(&newest), self.options.kept, &self.sending).await;
-        let sent = match copied {
-            Ok(()) => {
-                let sent = Sent { name: newest, at: base::clock::now() };
-                let text = serde_json::to_vec(&sent).unwrap_or_default();
-                private::write_private(&self.folder.join(SENT), &text).map_err(|error| error.to_string())
-            }
-            Err(reason) => Err(reason),
-        };
-        if let Err(reason) = &sent {
-            warn!(reason, "a backup lies on this master only");
+        let mut outcomes =
+            self.options.elsewhere.send(&self.folder.join(&newest), self.options.kept, &self.sending).await;
+        if outcomes.iter().any(Result::is_ok) {
+            let text = serde_json::to_vec(&Sent { name: newest, at: base::clock::now() }).unwrap_or_default();
+            outcomes.push(private::write_private(&self.folder.join(SENT), &text).map_err(|error| error.to_string()));
         }
-        self.failures().sending = sent.err();
+        let reasons: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
+        let failure = (!reasons.is_empty()).then(|| reasons.join("; "));
+        if let Some(reason) = &failure {
+            warn!(reason, "a backup was not copied to every place that it is to go to");
+        }
+        self.failures().sending = failure;
     }
 
     fn sent(&self) -> Option<Sent> {
