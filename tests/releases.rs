@@ -152,6 +152,9 @@ impl Load {
 
     /// Every write was acknowledged, and is there.
     fn end(self, cluster: &Cluster) {
+        // A fast machine is through all steps before the clients have written much.
+        let is_enough = || self.probes.iter().all(|probe| self.runtime.block_on(probe.count()) > 50);
+        cluster.wait("fifty writes of each client", PATIENCE, || Ok(is_enough().then_some(()))).expect("writes");
         let ended = self.probes.map(|probe| self.runtime.block_on(probe.finish()));
         let found = cluster.kubectl(&["get", "configmaps", "-o", "name"]).expect("a list");
         let found: BTreeSet<&str> = found.lines().filter_map(|line| line.strip_prefix("configmap/")).collect();
