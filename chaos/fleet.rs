@@ -183,6 +183,8 @@ impl Fleet {
         let masters = self.addresses();
         for number in 1..=nodes {
             let (name, token) = (format!("node-{number}"), self.token("node")?);
+            // It asks any master, and one with a planted stale read may not know the token yet.
+            self.all_caught_up().await?;
             let dir = self.folder.join(&name);
             let mut command = Command::new(&self.barque);
             command.args(["node", "--masters", &masters, "--token", token.trim(), "--name", &name, "--dir"]);
@@ -461,6 +463,18 @@ impl Fleet {
             self.ready(host).await?;
         }
         Ok(())
+    }
+
+    /// Waits until every master has applied what any of them has now.
+    async fn all_caught_up(&self) -> Result<(), Error> {
+        let revisions = async || {
+            let views = futures::future::join_all((0..self.len()).map(|host| self.view(host))).await;
+            views.into_iter().map(|view| Some(view?.revision)).collect::<Option<Vec<_>>>()
+        };
+        let patience = Duration::from_secs(30);
+        let now = wait("the revisions of all masters", patience, async || Ok(revisions().await)).await?;
+        let reached = async || Ok(revisions().await.filter(|all| all.iter().min() >= now.iter().max()));
+        wait("the newest revision on all masters", patience, reached).await.map(drop)
     }
 
     /// Waits until a master is ready.

@@ -295,6 +295,8 @@ pub async fn inflict(
             last().await;
         }
         Fault::PowerCut => {
+            // There has to be something to lose.
+            traffic.await_writes(1).await?;
             let all: Vec<usize> = (0..fleet.len()).collect();
             fleet.cut_power(&all)?;
         }

@@ -99,14 +99,15 @@ pub async fn run(cluster: &Cluster, lasting: Duration, seed: u64) -> Result<Info
         let pace = if subject.ours { PACE } else { Pace { clients: 0, ..PACE } };
         traffics.push(Traffic::start(subject, &ways, connect, pace, seed).await?);
     }
-    gateway.create(DEPLOYMENTS, &deployment()).await?;
+    super::promises::create(&gateway, DEPLOYMENTS, &deployment()).await?;
     let kills = kill_leaders(cluster, &gateway, lasting).await?;
     for traffic in &traffics {
         traffic.quiesce().await;
     }
     let (mut verdict, mut rows) = (Verdict::Holds, Vec::new());
     for (subject, traffic) in SUBJECTS.iter().zip(traffics) {
-        let history = traffic.finish().await?;
+        traffic.write_last().await?;
+        let history = traffic.finish().await;
         let events = if subject.ours { usize::try_from(lasting.as_secs()).unwrap_or(usize::MAX) } else { kills };
         let wanted = Wanted { watches: ways.len(), events, ..Wanted::default() };
         let judged = if subject.ours { check::all(&history) } else { check::observed(&history) };
@@ -160,7 +161,7 @@ async fn define_buoys(client: &Client) -> Result<(), Error> {
             }],
         },
     });
-    client.create(DEFINITIONS, &definition).await?;
+    super::promises::create(client, DEFINITIONS, &definition).await?;
     crate::fleet::wait("the custom kind", PATIENCE, async || Ok(Some(client.json(Call::get(BUOYS)).await?))).await?;
     Ok(())
 }

@@ -159,6 +159,13 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
     fleet.all_vote().await?;
     fleet.add_nodes(1).await?;
     promises::create_secret(&fleet).await?;
+    if plan.flaw == Some(Flaw::EarlyAcknowledgement) {
+        // Such masters sync when they start. So a power cut takes all back to this one moment, with their membership,
+        // and they come back to show what is lost: masters that went back to different moments may end instead.
+        (0..fleet.len()).try_for_each(|host| fleet.kill(host))?;
+        fleet.mend()?;
+        fleet.all_ready().await?;
+    }
     let (_, first_term) = fleet.leader().await?;
     let mut campaign = Campaign {
         plan,
@@ -214,16 +221,24 @@ impl Campaign<'_> {
             count_in(&mut self.earlier, std::mem::take(&mut self.history));
             let connect = |master| self.fleet.client(master);
             let traffic = Traffic::start(&CONFIG_MAPS, &ways, connect, pace, self.random.random()).await?;
-            let loss = match self.disturb(&traffic).await {
+            let disturbed = async {
+                let loss = self.disturb(&traffic).await?;
+                traffic.quiesce().await;
+                self.fleet.all_ready().await?;
+                traffic.write_last().await.map(|()| loss)
+            };
+            let loss = match disturbed.await {
                 Ok(loss) => loss,
                 // What the cluster showed until then is judged all the same.
                 Err(error) => {
                     self.history = traffic.cut_off().await;
-                    return Ok(as_verdict(error)?.and(check::all(&self.history)));
+                    // A master that has ended may be the cause.
+                    let ended = self.fleet.none_ended().map(|()| Verdict::Holds).or_else(as_verdict)?;
+                    return Ok(as_verdict(error)?.and(ended).and(check::all(&self.history)));
                 }
             };
-            let (history, findings) = settle(&self.fleet, traffic).await?;
-            self.history = history;
+            self.history = traffic.finish().await;
+            let findings = compare_masters(&self.fleet).await;
             let verdict = check::all(&self.history).and(findings.into());
             let Some((fault, remains)) = loss.filter(|_| verdict.holds()) else { return Ok(verdict) };
             let lost = Instant::now();
@@ -294,11 +309,8 @@ fn count_in(total: &mut History, epoch: History) {
     }
 }
 
-/// Ends the traffic, waits until every watch has seen the end, and compares the masters.
-async fn settle(fleet: &Fleet, traffic: Traffic) -> Result<(History, Vec<Finding>), Error> {
-    traffic.quiesce().await;
-    fleet.all_ready().await?;
-    let history = traffic.finish().await?;
+/// Waits until all masters have one revision, and compares their checksums.
+async fn compare_masters(fleet: &Fleet) -> Vec<Finding> {
     let views = async || {
         let views = futures::future::join_all((0..fleet.len()).map(|host| fleet.view(host))).await;
         Ok::<_, Error>(views.into_iter().collect::<Option<Vec<_>>>())
@@ -318,7 +330,7 @@ async fn settle(fleet: &Fleet, traffic: Traffic) -> Result<(History, Vec<Finding
         }
         Err(error) => add(error.to_string()),
     }
-    Ok((history, findings))
+    findings
 }
 
 /// What the clients must have got done to make a campaign of that length count: a small part of what they do when nothing

@@ -11,13 +11,15 @@ use crate::{Error, program_beside};
 
 /// How long faults go on in a campaign against a planted one.
 const LASTING: Duration = Duration::from_secs(25);
+/// The most rollouts until a planted fault is found: in one, the leader may be frozen while it holds no write.
+const ROUNDS_MAX: u64 = 4;
 
 /// What is wrong with a master, or with what is done to one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
     /// Reads answer from the master's own copy without asking whether it is current.
     StaleRead,
-    /// Writes are acknowledged up to half a second before they are on any disk.
+    /// Writes are acknowledged, and synced only at the next start of the master.
     EarlyAcknowledgement,
     /// Reads ask whether the master's copy is current only if its clock has gone on since the last time.
     TrustedClock,
@@ -150,12 +152,13 @@ pub async fn prove(flaw: Flaw, seed: u64) -> Result<bool, Error> {
         Flaw::StoppedPod => (vec![Fault::Restore], Some("younger pods")),
     };
     let verdict = if faults.is_empty() {
-        rollout::run(plan.program, 1).await?
+        rollout::run(plan.program, if flaw.is_a_flaw() { ROUNDS_MAX } else { 1 }).await?
     } else {
         super::run(&Plan { faults, ..plan }).await?.verdict
     };
-    // Masters that do not come back tell that something is wrong, but not what: that alone does not count.
-    let tells = |found: &str| rule.map_or(![RECOVERY_RULE, "processes"].contains(&found), |rule| found == rule);
+    // Masters that do not come back, or answer too little, tell that something is wrong, but not what: that alone does not count.
+    let vague = [RECOVERY_RULE, "processes", "coverage"];
+    let tells = |found: &str| rule.map_or(!vague.contains(&found), |rule| found == rule);
     let told = match &verdict {
         Verdict::Violated(findings) => findings.iter().find(|finding| tells(finding.rule)),
         _ => None,

@@ -28,7 +28,8 @@ pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, E
         .await
 }
 
-async fn create(client: &Client, path: &str, object: &Value) -> Result<(), Error> {
+/// Creates an object, and tries again until it exists.
+pub async fn create(client: &Client, path: &str, object: &Value) -> Result<(), Error> {
     wait("a create", PATIENCE, async || match client.create(path, object).await {
         Err(error) if !error.is_already_exists() => Err(error.into()),
         _ => Ok(Some(())),

@@ -9,6 +9,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
+use super::promises;
 use crate::check::{Finding, Verdict};
 use crate::fleet::{Program, Timers, wait};
 use crate::{Cluster, Error, Fleet, World};
@@ -23,7 +24,7 @@ const ROLLOUT: Duration = Duration::from_secs(90);
 /// What the thawed leader had under way is written by then, or refused: twice as long as a slow duty holds it up.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// Runs so many rounds against these masters; call [`crate::world::enter`] first.
+/// Runs so many rounds against these masters, or until something is found; call [`crate::world::enter`] first.
 ///
 /// # Errors
 /// [`Error`] when the cluster cannot be driven.
@@ -35,7 +36,6 @@ pub async fn run(program: Program, rounds: u64) -> Result<Verdict, Error> {
     fleet.add_nodes(2).await?;
     create(&fleet.client(0)?).await?;
     settled(&fleet, 0, 0).await?;
-    let mut findings = Vec::new();
     for round in 1..=rounds {
         let (leader, term) = fleet.leader().await?;
         let other = (leader + 1) % fleet.len();
@@ -43,7 +43,8 @@ pub async fn run(program: Program, rounds: u64) -> Result<Verdict, Error> {
         let watcher = Watcher::start(&client).await?;
         let known = sets(&client).await?;
         let change = json!({"spec": {"template": {"metadata": {"annotations": {"round": round.to_string()}}}}});
-        client.patch(&format!("{DEPLOYMENTS}/web"), PatchKind::Merge, &change).await?;
+        let path = format!("{DEPLOYMENTS}/web");
+        wait("a patch", ROLLOUT, async || Ok(Some(client.patch(&path, PatchKind::Merge, &change).await?))).await?;
         // From the moment that the new ReplicaSet wants pods, its controller is about to create them.
         wait("a new ReplicaSet", ROLLOUT, async || {
             let fresh =
@@ -61,9 +62,12 @@ pub async fn run(program: Program, rounds: u64) -> Result<Verdict, Error> {
         tokio::time::sleep(AFTERMATH).await;
         fleet.all_ready().await?;
         settled(&fleet, other, round).await?;
-        findings.extend(watcher.finish(&client).await?);
+        let findings = watcher.finish(&client).await?;
+        if !findings.is_empty() {
+            return Ok(findings.into());
+        }
     }
-    Ok(findings.into())
+    Ok(Verdict::Holds)
 }
 
 async fn create(client: &Client) -> Result<(), Error> {
@@ -77,8 +81,7 @@ async fn create(client: &Client) -> Result<(), Error> {
                 "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "main", "image": "server:1"}]}},
         },
     });
-    client.json(Call::new(Method::POST, DEPLOYMENTS).json(&body)).await?;
-    Ok(())
+    promises::create(client, DEPLOYMENTS, &body).await
 }
 
 /// Waits until the rollout of a round is complete, as the master `host` sees it.
@@ -127,9 +130,14 @@ impl Watcher {
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "end", "labels": {"app": "end"}},
             "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "main", "image": "server:1"}]},
         });
-        client.json(Call::new(Method::POST, PODS).json(&end)).await?;
+        promises::create(client, PODS, &end).await?;
         let most = self.task.await.map_err(|error| Error::Answer(error.to_string()))??;
-        client.json(Call::new(Method::DELETE, format!("{PODS}/end?gracePeriodSeconds=0"))).await?;
+        let path = format!("{PODS}/end?gracePeriodSeconds=0");
+        wait("a deletion", ROLLOUT, async || match client.json(Call::new(Method::DELETE, path.clone())).await {
+            Err(error) if !error.is_not_found() => Err(error.into()),
+            _ => Ok(Some(())),
+        })
+        .await?;
         let limit = usize::try_from(REPLICAS).unwrap_or(usize::MAX);
         Ok(most
             .into_iter()

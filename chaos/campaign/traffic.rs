@@ -198,34 +198,38 @@ impl Traffic {
         self.shared.recorded().await
     }
 
-    /// Reads all once more through every way, waits until every watch has seen the last revision, and returns the
-    /// history.
+    /// Reads all once more through every way, and makes a last write: an event at the end that every watch must see.
     ///
     /// # Errors
     /// [`Error`] when the cluster does not answer any more.
-    pub async fn finish(self) -> Result<History, Error> {
+    pub async fn write_last(&self) -> Result<(), Error> {
         self.first_reads().await?;
-        // A last write, so that there is an event at the end that every watch must see.
+        let last = crate::fleet::wait("a last write", FIRST_READ, async || self.create_new().await.map(Some)).await?;
+        self.shared.last.send_replace(last);
+        Ok(())
+    }
+
+    /// Creates an object of a name that no other has, and returns its revision.
+    async fn create_new(&self) -> Result<u64, Error> {
         let subject = self.shared.subject;
-        let name = "last".to_owned();
         let value = self.shared.values.fetch_add(1, Ordering::SeqCst);
-        let invoked = self.shared.now();
-        let object = subject.object(&name, value, None);
-        let made = self.readers[0].json(Request::new(Method::POST, subject.path).json(&object)).await?;
-        let last = revision_of(&made).ok_or_else(|| Error::Answer("a created object has no revision".into()))?;
+        let (key, invoked) = (format!("last-{value}"), self.shared.now());
+        let object = subject.object(&key, value, None);
+        let made = self.readers[0].json(Request::new(Method::POST, subject.path).json(&object)).await;
+        let revision = made.as_ref().ok().and_then(revision_of);
         if subject.ours {
-            let operation = Operation {
-                client: 900,
-                master: 0,
-                key: name,
-                call: Call::Create { value },
-                invoked,
-                returned: self.shared.now(),
-                answer: Answer::Done { revision: last },
-            };
+            let answer = revision.map_or(Answer::Unknown, |revision| Answer::Done { revision });
+            let (call, returned) = (Call::Create { value }, self.shared.now());
+            let operation = Operation { client: 900, master: 0, key, call, invoked, returned, answer };
             self.shared.history.lock().await.operations.push(operation);
         }
-        self.shared.last.send_replace(last);
+        made?;
+        revision.ok_or_else(|| Error::Answer("a created object has no revision".into()))
+    }
+
+    /// Waits until every watch has seen the revision of [`Self::write_last`], and returns the history.
+    pub async fn finish(self) -> History {
+        let last = *self.shared.last.borrow();
         let deadline = Instant::now() + LAST_EVENTS;
         for (watcher, place) in self.watchers.into_iter().zip(&self.shared.watches) {
             let abort = watcher.abort_handle();
@@ -240,7 +244,7 @@ impl Traffic {
             // A worker that panicked has recorded what it did until then.
             let _ = worker.await;
         }
-        Ok(self.shared.recorded().await)
+        self.shared.recorded().await
     }
 }
 

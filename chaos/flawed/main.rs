@@ -106,7 +106,7 @@ async fn run(cli: &Cli) -> Result<(), String> {
         Flaw::TrustedClock => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::TrustedClock)), ..Default::default() }
         }
-        Flaw::EarlyAcknowledgement => master::Overrides { open: Storage::open_with_delayed_sync, ..Default::default() },
+        Flaw::EarlyAcknowledgement => master::Overrides { open: Storage::open_without_sync, ..Default::default() },
         Flaw::UnfencedDuty => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::UnfencedDuty)), ..Default::default() }
         }

@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rocksdb::properties::CURRENT_SUPER_VERSION_NUMBER;
 use rocksdb::{
@@ -45,9 +45,6 @@ const WRITE_BUFFER_BYTES: usize = 32 << 20;
 const WAL_BYTES_MAX: usize = 64 << 20;
 /// Each open file keeps its index in memory.
 const OPEN_FILES_MAX: i32 = 128;
-/// Delay of the syncs with [`Storage::open_with_delayed_sync`]: long enough for acknowledged writes to be lost, short
-/// enough for the masters to keep their membership and to come back.
-const LAG: Duration = Duration::from_millis(500);
 /// One flush and one compaction at a time, which leaves the disk to the log.
 const BACKGROUND_JOBS: i32 = 2;
 
@@ -63,8 +60,8 @@ pub(crate) struct Inner {
     /// Prefix of the rows' keys; replacing the whole state writes under the next generation and then switches to it.
     pub generation: AtomicU32,
     pub snapshots: Snapshots,
-    /// Time of the last sync, where syncs are delayed: only for tests that the loss of power is noticed.
-    lag: Option<Mutex<Instant>>,
+    /// Off only with [`Storage::open_without_sync`].
+    syncs_batches: bool,
     /// Number of memtables begun when the newest file of the write-ahead log was recorded (see `wal`); held while
     /// writing.
     recorded: Mutex<Option<u64>>,
@@ -115,7 +112,7 @@ impl Storage {
     /// # Errors
     /// [`Error::InUse`], [`Error::Format`], [`Error::Damaged`] and [`Error::Disk`], each with the file and the remedy.
     pub fn open(dir: &Path) -> Result<Self, Error> {
-        Self::open_as(dir, None)
+        Self::open_as(dir, true)
     }
 
     /// Fails unless the folder was opened before: an emptied one must not be taken for a new one, because the vote that
@@ -131,16 +128,16 @@ impl Storage {
         Err(Error::Damaged { place: dir.to_owned(), reason })
     }
 
-    /// As [`Storage::open`], but syncs entries every half second only, after they are acknowledged: a power cut loses
+    /// As [`Storage::open`], but batches become durable only when the database is opened next: a power cut loses
     /// acknowledged writes. For tests that such a fault is noticed; no configuration leads here.
     ///
     /// # Errors
     /// As [`Storage::open`].
-    pub fn open_with_delayed_sync(dir: &Path) -> Result<Self, Error> {
-        Self::open_as(dir, Some(Mutex::new(Instant::now())))
+    pub fn open_without_sync(dir: &Path) -> Result<Self, Error> {
+        Self::open_as(dir, false)
     }
 
-    fn open_as(dir: &Path, lag: Option<Mutex<Instant>>) -> Result<Self, Error> {
+    fn open_as(dir: &Path, syncs_batches: bool) -> Result<Self, Error> {
         make_private(dir)?;
         check_format(dir)?;
         let place = dir.join(DATABASE_FOLDER);
@@ -161,7 +158,7 @@ impl Storage {
             dir: dir.to_owned(),
             generation: AtomicU32::new(0),
             snapshots,
-            lag,
+            syncs_batches,
             recorded: Mutex::default(),
             closed: ClosedOnDrop(Closed::default()),
         };
@@ -210,11 +207,7 @@ impl Storage {
                 Operation::Delete { table, key } => writes.delete_cf(self.family(table.name())?, self.row_key(key)),
             }
         }
-        let durability = match &self.inner.lag {
-            Some(last) if durability == Durability::Synced && !is_due(last) => Durability::Ordered,
-            _ => durability,
-        };
-        self.commit(writes, durability)
+        self.commit(writes, if self.inner.syncs_batches { durability } else { Durability::Ordered })
     }
 
     pub(crate) fn commit(&self, writes: WriteBatch, durability: Durability) -> Result<(), Error> {
@@ -261,16 +254,6 @@ impl Storage {
     pub(crate) fn row_key(&self, key: &[u8]) -> Vec<u8> {
         row_key(self.inner.generation.load(Ordering::SeqCst), key)
     }
-}
-
-/// Whether a delayed sync is due.
-fn is_due(last: &Mutex<Instant>) -> bool {
-    let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-    let due = last.elapsed() >= LAG;
-    if due {
-        *last = Instant::now();
-    }
-    due
 }
 
 /// Key of a row on disk: its generation, then its own key.
