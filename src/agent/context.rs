@@ -7,6 +7,7 @@ use crate::config::{ConfigCache, TokenCache};
 use crate::csi::Drivers;
 use crate::data_folder::{DataFolder, PulledImages, UnknownPods};
 use crate::events::{AgentEvent, EventRecorder};
+use crate::images::PrivatePulls;
 use crate::limits::{PULLS_PARALLEL, STARTS_PARALLEL};
 use crate::local_volumes::LocalVolumes;
 use crate::pod::admission::{admit, check_supported};
@@ -58,6 +59,8 @@ pub(crate) struct Context {
     pub pulled_images: Mutex<PulledImages>,
     /// What was saved of them. Locked while it is.
     pub saved_images: tokio::sync::Mutex<PulledImages>,
+    /// The pulls with a login that are under way.
+    pub private_pulls: PrivatePulls,
     /// Permits for pulling images.
     pub pulls: Semaphore,
     /// Permits for starting containers and sandboxes.
@@ -105,6 +108,7 @@ impl Context {
             allocatable,
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
+            private_pulls: PrivatePulls::default(),
             pulls: Semaphore::new(PULLS_PARALLEL),
             starts: Semaphore::new(STARTS_PARALLEL),
             pods: Mutex::default(),

@@ -3,5 +3,7 @@
 mod logins;
 mod progress;
 mod pull;
+mod under_way;
 
-pub(crate) use pull::{ImageError, NEEDLESS, Needless, provide};
+pub(crate) use pull::{ImageError, Needless, Provided, provide};
+pub(crate) use under_way::PrivatePulls;

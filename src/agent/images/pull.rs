@@ -24,8 +24,14 @@ pub(crate) struct ImageError {
 /// Ends when a pod does not need an image any longer.
 pub(crate) type Needless = Shared<BoxFuture<'static, ()>>;
 
-/// The reason of a pull that was given up for that, which no event tells.
-pub(crate) const NEEDLESS: &str = "Needless";
+/// How the wait for an image ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Provided {
+    /// The image is on this node, and the pod may use it.
+    Present,
+    /// The pod does not need it any longer, and its pull was cancelled.
+    Cancelled,
+}
 
 /// Provides the image for a container's start. `used` are the ids of the images that the container was made from before.
 ///
@@ -37,12 +43,11 @@ pub(crate) async fn provide(
     container: &Container,
     used: &[String],
     needless: Needless,
-) -> Result<(), ImageError> {
+) -> Result<Provided, ImageError> {
     let reference = container.image.as_deref().unwrap_or_default();
     let puller = Puller { context, pod, pod_ref: view::pod_ref(pod), container: &container.name, reference, needless };
     puller.provide(container.image_pull_policy.as_deref(), used).await.inspect_err(|error| {
         let event = match error.reason {
-            NEEDLESS => return,
             ERR_IMAGE_PULL => ("Failed", format!("Failed to pull image \"{reference}\": {}", error.message)),
             reason => (reason, error.message.clone()),
         };
@@ -63,7 +68,7 @@ struct Puller<'a> {
 }
 
 impl Puller<'_> {
-    async fn provide(&self, policy: Option<&str>, used: &[String]) -> Result<(), ImageError> {
+    async fn provide(&self, policy: Option<&str>, used: &[String]) -> Result<Provided, ImageError> {
         let reference = self.reference;
         let present = match self.context.runtime.image_present(reference).await {
             Ok(present) => present,
@@ -83,7 +88,7 @@ impl Puller<'_> {
         if let Some(image) = present.as_ref().filter(|_| !always) {
             // A container that was made from the image was allowed to. It goes on also while no master answers for its pull
             // secrets.
-            let mut allowed = used.contains(&image.id) || !self.lock_pulled().is_private(&image.id);
+            let mut allowed = used.contains(&image.id) || !self.is_private(image);
             if !allowed {
                 let own = logins.insert(self.logins().await);
                 let digests = own.iter().map(|login| login.digest(reference));
@@ -92,7 +97,7 @@ impl Puller<'_> {
             if allowed {
                 let message = format!("Container image \"{reference}\" already present on machine");
                 self.record_event(false, "Pulled", message);
-                return Ok(());
+                return Ok(Provided::Present);
             }
             if never {
                 let message = format!(
@@ -107,6 +112,12 @@ impl Puller<'_> {
             None => self.logins().await,
         };
         self.pull(&logins, present.as_ref()).await
+    }
+
+    /// In this order: a pull is under way until its image is recorded.
+    fn is_private(&self, image: &Image) -> bool {
+        self.context.private_pulls.may_have_brought(self.reference, &image.id)
+            || self.lock_pulled().is_private(&image.id)
     }
 
     /// The logins for the image in the pod's pull secrets. A Secret that is missing or has none is told in an event.
@@ -138,13 +149,16 @@ impl Puller<'_> {
 
     /// Pulls the image with each login in turn, and without one where there is none for it. `before` is the image that has its name
     /// so far.
-    async fn pull(&self, logins: &[Login], before: Option<&Image>) -> Result<(), ImageError> {
-        let given_up = || Err(ImageError { reason: NEEDLESS, message: String::new() });
-        let Some(Ok(_permit)) = self.unless_needless(self.context.pulls.acquire()).await else { return given_up() };
+    async fn pull(&self, logins: &[Login], before: Option<&Image>) -> Result<Provided, ImageError> {
+        let Some(Ok(_permit)) = self.unless_needless(self.context.pulls.acquire()).await else {
+            return Ok(Provided::Cancelled);
+        };
         let reference = self.reference;
         self.record_event(false, "Pulling", format!("Pulling image \"{reference}\""));
         let attempts: Vec<Option<&Login>> =
             if logins.is_empty() { vec![None] } else { logins.iter().map(Some).collect() };
+        let known = before.map(|image| image.id.as_str());
+        let _under_way = (!logins.is_empty()).then(|| self.context.private_pulls.begin(reference, known));
         let mut last = String::new();
         for login in attempts {
             let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {
@@ -153,7 +167,7 @@ impl Puller<'_> {
                 if let Some(image) = found.filter(|image| before.is_none_or(|before| before.id != image.id)) {
                     self.record_cancelled(&image, login).await;
                 }
-                return given_up();
+                return Ok(Provided::Cancelled);
             };
             match outcome {
                 Ok(image) => {
@@ -161,7 +175,7 @@ impl Puller<'_> {
                     let size = image.size_bytes;
                     let message = format!("Successfully pulled image \"{reference}\". Image size: {size} bytes.");
                     self.record_event(false, "Pulled", message);
-                    return Ok(());
+                    return Ok(Provided::Present);
                 }
                 Err(runtime::Error::ImagePull { reason, .. }) => last = reason,
                 Err(error) => last = error.to_string(),

@@ -205,8 +205,8 @@ impl Executor {
         let used: Vec<String> = earlier.map(|instance| instance.image_id.clone()).collect();
         let image = container.image.clone().unwrap_or_default();
         match images::provide(&self.context, pod, &container, &used, self.image_needless.clone()).await {
-            Err(error) if error.reason == images::NEEDLESS => Outcome::Completed,
-            Ok(()) => Outcome::ImageReady { container: name, attempt, image },
+            Ok(images::Provided::Cancelled) => Outcome::Completed,
+            Ok(images::Provided::Present) => Outcome::ImageReady { container: name, attempt, image },
             Err(images::ImageError { reason, message }) => Outcome::ImageFailed { container: name, reason, message },
         }
     }
