@@ -61,7 +61,9 @@ pub(crate) struct Drivers {
     known: Mutex<BTreeMap<String, Driver>>,
     /// The volumes that must not be detached, as a Node's status names them.
     pub in_use: watch::Sender<BTreeSet<String>>,
-    /// Those of them that the status certainly lists, whichever write of it is under way.
+    /// Held while `in_use` is brought up to date: an older reading must not replace a newer one.
+    pub updating_in_use: tokio::sync::Mutex<()>,
+    /// Those in use that the status certainly lists, whichever write of it is under way.
     pub listed: watch::Sender<BTreeSet<String>>,
     /// One lock for each volume: it is released only while no other pod gets it.
     pub locks: NamedLocks,
@@ -76,6 +78,7 @@ impl Drivers {
             folder,
             known: Mutex::default(),
             in_use: watch::Sender::default(),
+            updating_in_use: tokio::sync::Mutex::default(),
             listed: watch::Sender::default(),
             locks: NamedLocks::default(),
         }

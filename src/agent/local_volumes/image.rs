@@ -226,20 +226,33 @@ pub(super) async fn mount(
 pub(super) async fn wait_until_free(image: &Path, name: &str) {
     let Some(folder) = image.parent() else { return };
     let deadline = tokio::time::Instant::now() + RELEASE_MAX;
-    while let Some((device, _)) = attached(folder).into_iter().find(|(_, known)| known == name) {
-        // An agent that ended before it could detach the device would have left it for good.
-        if detach(&device).await.is_err() || tokio::time::Instant::now() > deadline {
-            return;
-        }
+    // An agent that ended before it could detach the device would have left it for good.
+    if detach_volume(folder, name).await.is_err() {
+        return;
+    }
+    while attached(folder).iter().any(|(_, known)| known == name) && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(RELEASE_INTERVAL).await;
     }
 }
 
 /// The loop devices of the files in a folder, with the volumes' names. The kernel tells them without a program.
 pub(super) fn attached(folder: &Path) -> Vec<(String, String)> {
+    loop_devices(folder, |_| true)
+}
+
+/// Those of [`attached`] that stay until they are detached. The others free themselves at any moment, and their number may be
+/// another volume's by the time it is used.
+pub(super) fn to_detach(folder: &Path) -> Vec<(String, String)> {
+    loop_devices(folder, |device| {
+        !fs::read_to_string(device.join("loop/autoclear")).is_ok_and(|flag| flag.trim() == "1")
+    })
+}
+
+/// `counts` gets the folder of a device in `/sys`, before its file is read.
+fn loop_devices(folder: &Path, counts: impl Fn(&Path) -> bool) -> Vec<(String, String)> {
     let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-    let found = devices.filter_map(|device| {
+    let found = devices.filter(|device| counts(&device.path())).filter_map(|device| {
         let file = fs::read_to_string(device.path().join("loop/backing_file")).ok()?;
         let file = Path::new(file.trim_end()).strip_prefix(&folder).ok()?;
         let name = file.to_str()?.strip_suffix(".img")?.to_owned();
@@ -248,8 +261,16 @@ pub(super) fn attached(folder: &Path) -> Vec<(String, String)> {
     found.collect()
 }
 
+/// Frees the loop device of a volume, if it has one, as soon as nobody uses it.
+pub(super) async fn detach_volume(folder: &Path, name: &str) -> Result<(), String> {
+    for (device, _) in to_detach(folder).into_iter().filter(|(_, known)| known == name) {
+        detach(&device).await?;
+    }
+    Ok(())
+}
+
 /// Frees a loop device as soon as nobody uses it.
-pub(super) async fn detach(device: &str) -> Result<(), String> {
+async fn detach(device: &str) -> Result<(), String> {
     run("losetup", &["--detach", device]).await.map(drop)
 }
 

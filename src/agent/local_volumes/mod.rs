@@ -311,10 +311,7 @@ impl LocalVolumes {
         if is_mounted(&point) {
             return unmount(&point).map_err(|error| error.to_string());
         }
-        for (device, _) in image::attached(self.place.path()).into_iter().filter(|(_, known)| known == name) {
-            image::detach(&device).await?;
-        }
-        Ok(())
+        image::detach_volume(self.place.path(), name).await
     }
 
     /// Puts the data of a deleted volume away, for a day at most.
@@ -451,7 +448,7 @@ fn mount_points(folder: &Path) -> Vec<PathBuf> {
 
 /// Unmounts all volumes in the data folder of an agent, which must have ended.
 pub(crate) fn unmount_all(folder: &Path) -> io::Result<()> {
-    for (device, _) in image::attached(folder) {
+    for (device, _) in image::to_detach(folder) {
         // A device that is mounted is freed with its mount; an error only leaves one of many devices taken.
         let _ = std::process::Command::new("losetup").args(["--detach", &device]).output();
     }

@@ -128,6 +128,19 @@ async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
 }
 
 #[tokio::test]
+async fn a_device_that_frees_itself_is_not_detached_by_its_number() {
+    let Some(world) = World::new(true).await else { return };
+    let (volumes, folder) = (&world.volumes, world.volumes.place.path());
+    for volume in [volume("mounted", 32, true), LocalVolume { is_block: true, ..volume("block", 32, true) }] {
+        volumes.make(&volume).await.unwrap();
+        volumes.mount(&volume).await.unwrap();
+    }
+    assert_eq!(image::attached(folder).len(), 2);
+    let names: Vec<String> = image::to_detach(folder).into_iter().map(|(_, name)| name).collect();
+    assert_eq!(names, ["block"]);
+}
+
+#[tokio::test]
 async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
     let Some(world) = World::new(true).await else { return };
     let (volumes, disk) = (&world.volumes, LocalVolume { is_block: true, ..volume("disk", 32, true) });

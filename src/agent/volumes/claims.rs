@@ -171,6 +171,7 @@ pub(crate) async fn release_claims(context: &Context) {
 
 /// Lets the Node's status say which volumes of drivers and NFS servers are in use: other nodes may have the rest.
 pub(crate) async fn report_attached(context: &Context) {
+    let _turn = context.drivers.updating_in_use.lock().await;
     let folder = context.data_folder.clone();
     if let Ok(attached) = blocking(move || ClaimedVolumes::attached(&folder, None)).await {
         context.drivers.in_use.send_if_modified(|known| {
