@@ -41,8 +41,9 @@ impl Elsewhere {
         let copied =
             OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, most, turn)));
         let hooked = OptionFuture::from(self.hook.as_deref().map(|hook| run_hook(hook, backup)));
-        let outcomes: [_; 2] = futures::future::join(copied, hooked).await.into();
-        outcomes.into_iter().flatten().collect()
+        // The hook starts first: its process would have to close an open copy, which a dead server does not allow.
+        let (hooked, copied) = futures::future::join(hooked, copied).await;
+        copied.into_iter().chain(hooked).collect()
     }
 }
 

@@ -302,10 +302,13 @@ impl Backups {
         }
         loop {
             let members = self.consensus.remains().members;
-            let position = members.keys().position(|id| *id == own).unwrap_or(0);
+            let position = members.keys().position(|id| *id == own);
             let now = u64::try_from(base::clock::now().as_second()).unwrap_or(0);
-            let wait = plan::next_in(now, self.options.every.as_secs(), position, members.len());
-            tokio::time::sleep(Duration::from_secs(wait)).await;
+            let step = plan::next_step(now, self.options.every.as_secs(), position, members.len());
+            tokio::time::sleep(Duration::from_secs(step.wait)).await;
+            if !step.then_backup {
+                continue;
+            }
             // The reason of a failure is in the log and in the status.
             let _ = self.make().await;
         }
