@@ -223,9 +223,21 @@ impl Cluster {
     /// [`Error::Late`] when it still runs after fifteen seconds.
     pub fn ended(&self, pid: i32) -> Result<(), Error> {
         self.wait(&format!("the end of process {pid}"), Duration::from_secs(15), || {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            let state = status.rsplit_once(')').map_or("", |(_, rest)| rest.trim_start());
-            Ok((state.is_empty() || state.starts_with('Z')).then_some(()))
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+            // Beside a zombie, other threads may still hold ports and locks.
+            let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
+            Ok((status.is_empty() || is_zombie).then_some(()))
+        })
+    }
+
+    /// Waits until `barque status` says that so many masters may fail; it does not count one that answers slowly.
+    ///
+    /// # Errors
+    /// [`Error::Late`] with the last status, after thirty seconds.
+    pub fn tolerates(&self, failures: u64) -> Result<(), Error> {
+        self.wait(&format!("a cluster that tolerates {failures} failures"), Duration::from_secs(30), || {
+            let status = self.status()?;
+            if status["tolerates"] == failures { Ok(Some(())) } else { Err(Error::Answer(status.to_string())) }
         })
     }
 

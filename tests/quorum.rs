@@ -140,7 +140,7 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     let dead = cluster.leader().unwrap();
     kill(&cluster, &dead);
     cluster.kubectl(&["create", "configmap", "after", "--from-literal=a=1"]).unwrap();
-    assert_eq!(cluster.status().unwrap()["tolerates"], 2);
+    cluster.tolerates(2).unwrap();
     let other = cluster.leader().unwrap().name;
     let planned = with_kubeconfig(&cluster, &["master", "remove", &other, "--untrusted", "--dry-run"]);
     let obstacle = format!("could not be replaced yet: master {} does not answer", dead.name);

@@ -183,11 +183,12 @@ fn upgrade(program: &Path, cluster: &Cluster, command: &str) -> Result<Value, St
 
 /// Does what `barque upgrade check` of this program says until nothing is left, or only the end of the upgrade is.
 fn follow(program: &Path, cluster: &Cluster) -> Vec<String> {
-    let mut steps = Vec::new();
+    let mut steps: Vec<String> = Vec::new();
     loop {
-        // A master that has just restarted may lag.
-        let plan = cluster.wait("a cluster that can be upgraded", PATIENCE, || {
-            upgrade(program, cluster, "check").map(Some).map_err(chaos::Error::Answer)
+        // A master that has just restarted may lag, and an agent may not have reported its release yet.
+        let plan = cluster.wait("a cluster that can be upgraded, and another step than the last", PATIENCE, || {
+            let plan = upgrade(program, cluster, "check").map_err(chaos::Error::Answer)?;
+            Ok(steps.last().is_none_or(|last| plan["next"]["name"] != **last).then_some(plan))
         });
         let plan = plan.expect("a next step");
         let Some(name) = plan["next"]["name"].as_str() else { return steps };
@@ -245,15 +246,14 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     load.end(&cluster);
     chain(&cluster);
     for round in ["old", "one", "new", "back"] {
-        let pods = cluster.kubectl(&[
-            "get",
-            "pods",
-            "-n",
-            &format!("round-{round}"),
-            "-o",
-            "jsonpath={.items[*].status.phase}",
-        ]);
-        assert_eq!(pods.expect("pods"), "Running", "{round}");
+        // The last round may still be scaling down.
+        let namespace = format!("round-{round}");
+        let one_runs = cluster.wait(&format!("one running pod in {namespace}"), PATIENCE, || {
+            let phases =
+                cluster.kubectl(&["get", "pods", "-n", &namespace, "-o", "jsonpath={.items[*].status.phase}"])?;
+            if phases == "Running" { Ok(Some(())) } else { Err(chaos::Error::Answer(phases)) }
+        });
+        one_runs.expect("its Deployment has one replica");
     }
 }
 

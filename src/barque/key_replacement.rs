@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cli::{KeysReplaceArgs, Output};
 use crate::progress::Progress;
-use crate::{Error, kubeconfig, leader};
+use crate::{Error, kubeconfig, leader, status};
 
 const PATH: &str = "/barque/v1/keys/replace";
 /// How long one step may take.
@@ -100,7 +100,25 @@ async fn finish(client: &Client, trust: &CaBundle, dry_run: bool) -> Result<Valu
     if dry_run {
         return Ok(planned);
     }
-    leader::ask(client, PATH, &json!({"finish": true}), DEADLINE).await
+    let answer = leader::ask(client, PATH, &json!({"finish": true}), DEADLINE).await?;
+    // Each master drops the former keys a moment after the log says so; one that is away does when it is back.
+    let end = Instant::now() + DEADLINE;
+    while let Some(master) = with_former_keys(&status::masters(client).await, &planned["serving"]) {
+        if Instant::now() > end {
+            return Err(Error::Usage(format!(
+                "the replacement is finished, but master {master} still accepts the former keys: its log says why. Stop it \
+                 until that is mended"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(answer)
+}
+
+/// A master that answers, and whose authority for serving is not the `newest` one yet.
+fn with_former_keys(views: &[status::View], newest: &Value) -> Option<String> {
+    let lags = |(_, _, view): &&status::View| view.as_ref().is_ok_and(|view| view["serving_authority"] != *newest);
+    views.iter().find(lags).map(|(name, address, _)| name.clone().unwrap_or_else(|| address.authority()))
 }
 
 fn finished(answer: &Value, dry_run: bool) -> String {
@@ -119,6 +137,17 @@ fn finished(answer: &Value, dry_run: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_waits_for_masters_that_answer_with_the_former_keys() {
+        let view = |name: &str, hash: Option<&str>| {
+            let view = hash.map(|hash| json!({"serving_authority": hash})).ok_or_else(|| "refused".to_owned());
+            (Some(name.to_owned()), "https://m:6443".parse().unwrap(), view)
+        };
+        let views = [view("m1", Some("new")), view("m2", None), view("m3", Some("former"))];
+        assert_eq!(with_former_keys(&views, &json!("new")).as_deref(), Some("m3"));
+        assert_eq!(with_former_keys(&views[..2], &json!("new")), None);
+    }
 
     #[test]
     fn nodes_that_are_away_are_named() {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use client::{Address, Call, Client};
+use client::Address;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::net::TcpStream;
 
 use crate::cli::{MasterRemoveArgs, Output};
 use crate::{Error, key_replacement, kubeconfig, leader, status};
@@ -45,7 +45,7 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
     if untrusted && !dry_run {
         let removed = views.iter().find(|(_, _, view)| view.as_ref().is_ok_and(|view| view["id"] == answer["id"]));
         if let Some((_, address, _)) = removed {
-            ended(&client, address).await;
+            ended(address).await;
         }
         let replaced = key_replacement::begin(&client).await;
         answer["keys"] = replaced.map_err(|error| {
@@ -84,12 +84,14 @@ fn key_obstacles(views: &[status::View], removed: &str) -> Vec<String> {
 
 /// Waits a moment for the end of a removed master: it learns from the others that it was removed, whom it no longer recognizes once
 /// their keys are replaced.
-async fn ended(client: &Client, address: &Address) {
-    let end = Instant::now() + ENDING;
-    let answers = async || client.request_to(address, Call::get("/livez").deadline(POLL_INTERVAL)).await.is_ok();
-    while Instant::now() < end && answers().await {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+async fn ended(address: &Address) {
+    // A slow answer says nothing: only a closed port does.
+    let closed = async {
+        while TcpStream::connect(address.authority()).await.is_ok() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _in_time = tokio::time::timeout(ENDING, closed).await;
 }
 
 fn text(name: &str, dry_run: bool, voters: u64, tolerates: u64) -> String {

@@ -215,7 +215,10 @@ impl Up {
                 if ask("/readyz").await.is_none() {
                     return Ok(false);
                 }
-                let votes = |view: Value| matches!(view["role"].as_str(), Some("leader" | "follower"));
+                // During a change of the voters, the former ones are needed as well.
+                let votes = |view: Value| {
+                    matches!(view["role"].as_str(), Some("leader" | "follower")) && view["changing"] != true
+                };
                 let view = if vote { ask("/barque/v1/status").await } else { return Ok(true) };
                 Ok(view.is_some_and(|answer| answer.json("the status").is_ok_and(votes)))
             };

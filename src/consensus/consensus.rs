@@ -264,7 +264,8 @@ impl Consensus {
     /// As the leader: whether a master may be removed.
     ///
     /// # Errors
-    /// [`Error::Refused`] when too few of the others answer; [`Error::Unavailable`] during another change.
+    /// [`Error::Refused`] when too few of the others answer; [`Error::Unavailable`] while they lag, and during
+    /// another change.
     pub fn check_removal(&self, id: u64) -> Result<(), Error> {
         membership::check_removal(&self.inner, id)
     }

@@ -83,6 +83,14 @@ fn spare(view: &View, voters: &BTreeSet<u64>) -> i64 {
     i64::try_from(alive).unwrap_or(i64::MAX) - i64::try_from(voters.len() / 2 + 1).unwrap_or(i64::MAX)
 }
 
+/// Whether a master may be removed. Masters that answer and lag are a reason to ask again, not to refuse: a new leader
+/// does not know yet how far the others are. Pure.
+fn may_remove(view: &View, id: u64) -> Result<(), Error> {
+    removal::check(&view.configs, &view.alive, id)?;
+    removal::check(&view.configs, &view.caught_up, id)
+        .map_err(|_| Error::Unavailable("the masters that would be left have not caught up with the leader yet".into()))
+}
+
 /// As the leader: whether a master may be removed, if those that are left answer now: one that has died a moment ago still
 /// counts as alive elsewhere.
 async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
@@ -105,8 +113,7 @@ async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
 pub fn check_removal(inner: &Inner, id: u64) -> Result<(), Error> {
     check_leader(inner)?;
     let seen = inner.raft.metrics().borrow().clone();
-    let View { configs, caught_up, .. } = view(inner, &seen);
-    removal::check(&configs, &caught_up, id)
+    may_remove(&view(inner, &seen), id)
 }
 
 /// As the leader: removes a master for good, after `record` has written into the state that it is removed. The leader
@@ -465,6 +472,15 @@ mod tests {
         assert_eq!(next_voters(&view(&[&[1]], &[1, 2, 3], &[1, 2, 3])), Some(set(&[1, 2, 3])));
         assert_eq!(next_voters(&view(&[&[1, 2, 3]], &[1, 2, 3, 4], &[1, 2, 3])), None);
         assert_eq!(next_voters(&view(&[&[1, 2, 3]], &[1, 2, 3, 4], &[1, 2, 4])), Some(set(&[1, 2, 3, 4])));
+    }
+
+    #[test]
+    fn a_removal_waits_for_masters_that_lag_and_is_refused_for_dead_ones() {
+        let mut view = view(&[&[1, 2, 3]], &[1, 2, 3], &[1, 2]);
+        assert!(matches!(may_remove(&view, 3), Ok(())));
+        assert!(matches!(may_remove(&view, 2), Err(Error::Unavailable(_))));
+        view.alive = set(&[1, 2]);
+        assert!(matches!(may_remove(&view, 2), Err(Error::Refused(_))));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chaos::Cluster;
 use serde_json::{Value, json};
 
-use crate::masters::{BARQUE, ask, config, configure_backups, kill, make_backup, run, wait};
+use crate::masters::{BARQUE, config, configure_backups, get, kill, make_backup, run, wait};
 use crate::{barque, done, refusal};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -34,8 +34,9 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let listed = barque(&["backup", "list"], &[("--kubeconfig", &kubeconfig)]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let name = done(&made).split(' ').next().unwrap().to_owned();
-    // The hourly one of a master may have come meanwhile.
-    assert!(listed.matches(&name).count() == 1 && listed.contains("has none yet"), "{listed}");
+    // The others have none yet, or an hourly one.
+    let names_all = ["master-1", "master-2", "master-3"].iter().all(|master| listed.contains(master));
+    assert!(listed.matches(&name).count() == 1 && names_all && !listed.contains("does not say"), "{listed}");
     let exported = barque(&["backup", "keys"], &[("--dir", &cluster.dir().join("master-2")), ("--to", &keys)]);
     assert!(exported.status.success(), "{exported:?}");
     let verified = barque(&["backup", "verify", backup.to_str().unwrap()], &[("--keys", &keys)]);
@@ -108,9 +109,9 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let status = wait(&first, "/barque/v1/status", "the node returns again", unknown).await;
     assert!(status["revision"].as_u64().unwrap() > revision + 999_000_000, "{revision} {status}");
     assert!(!status["nodes"][0]["unknown_pods"].as_str().unwrap().contains("older"), "{status}");
-    let secret = ask(&first, "/api/v1/namespaces/default/secrets/s").await.expect("it is back");
+    let secret = get(&first, "/api/v1/namespaces/default/secrets/s").await;
     assert_eq!(secret["data"]["word"], "aHVudGVyMg==");
-    let older = ask(&first, "/api/v1/namespaces/default/pods/older").await.expect("it is back");
+    let older = get(&first, "/api/v1/namespaces/default/pods/older").await;
     assert_eq!(older["status"]["containerStatuses"][0]["restartCount"], 0, "it ran on: {older}");
 
     // The others were only switched off. They end when they come back.

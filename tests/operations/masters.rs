@@ -87,6 +87,11 @@ pub async fn make_backup(client: &Client) -> Result<Value, client::Error> {
     client.request_to(&client.endpoints().current(), call).await?.json("a backup")
 }
 
+/// The first successful answer of one master.
+pub async fn get(client: &Client, path: &str) -> Value {
+    wait(client, path, &format!("an answer to GET {path}"), |_| true).await
+}
+
 /// One answer of one master; text where it is no JSON.
 pub async fn ask(client: &Client, path: &str) -> Option<Value> {
     let call = Call::get(path).deadline(Duration::from_secs(2));

@@ -8,7 +8,7 @@ use client::Call;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::masters::{BARQUE, Running, ask, config, kill, on_small_disk, run, spawn, wait};
+use crate::masters::{BARQUE, Running, ask, config, get, kill, on_small_disk, run, spawn, wait};
 use crate::refusal;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -70,7 +70,7 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
     let revision = status["revision"].as_u64().unwrap();
     assert!(revision > 1_000_000_000 && status["epoch"].is_string(), "{status}");
     let kept = "/api/v1/namespaces/default/configmaps/kept";
-    let old = ask(&survivor, kept).await.expect("it is kept")["metadata"]["resourceVersion"].clone();
+    let old = get(&survivor, kept).await["metadata"]["resourceVersion"].clone();
     let watch = format!("/api/v1/configmaps?watch=1&resourceVersion={}", old.as_str().unwrap());
     let call = Call::get(watch).deadline(Duration::from_secs(5));
     let refused = survivor.request_to(&survivor.endpoints().current(), call).await.unwrap();
@@ -113,7 +113,6 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
     first.kill();
     agents.iter_mut().for_each(Running::kill);
     cluster.up().unwrap();
-    let status = cluster.status().unwrap();
-    assert_eq!(status["tolerates"], 1, "{status}");
+    cluster.tolerates(1).unwrap();
     cluster.kubectl(&["get", "configmap", "kept"]).unwrap();
 }

@@ -13,9 +13,13 @@ use objects::sealing;
 use serde_json::Value;
 
 use crate::done;
-use crate::masters::{BARQUE, ask, kill, make_backup, run, wait};
+use crate::masters::{BARQUE, ask, get, kill, make_backup, run, wait};
 
 const SECRET: &str = "/api/v1/namespaces/default/secrets/kept";
+/// How long a refusal is waited for where none is expected, and where one is: less than the two seconds after which a master
+/// closes a connection that it has accepted and that says nothing.
+const BRIEFLY: Duration = Duration::from_millis(500);
+const PATIENTLY: Duration = Duration::from_millis(1_500);
 
 fn barque(kubeconfig: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(BARQUE);
@@ -33,8 +37,9 @@ fn client(cluster: &Cluster, trusted: &Authority, own: Option<Credential>) -> Cl
     )
 }
 
-/// Whether the masters' own port accepts whom these authorities certify as another master.
-async fn passes_for_a_master(cluster: &Cluster, authority: &Authority) -> bool {
+/// Whether the masters' own port accepts whom these authorities certify as another master: it has not refused them after
+/// `patience`.
+async fn passes_for_a_master(cluster: &Cluster, authority: &Authority, patience: Duration) -> bool {
     let read = |name: &str| -> Value {
         let path = cluster.dir().join("master-1").join(name);
         serde_json::from_slice(&std::fs::read(path).expect("a sound cluster")).expect("a sound cluster")
@@ -53,7 +58,7 @@ async fn passes_for_a_master(cluster: &Cluster, authority: &Authority) -> bool {
     };
     // In TLS 1.3 a client learns only by reading that the server refused it. A master waits for its hello.
     let reading = tokio::io::AsyncReadExt::read_u8(&mut stream);
-    tokio::time::timeout(Duration::from_millis(500), reading).await.is_err()
+    tokio::time::timeout(patience, reading).await.is_err()
 }
 
 async fn answers_with(client: &Client, token: &str) -> u16 {
@@ -80,7 +85,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let token = cluster.kubectl(&["create", "token", "default"]).unwrap().trim().to_owned();
     let stolen = Authority::load(&cluster.dir().join("master-3/pki")).unwrap().expect("its authorities");
     let thief = client(cluster, &stolen, Some(stolen.administrator("thief").unwrap()));
-    assert!(ask(&thief, SECRET).await.is_some() && passes_for_a_master(cluster, &stolen).await, "so far it is of use");
+    get(&thief, SECRET).await;
+    assert!(passes_for_a_master(cluster, &stolen, BRIEFLY).await, "so far it is of use");
     assert_eq!(answers_with(&client(cluster, &stolen, None), &token).await, 403);
     let [known, in_use] = data_keys(cluster, &stolen).await;
     assert!(!in_use.is_empty() && in_use.is_subset(&known), "{in_use:?} {known:?}");
@@ -89,7 +95,7 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
 
     let told = done(&barque(&old, &["master", "remove", "master-3", "--untrusted"]));
     assert!(told.contains("2 masters are left") && told.contains("barque keys replace --finish"), "{told}");
-    assert!(ask(&thief, SECRET).await.is_some(), "both generations are valid");
+    wait(&thief, SECRET, "both generations are valid", |_| true).await;
     assert!(cluster.status().unwrap()["warnings"].to_string().contains("keys of the cluster are being replaced"));
     let refused = barque(&old, &["keys", "replace", "--finish"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("has the former keys only"), "{refused:?}");
@@ -98,7 +104,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let new = cluster.dir().join("kubeconfig.new");
     std::fs::copy(cluster.kubeconfig(), &new).unwrap();
     let told = done(&barque(&new, &["keys", "replace", "--finish", "--dry-run"]));
-    assert!(told.contains("nothing was changed") && ask(&thief, SECRET).await.is_some(), "{told}");
+    assert!(told.contains("nothing was changed"), "{told}");
+    wait(&thief, SECRET, "the former keys are still valid", |_| true).await;
     // A node is away at the end, but has followed before.
     let nodes = cluster.nodes().unwrap();
     cluster.signal(nodes[1].pid, Signal::SIGKILL).unwrap();
@@ -110,8 +117,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let ready = |status: &Value| status["nodes"][0]["ready"] == true && status["replaces_keys"] == false;
     wait(&own, "/barque/v1/status", "all nodes follow", ready).await;
     let newest = Authority::load(&cluster.dir().join("master-1/pki")).unwrap().expect("its authorities");
-    assert!(passes_for_a_master(cluster, &newest).await, "the masters' port serves");
-    assert!(!passes_for_a_master(cluster, &stolen).await, "nobody passes for a master");
+    assert!(passes_for_a_master(cluster, &newest, BRIEFLY).await, "the masters' port serves");
+    assert!(!passes_for_a_master(cluster, &stolen, PATIENTLY).await, "nobody passes for a master");
     assert!(ask(&thief, SECRET).await.is_none(), "its connection has ended");
     let trusting = client(cluster, &newest, Some(stolen.administrator("thief").unwrap()));
     assert!(ask(&trusting, SECRET).await.is_none(), "certificates made with the old keys are refused");
@@ -149,9 +156,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     cluster.ended(nodes[0].pid).unwrap();
     std::fs::remove_file(cluster.dir().join("node-1/node.json")).unwrap();
     cluster.up().unwrap();
-    let status = cluster.status().unwrap();
-    assert_eq!(status["tolerates"], 1, "{status}");
-    assert!(cluster.nodes().unwrap().iter().all(|node| node.ready), "{status}");
+    cluster.tolerates(1).unwrap();
+    assert!(cluster.nodes().unwrap().iter().all(|node| node.ready), "{:?}", cluster.status());
     let joins = done(&barque(&new, &["token", "create", "--role", "node"]));
     let newest = newest.serving().unwrap().hash().unwrap();
     assert_eq!(

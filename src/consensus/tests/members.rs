@@ -54,19 +54,19 @@ fn a_wiped_master_comes_back_under_a_new_id_in_its_old_place() {
     let mut cluster = Cluster::new(3);
     let gone = cluster.followers()[0];
     let gone_id = cluster.nodes[gone].id;
-    cluster.nodes[gone].kill();
     let leader = cluster.wait_leader();
     cluster.nodes[leader].write("a", "1").unwrap();
     let position = cluster.add();
     let (id, name) = (cluster.nodes[position].id, format!("m{gone_id}"));
     let member = Member { name, ..cluster.nodes[position].member() };
-    let join = || {
+    let join = |cluster: &Cluster| {
         let member = member.clone();
         cluster.nodes[leader].block_on(|node| async move { node.add_member(id, member).await })
     };
-    let early = join();
+    let early = join(&cluster);
     assert!(matches!(&early, Err(Error::Unavailable(reason)) if reason.contains("another master named")), "{early:?}");
-    wait_until("the old one counts as dead", || join().is_ok());
+    cluster.nodes[gone].kill();
+    wait_until("the old one counts as dead", || join(&cluster).is_ok());
     wait_until("it took the old place", || {
         let voters = cluster.voters(leader);
         voters.len() == 3 && voters.contains(&id) && !voters.contains(&gone_id)
@@ -200,17 +200,18 @@ async fn record(node: Arc<Consensus>, id: u64) -> Result<(), Error> {
 
 /// Removes a master through the leader, and again when that has handed over.
 fn remove(cluster: &Cluster, id: u64) -> Result<(), Error> {
-    for _ in 0..10 {
-        let leader = cluster.wait_leader();
-        let outcome = cluster.nodes[leader].block_on(move |node| async move {
+    let ask = || {
+        cluster.nodes[cluster.wait_leader()].block_on(move |node| async move {
             let recording = record(node.clone(), id);
             node.remove_member(id, recording, soon()).await
-        });
-        if !matches!(outcome, Err(Error::Unavailable(_))) {
-            return outcome;
-        }
-    }
-    panic!("the removal of {id} does not end");
+        })
+    };
+    let mut outcome = Ok(());
+    wait_until("the removal is done or refused", || {
+        outcome = ask();
+        !matches!(outcome, Err(Error::Unavailable(_)))
+    });
+    outcome
 }
 
 #[test]
