@@ -234,7 +234,12 @@ impl Campaign<'_> {
                     self.history = traffic.cut_off().await;
                     // A master that has ended may be the cause.
                     let ended = self.fleet.none_ended().map(|()| Verdict::Holds).or_else(as_verdict)?;
-                    return Ok(as_verdict(error)?.and(ended).and(check::all(&self.history)));
+                    let found = ended.and(check::all(&self.history));
+                    return match as_verdict(error) {
+                        Ok(verdict) => Ok(verdict.and(found)),
+                        Err(_) if matches!(found, Verdict::Violated(_)) => Ok(found),
+                        Err(error) => Err(error),
+                    };
                 }
             };
             self.history = traffic.finish().await;

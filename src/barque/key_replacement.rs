@@ -105,6 +105,7 @@ async fn finish(client: &Client, trust: &CaBundle, dry_run: bool) -> Result<Valu
     let end = Instant::now() + DEADLINE;
     while let Some(master) = with_former_keys(&status::masters(client).await, &planned["serving"]) {
         if Instant::now() > end {
+            eprint!("{}", nodes_away(&answer));
             return Err(Error::Usage(format!(
                 "the replacement is finished, but master {master} still accepts the former keys: its log says why. Stop it \
                  until that is mended"
@@ -122,16 +123,20 @@ fn with_former_keys(views: &[status::View], newest: &Value) -> Option<String> {
 }
 
 fn finished(answer: &Value, dry_run: bool) -> String {
+    let text = if dry_run { "The former keys can be refused; nothing was changed.\n" } else { FINISHED };
+    format!("{text}{}", nodes_away(answer))
+}
+
+fn nodes_away(answer: &Value) -> String {
     let away: Vec<&str> = answer["missed"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let mut text = if dry_run { "The former keys can be refused; nothing was changed.\n" } else { FINISHED }.to_owned();
-    if !away.is_empty() {
-        text += &format!(
-            "These nodes are away: {}. One that was away the whole time does not return by itself: remove\nnode.json from its folder, \
-             and start it with a token.\n",
-            away.join(", ")
-        );
+    if away.is_empty() {
+        return String::new();
     }
-    text
+    format!(
+        "These nodes are away: {}. One that was away the whole time does not return by itself: remove\nnode.json from its folder, \
+         and start it with a token.\n",
+        away.join(", ")
+    )
 }
 
 #[cfg(test)]

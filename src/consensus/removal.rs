@@ -19,9 +19,9 @@ pub const GIVEN_UP: &str = "this master was removed: the cluster was rebuilt or 
 /// How both begin in every release: a master recognizes it by these words.
 pub const REMOVED_MARK: &str = "this master was removed";
 
-/// Checks whether a master may be removed: of the voters that are left, a majority must answer and have the log. `configs`
+/// Checks whether a master may be removed: of the voters that are left, a majority must be `usable`. `configs`
 /// is one set of voters, or the old and the new one during a change.
-pub fn check(configs: &[BTreeSet<u64>], caught_up: &BTreeSet<u64>, id: u64) -> Result<(), Error> {
+pub fn check(configs: &[BTreeSet<u64>], usable: &BTreeSet<u64>, id: u64) -> Result<(), Error> {
     let [current] = configs else {
         return Err(Error::Unavailable("another membership change is under way".into()));
     };
@@ -29,12 +29,12 @@ pub fn check(configs: &[BTreeSet<u64>], caught_up: &BTreeSet<u64>, id: u64) -> R
         return Ok(());
     }
     let left: BTreeSet<u64> = current.iter().filter(|voter| **voter != id).copied().collect();
-    let ready = left.intersection(caught_up).count();
+    let ready = left.intersection(usable).count();
     let reason = match left.len() {
         0 => "it is the only master with a vote, so the cluster would be gone".to_owned(),
         voters if 2 * ready <= voters => format!(
-            "of the {voters} masters that would be left only {ready} answer and have caught up, so that nothing could be \
-             changed: start the others first"
+            "of the {voters} masters that would be left only {ready} answer, so that nothing could be changed: \
+             start the others first"
         ),
         _ => return Ok(()),
     };
@@ -70,7 +70,7 @@ mod tests {
         let all = [1, 2, 3];
         assert_eq!([1, 3, 4].map(|id| refused(&all, &all, id)), ["", "", ""], "a learner may go, too");
         assert_eq!(refused(&all, &[1, 3], 2), "", "the dead one may go");
-        assert!(refused(&all, &[1, 3], 3).contains("of the 2 masters that would be left only 1 answer and have"));
+        assert!(refused(&all, &[1, 3], 3).contains("of the 2 masters that would be left only 1 answer,"));
         assert!(refused(&[1], &[1, 2], 1).contains("the cluster would be gone"));
         let changing = check(&[set(&[1]), set(&all)], &set(&all), 3).unwrap_err().to_string();
         assert!(changing.contains("under way"), "{changing}");

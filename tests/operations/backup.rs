@@ -31,12 +31,15 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let kubeconfig = cluster.kubeconfig();
     let made = barque(&["backup", "create"], &[("--to", &backup), ("--kubeconfig", &kubeconfig)]);
     assert!(made.status.success(), "{made:?}");
-    let listed = barque(&["backup", "list"], &[("--kubeconfig", &kubeconfig)]);
-    let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let name = done(&made).split(' ').next().unwrap().to_owned();
+    let listed = cluster.wait("a list for which every master answers", Duration::from_secs(30), || {
+        let listed = barque(&["backup", "list"], &[("--kubeconfig", &kubeconfig)]);
+        Ok(Some(String::from_utf8_lossy(&listed.stdout).into_owned()).filter(|text| !text.contains("does not say")))
+    });
     // The others have none yet, or an hourly one.
+    let listed = listed.unwrap();
     let names_all = ["master-1", "master-2", "master-3"].iter().all(|master| listed.contains(master));
-    assert!(listed.matches(&name).count() == 1 && names_all && !listed.contains("does not say"), "{listed}");
+    assert!(listed.matches(&name).count() == 1 && names_all, "{listed}");
     let exported = barque(&["backup", "keys"], &[("--dir", &cluster.dir().join("master-2")), ("--to", &keys)]);
     assert!(exported.status.success(), "{exported:?}");
     let verified = barque(&["backup", "verify", backup.to_str().unwrap()], &[("--keys", &keys)]);

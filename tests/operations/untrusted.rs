@@ -116,7 +116,9 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
 
     let ready = |status: &Value| status["nodes"][0]["ready"] == true && status["replaces_keys"] == false;
     wait(&own, "/barque/v1/status", "all nodes follow", ready).await;
-    let newest = Authority::load(&cluster.dir().join("master-1/pki")).unwrap().expect("its authorities");
+    let newest = Authority::load(&cluster.dir().join("master-1/pki")).unwrap().expect("its authorities").newest();
+    let serving = newest.serving().unwrap().hash().unwrap();
+    wait(&own, "/barque/v1/status", "the former keys are gone", |status| status["serving_authority"] == *serving).await;
     assert!(passes_for_a_master(cluster, &newest, BRIEFLY).await, "the masters' port serves");
     assert!(!passes_for_a_master(cluster, &stolen, PATIENTLY).await, "nobody passes for a master");
     assert!(ask(&thief, SECRET).await.is_none(), "its connection has ended");
@@ -159,10 +161,9 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     cluster.tolerates(1).unwrap();
     assert!(cluster.nodes().unwrap().iter().all(|node| node.ready), "{:?}", cluster.status());
     let joins = done(&barque(&new, &["token", "create", "--role", "node"]));
-    let newest = newest.serving().unwrap().hash().unwrap();
     assert_eq!(
         joins.trim().parse::<JoinToken>().unwrap().authority_hash(),
-        newest,
+        serving,
         "with a kubeconfig that knows both"
     );
 }

@@ -116,8 +116,9 @@ impl Puller<'_> {
 
     /// In this order: a pull is under way until its image is recorded.
     fn is_private(&self, image: &Image) -> bool {
-        self.context.private_pulls.may_have_brought(self.reference, &image.id)
-            || self.lock_pulled().is_private(&image.id)
+        let may_be_new = self.context.private_pulls.may_have_brought(self.reference, &image.id);
+        let pulled = self.lock_pulled();
+        pulled.is_private(&image.id) || (may_be_new && pulled.ids().all(|id| id != image.id))
     }
 
     /// The logins for the image in the pod's pull secrets. A Secret that is missing or has none is told in an event.

@@ -1,5 +1,5 @@
-//! The pulls with a login that are under way. The engine has their image a moment before it is recorded as private, and no pod
-//! without the login may start from it then.
+//! The pulls with a login that are under way. The engine has their image a moment before it is recorded as private, and a pod
+//! without the login must not start from it then. Images are told by their names as the pods spell them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

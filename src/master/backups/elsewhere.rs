@@ -41,7 +41,8 @@ impl Elsewhere {
         let copied =
             OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, most, turn)));
         let hooked = OptionFuture::from(self.hook.as_deref().map(|hook| run_hook(hook, backup)));
-        // The hook starts first: its process would have to close an open copy, which a dead server does not allow.
+        // The hook starts before the copy opens its file: a new process closes the files that it inherits, and that hangs on a
+        // dead server.
         let (hooked, copied) = futures::future::join(hooked, copied).await;
         copied.into_iter().chain(hooked).collect()
     }
