@@ -47,6 +47,13 @@ pub const EVENTS_REFUSAL: Duration = Duration::from_millis(100);
 /// The first and the longest pause between attempts to reach the event stream again.
 pub const EVENTS_RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
+/// How long the engine's `oom` event is waited for after an exit by a SIGKILL that the engine did not send. It follows
+/// within some 0.1 s on a loaded machine; the node's list waits meanwhile.
+pub const OOM_EVENT_WAIT: Duration = Duration::from_secs(1);
+
+/// How long after an exit that event can come. It is not waited for if the container ended longer ago.
+pub const OOM_EVENT_AGE_MAX: Duration = Duration::from_secs(30);
+
 /// How long a running container is not inspected again, so that one restarted by hand soon shows its new start time.
 pub const INSPECT_CACHE_LIFE: Duration = Duration::from_secs(60);
 
@@ -55,6 +62,9 @@ pub const INSPECT_PARALLEL: usize = 16;
 
 /// Log bytes kept per file and number of files per container: what a kubelet keeps by default (10Mi, 5 files).
 pub const LOG_FILE: (&str, &str) = ("10m", "5");
+
+/// Messages at the end of a followed log that are read again when it ends: the engine loses what came in its last moment.
+pub const LOG_END_MESSAGES: usize = 1000;
 
 /// The smallest memory limit the engine accepts; smaller wishes are raised to it.
 pub const MEMORY_MIN_BYTES: i64 = 6 * 1024 * 1024;

@@ -3,9 +3,10 @@
 use super::fixture::{
     CHOSEN, Fixture, Kind, TIMEOUT, assert_fails, eventually, in_time, not_found, pod, read, sandbox_spec,
 };
+use crate::docker::Docker;
 use crate::{
-    AttachSpec, Change, EnvVar, Error, Event, ExecSpec, LogOptions, PidNamespace, PortMapping, Protocol, PullSpec,
-    Resources, State, TerminalSize,
+    AttachSpec, Change, EnvVar, Error, Event, ExecSpec, Exit, LogOptions, PidNamespace, PortMapping, Protocol,
+    PullSpec, Resources, Scope, State, TerminalSize,
 };
 use futures::StreamExt;
 use std::time::Duration;
@@ -163,7 +164,7 @@ pub async fn a_stop_asks_first_and_kills_after_the_grace(fixture: &Fixture) {
     fixture.printed(&deaf, "ready").await;
     fixture.runtime.stop_container(&deaf, Duration::from_millis(900)).await.unwrap();
     let exit = fixture.exit(&deaf).await;
-    assert_eq!((exit.code, exit.signal), (137, Some(9)));
+    assert_eq!((exit.code, exit.signal, exit.oom_killed), (137, Some(9), false));
 }
 
 pub async fn signals_reach_the_program(fixture: &Fixture) {
@@ -190,6 +191,8 @@ pub async fn a_program_that_cannot_start_is_told(fixture: &Fixture) {
 }
 
 pub async fn out_of_memory_is_told(fixture: &Fixture) {
+    let neighbour = fixture.run("trap 'exit 137' TERM; echo ready; sleep 1000 & wait").await;
+    fixture.printed(&neighbour, "ready").await;
     let sandbox = fixture.sandbox("web").await;
     let mut spec = fixture.spec(&sandbox, "");
     spec.command = vec!["tail".to_owned(), "/dev/zero".to_owned()];
@@ -197,6 +200,14 @@ pub async fn out_of_memory_is_told(fixture: &Fixture) {
     let id = fixture.start(spec).await;
     let exit = fixture.exit(&id).await;
     assert_eq!((exit.code, exit.signal, exit.oom_killed), (137, Some(9), true), "{exit:?}");
+    if fixture.kind == Kind::Docker {
+        // As if the engine had seen the exit first.
+        let docker = Docker::new(Scope::new(&fixture.cluster, "n1").unwrap(), None).unwrap();
+        assert!(docker.oom_killed(&id, &Exit { oom_killed: false, ..exit }).await, "the engine's events tell");
+    }
+    fixture.runtime.kill(&neighbour, "SIGTERM").await.unwrap();
+    let exit = fixture.exit(&neighbour).await;
+    assert_eq!((exit.code, exit.oom_killed), (137, false), "neither the code tells, nor another container's event");
 }
 
 pub async fn logs_keep_streams_apart_and_can_be_cut(fixture: &Fixture) {

@@ -2,8 +2,8 @@
 
 use super::fixture::{CHOSEN, Fixture, eventually, in_time, read, sandbox_spec};
 use crate::{
-    AttachSpec, ExecSpec, LogOptions, Mount, MountSource, PidNamespace, PortMapping, Propagation, Protocol, Resources,
-    SandboxSpec,
+    AttachSpec, ContainerSpec, ExecSpec, LogOptions, Mount, MountSource, PidNamespace, PortMapping, Propagation,
+    Protocol, Resources, SandboxSpec,
 };
 use futures::StreamExt;
 use std::time::Duration;
@@ -272,6 +272,26 @@ pub async fn a_long_line_has_one_time(fixture: &Fixture) {
         assert!(lines.iter().all(|(time, _)| time.parse::<jiff::Timestamp>().is_ok()), "{tty}");
         let lengths: Vec<usize> = lines.iter().map(|(_, text)| text.trim_end().len()).collect();
         assert_eq!(lengths, [16 << 12, 3], "{tty}");
+    }
+}
+
+pub async fn a_followed_log_has_its_last_line_without_a_line_feed(fixture: &Fixture) {
+    // 40 KiB, so that it is several messages. The engine loses the last one in most runs.
+    let last = "0123456789".repeat(1 << 12);
+    let sandbox = fixture.sandbox("web").await;
+    for (attempt, tail) in (0..).zip([None, Some(1), None, Some(1)]) {
+        let script = format!("echo old; echo one; read go; echo bad >&2; printf {last}");
+        let id = fixture.start(ContainerSpec { attempt, stdin: true, ..fixture.spec(&sandbox, &script) }).await;
+        fixture.printed(&id, "one").await;
+        let mut logs =
+            fixture.runtime.logs(&id, LogOptions { follow: true, tail, ..Default::default() }).await.unwrap();
+        let first = in_time("the first line", logs.next()).await.unwrap().unwrap();
+        let mut session = fixture.runtime.attach(&id, AttachSpec { stdin: true }).await.unwrap();
+        session.stdin.as_mut().unwrap().write_all(b"\n").await.unwrap();
+        let (out, err) = read(logs).await;
+        let out = format!("{}{out}", String::from_utf8_lossy(&first.bytes));
+        let expected = format!("{}one\n{last}", if tail.is_none() { "old\n" } else { "" });
+        assert!(out == expected && err == "bad\n", "{tail:?}: {} of {} bytes, and {err:?}", out.len(), expected.len());
     }
 }
 

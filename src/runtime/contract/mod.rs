@@ -85,6 +85,7 @@ mod real {
         a_mapped_port_leads_into_the_pod,
         terminals_show_any_bytes_at_once,
         a_long_line_has_one_time,
+        a_followed_log_has_its_last_line_without_a_line_feed,
         processor_limits_may_be_any,
         packets_are_as_long_as_the_machine_sends_them,
         a_port_forward_reaches_the_pods_own_loopback_address,

@@ -333,6 +333,8 @@ fn state(state: &ContainerState) -> State {
         // A failed start leaves the container "created", with the reason.
         Status::CREATED if code != 0 || !message.is_empty() => exited(message),
         Status::CREATED | Status::EMPTY => State::Created,
+        // One that is removed before it has run has the code 0, too, but has not succeeded.
+        Status::DEAD | Status::REMOVING if started.is_none() && code == 0 => State::Created,
         Status::EXITED | Status::DEAD | Status::REMOVING => exited(message),
         _ => State::Running { started },
     }
@@ -480,6 +482,11 @@ mod tests {
         assert_eq!(state(&engine(Status::CREATED, 0, "")), State::Created);
         let failed = state(&engine(Status::CREATED, 127, "no such program"));
         assert_eq!(failed.exit().map(|exit| (exit.code, exit.message.as_str())), Some((127, "no such program")));
+        for status in [Status::REMOVING, Status::DEAD] {
+            let never_started = ContainerState { started_at: None, ..engine(status, 0, "") };
+            assert_eq!(state(&never_started), State::Created, "{status}");
+            assert_eq!(state(&engine(status, 0, "")).exit().map(|exit| exit.code), Some(0), "{status}");
+        }
         let running = state(&engine(Status::RUNNING, 0, ""));
         assert!(matches!(running, State::Running { started: Some(_) }));
         let killed = state(&engine(Status::EXITED, 137, ""));

@@ -8,7 +8,7 @@ use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
 };
-use crate::{ContainerSpec, Error, Listing, Resources, Result, Sandbox, SandboxSpec};
+use crate::{Container, ContainerSpec, Error, Exit, Listing, Resources, Result, Sandbox, SandboxSpec, State};
 use bollard::models::{ContainerCreateBody, ContainerSummary};
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, KillContainerOptions, ListContainersOptions,
@@ -35,6 +35,8 @@ pub(super) struct CachedItem {
     at: Instant,
     /// `None` for a container that was changed or created since.
     item: Option<Item>,
+    /// The exit that an out-of-memory kill caused: the engine forgets its events.
+    oom_exit: Option<Exit>,
 }
 
 impl Docker {
@@ -109,13 +111,21 @@ impl Docker {
             }
             Err(error) => return Err(error),
         };
-        let Some(item) = convert::item(&self.scope, &inspected) else {
+        let Some(mut item) = convert::item(&self.scope, &inspected) else {
             debug!(id, "ignoring container without the labels of this node");
             return Ok(None);
         };
+        let mut oom_exit = None;
+        if let Item::Container(Container { id, state: State::Exited(exit), .. }) = &mut item {
+            let known = self.cache().get(id).and_then(|cached| cached.oom_exit.clone());
+            exit.oom_killed =
+                known.is_some_and(|known| known.finished == exit.finished) || self.oom_killed(id, exit).await;
+            oom_exit = exit.oom_killed.then(|| exit.clone());
+        }
         let state = inspected.state.and_then(|state| state.status).map(|status| status.to_string());
         let full_id = inspected.id.unwrap_or_else(|| id.to_owned());
-        self.cache().insert(full_id, CachedItem { state: state.unwrap_or_default(), at, item: Some(item.clone()) });
+        let cached = CachedItem { state: state.unwrap_or_default(), at, item: Some(item.clone()), oom_exit };
+        self.cache().insert(full_id, cached);
         Ok(Some(item))
     }
 
@@ -182,7 +192,7 @@ impl Docker {
         let options = CreateContainerOptions { name: Some(name), ..Default::default() };
         let call = |client: bollard::Docker| async move { client.create_container(Some(options), body).await };
         let created = self.call("creating a container", CREATE_DEADLINE, call).await?;
-        let fresh = CachedItem { state: String::new(), at: Instant::now(), item: None };
+        let fresh = CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None };
         self.cache().insert(created.id.clone(), fresh);
         Ok(created.id)
     }

@@ -3,10 +3,12 @@
 use super::convert::label_filter;
 use super::engine::Docker;
 use super::errors;
+use super::followed_log;
 use super::timestamps::TimestampFilter;
 use crate::labels::{CLUSTER, Identity, NODE};
 use crate::limits::{
-    EVENTS_PING_INTERVAL, EVENTS_REFUSAL, EVENTS_RETRY, EXIT_CODE_DEADLINE, QUERY_DEADLINE, START_DEADLINE,
+    EVENTS_PING_INTERVAL, EVENTS_REFUSAL, EVENTS_RETRY, EXIT_CODE_DEADLINE, LOG_END_MESSAGES, QUERY_DEADLINE,
+    START_DEADLINE,
 };
 use crate::session::{Control, bounded};
 use crate::{
@@ -22,6 +24,7 @@ use bollard::query_parameters::{
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
+use jiff::Timestamp;
 use std::time::Duration;
 use tracing::debug;
 
@@ -32,7 +35,10 @@ impl Docker {
         // The engine counts `since` in whole seconds.
         let since = options.since.map_or(0, |time| i32::try_from(time.as_second()).unwrap_or(i32::MAX).max(0));
         let tail = options.tail.map_or_else(|| "all".to_owned(), |lines| lines.to_string());
-        let output = if self.inspect(id).await?.config.and_then(|config| config.tty) == Some(true) {
+        // With `tail`, what is older than the request and does not come at once was not asked for.
+        let floor = if options.tail.is_some() { base::clock::now() } else { Timestamp::MIN };
+        let found = self.inspect(id).await?;
+        let output = if has_terminal(&found) {
             let path = format!(
                 "/containers/{id}/logs?stdout=true&stderr=true&follow={follow}&since={since}&timestamps={timestamps}\
                  &tail={tail}"
@@ -40,9 +46,18 @@ impl Docker {
             self.read_terminal("reading a log", &path).await?
         } else {
             let client = self.connection().await?.client;
-            let request =
-                LogsOptions { follow, stdout: true, stderr: true, since, timestamps, tail, ..Default::default() };
-            self.outputs(client.logs(id, Some(request)))
+            // A request is sent when its stream is first polled.
+            let read = |follow, timestamps, tail| {
+                let request =
+                    LogsOptions { follow, stdout: true, stderr: true, since, timestamps, tail, ..Default::default() };
+                self.outputs(client.logs(id, Some(request)))
+            };
+            if follow && is_running(&found) {
+                let end = read(false, true, LOG_END_MESSAGES.to_string());
+                followed_log::complete(read(true, true, tail), end, floor, timestamps)
+            } else {
+                read(follow, timestamps, tail)
+            }
         };
         let output = if timestamps { one_timestamp_per_line(output) } else { output };
         Ok(bounded(output, options.limit_bytes))
@@ -96,32 +111,32 @@ impl Docker {
 
     pub(super) async fn join(&self, id: &str, spec: AttachSpec) -> Result<Session> {
         self.check_owned(id).await?;
-        // Waiting must begin before attaching, or the end of a short program would be missed.
         let client = self.connection().await?.client;
-        let found = self.inspect(id).await?;
-        if !found.state.and_then(|state| state.running).unwrap_or(false) {
-            return Err(Error::NotRunning { id: id.to_owned() });
-        }
-        let control = AttachControl { docker: self.clone(), client, id: id.to_owned() };
-        if found.config.and_then(|config| config.tty) == Some(true) {
-            let path = format!("/containers/{id}/attach?stream=true&stdin={}&stdout=true&stderr=true", spec.stdin);
-            let (output, input) = self.open_terminal("attaching to a container", &path, String::new()).await?;
-            return Ok(Session { stdin: spec.stdin.then_some(input), output, control: SessionControl::new(control) });
-        }
-        let options = AttachContainerOptions {
-            stream: true,
-            stdin: spec.stdin,
-            stdout: true,
-            stderr: true,
-            ..Default::default()
+        let running = async || {
+            let found = self.inspect(id).await?;
+            if is_running(&found) { Ok(found) } else { Err(Error::NotRunning { id: id.to_owned() }) }
         };
-        let call = |client: bollard::Docker| async move { client.attach_container(id, Some(options)).await };
-        let attached = self.call("attaching to a container", START_DEADLINE, call).await?;
-        Ok(Session {
-            stdin: spec.stdin.then_some(attached.input),
-            output: self.outputs(attached.output),
-            control: SessionControl::new(control),
-        })
+        let (output, input) = if has_terminal(&running().await?) {
+            let path = format!("/containers/{id}/attach?stream=true&stdin={}&stdout=true&stderr=true", spec.stdin);
+            self.open_terminal("attaching to a container", &path, String::new()).await?
+        } else {
+            let options = AttachContainerOptions {
+                stream: true,
+                stdin: spec.stdin,
+                stdout: true,
+                stderr: true,
+                ..Default::default()
+            };
+            let call = |client: bollard::Docker| async move { client.attach_container(id, Some(options)).await };
+            let attached = self.call("attaching to a container", START_DEADLINE, call).await?;
+            (self.outputs(attached.output), attached.input)
+        };
+        // The engine also attaches to a container that has ended meanwhile, and waits for its next start.
+        if let Err(ended @ (Error::NotRunning { .. } | Error::NotFound { .. })) = running().await {
+            return Err(ended);
+        }
+        let control = SessionControl::new(AttachControl { docker: self.clone(), client, id: id.to_owned() });
+        Ok(Session { stdin: spec.stdin.then_some(input), output, control })
     }
 
     fn outputs(
@@ -149,6 +164,14 @@ impl Docker {
         };
         stream::unfold(watch, |mut watch| async move { Some((watch.next().await, watch)) }).boxed()
     }
+}
+
+fn is_running(found: &ContainerInspectResponse) -> bool {
+    found.state.as_ref().is_some_and(|state| state.running == Some(true))
+}
+
+fn has_terminal(found: &ContainerInspectResponse) -> bool {
+    found.config.as_ref().is_some_and(|config| config.tty == Some(true))
 }
 
 /// Leaves one timestamp to each line of both outputs.
@@ -248,8 +271,8 @@ impl Watch {
                 Ok(Some(Ok(message))) => {
                     self.backoff.reset();
                     if let Some(event) = event(message) {
-                        // Started again at once, it would look unchanged.
-                        if let Event::Changed { id, change: Change::Exited { .. }, .. } = &event {
+                        // The engine's list shows neither a restart at once nor the cause of an exit.
+                        if let Event::Changed { id, change: Change::Exited { .. } | Change::OutOfMemory, .. } = &event {
                             self.docker.outdate(id);
                         }
                         return event;
@@ -310,4 +333,21 @@ fn event(message: EventMessage) -> Option<Event> {
         _ => return None,
     };
     Some(Event::Changed { id: actor.id?, pod: identity.pod, container: identity.container, change })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::docker::fake_engine::{Facts, FakeEngine, ID};
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn an_attach_that_comes_just_after_the_exit_is_refused() {
+        let running = json!({"Status": "running", "Running": true});
+        for (state_at_attach, refused) in [(running.clone(), false), (json!({"Status": "exited"}), true)] {
+            let engine = FakeEngine::start(Facts { state: running.clone(), state_at_attach, ..Default::default() });
+            let error = engine.docker.join(ID, AttachSpec::default()).await.err();
+            assert_eq!(error.map(|error| matches!(error, Error::NotRunning { .. })), refused.then_some(true));
+        }
+    }
 }

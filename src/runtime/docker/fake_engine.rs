@@ -1,0 +1,82 @@
+//! A Docker engine for tests, whose answers the test gives: for orders of events that a real one shows by chance only.
+
+use super::convert::container_body;
+use super::engine::Docker;
+use crate::{ContainerSpec, PodRef, Scope};
+use bytes::Bytes;
+use http::header::{CONNECTION, UPGRADE};
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+
+/// The id of its only container.
+pub const ID: &str = "c1";
+
+/// What the engine knows.
+#[derive(Default)]
+pub struct Facts {
+    /// The container's `State`.
+    pub state: Value,
+    /// Its `State` from the moment in which a client attaches.
+    pub state_at_attach: Value,
+    /// Its events: the action, and the signal of a `kill`.
+    pub events: Vec<(&'static str, &'static str)>,
+}
+
+pub struct FakeEngine {
+    pub docker: Docker,
+    pub facts: Arc<Mutex<Facts>>,
+    _folder: tempfile::TempDir,
+}
+
+impl FakeEngine {
+    pub fn start(facts: Facts) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let scope = Scope::new("test", "n1").unwrap();
+        let pod = PodRef { namespace: "default".into(), name: "web".into(), uid: "uid".into() };
+        let spec = ContainerSpec { pod, name: "app".into(), ..Default::default() };
+        let labels = json!(container_body(&scope, &spec).unwrap().1.labels);
+        let facts = Arc::new(Mutex::new(facts));
+        let shared = facts.clone();
+        let service = hyper::service::service_fn(move |request: Request<_>| {
+            let response = answer(request.uri().path(), &labels, &mut shared.lock().unwrap());
+            async { Ok::<_, Infallible>(response) }
+        });
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(
+                    http1::Builder::new().serve_connection(TokioIo::new(stream), service.clone()).with_upgrades(),
+                );
+            }
+        });
+        let docker = Docker::new(scope, Some(&format!("unix://{}", socket.display()))).unwrap();
+        FakeEngine { docker, facts, _folder: folder }
+    }
+}
+
+fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>> {
+    let event = |(action, signal): &(&str, &str)| {
+        let mut attributes = labels.clone();
+        attributes["signal"] = json!(signal);
+        format!("{}\n", json!({"Action": action, "Actor": {"ID": ID, "Attributes": attributes}}))
+    };
+    let body = match path.trim_start_matches("/v1.41").replace(ID, "ID").as_str() {
+        "/version" => json!({"ApiVersion": "1.41"}).to_string(),
+        "/events" => facts.events.iter().map(event).collect(),
+        "/containers/json" => json!([{"Id": ID, "State": facts.state["Status"], "Labels": labels}]).to_string(),
+        "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": {"Labels": labels}}).to_string(),
+        "/containers/ID/attach" => {
+            facts.state = facts.state_at_attach.clone();
+            let upgrade = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);
+            return upgrade.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp").body(Full::default()).unwrap();
+        }
+        other => panic!("{other} was not expected"),
+    };
+    Response::new(Full::new(body.into()))
+}
