@@ -52,7 +52,11 @@ const UPGRADE: [(&str, &str); 5] = [
 
 /// Writes one masked binary frame, as a WebSocket client must.
 pub(super) async fn send(stream: &mut (impl AsyncWriteExt + Unpin), payload: &[u8]) {
-    let mut frame = vec![0x82, 0x80 | u8::try_from(payload.len()).unwrap(), 0, 0, 0, 0];
+    let mut frame = match u8::try_from(payload.len()) {
+        Ok(short @ ..126) => vec![0x82, 0x80 | short],
+        _ => [&[0x82, 0xff], &(payload.len() as u64).to_be_bytes()[..]].concat(),
+    };
+    frame.extend_from_slice(&[0; 4]);
     frame.extend_from_slice(payload);
     stream.write_all(&frame).await.unwrap();
 }
@@ -147,5 +151,31 @@ async fn logs_and_exec_are_served_to_masters_only() {
         let _ = stream.read_to_end(&mut answer).await;
         assert!(answer.is_empty(), "{}", String::from_utf8_lossy(&answer));
     }
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_is_passed_on_while_input_waits() {
+    // One piece is more than the program can read before its output has to be taken.
+    const PIECE_BYTES: usize = 512 * 1024;
+    const PIECES: usize = 2 * crate::limits::STDIN_PIECES_MAX;
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    cluster.put(POD, pod(server()));
+    ready(&cluster).await;
+    let response = get(agent.port, "/exec/ns/p/a?command=cat&stdin=1&stdout=1", &UPGRADE).await;
+    let (mut reader, mut writer) = tokio::io::split(TokioIo::new(hyper::upgrade::on(response).await.unwrap()));
+    let sending = async {
+        for _ in 0..PIECES {
+            send(&mut writer, &vec![0; 1 + PIECE_BYTES]).await;
+        }
+        send(&mut writer, &[255, 0]).await;
+        writer.flush().await.unwrap();
+    };
+    let copying = tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(sending, receive(&mut reader)) });
+    let ((), payloads) = copying.await.expect("input and output do not wait for each other");
+    let copied: usize = payloads.iter().filter(|payload| payload[0] == 1).map(|payload| payload.len() - 1).sum();
+    assert_eq!(copied, PIECES * PIECE_BYTES);
     agent.stop().await;
 }

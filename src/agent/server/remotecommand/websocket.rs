@@ -21,6 +21,9 @@ pub(super) async fn serve(socket: WebSocket, session: Session, options: SessionO
     // Aborted at the end of the session.
     let writing = stdin.map(|stdin| tokio::spawn(write_stdin(stdin, pieces)));
     let mut input = writing.as_ref().map(|_| input);
+    // Input for which the queue has no room. The client is not read meanwhile, but the output is: a program may read on
+    // only when it has written.
+    let mut waiting: Option<Bytes> = None;
     let mut ping = tokio::time::interval(SESSION_PING);
     ping.reset();
     let (mut active, mut received) = (Instant::now(), Instant::now());
@@ -40,7 +43,13 @@ pub(super) async fn serve(socket: WebSocket, session: Session, options: SessionO
                 Some(Err(error)) => break Some(Err(error.to_string())),
                 None => break Some(options.exit_code(&control).await),
             },
-            message = incoming.next() => {
+            room = reserve(input.clone()), if waiting.is_some() => {
+                received = Instant::now();
+                if let (Some(bytes), Some(room)) = (waiting.take(), room) {
+                    room.send(bytes);
+                }
+            }
+            message = incoming.next(), if waiting.is_none() => {
                 received = Instant::now();
                 let bytes = match message {
                     Some(Ok(Message::Binary(bytes))) => bytes,
@@ -51,11 +60,7 @@ pub(super) async fn serve(socket: WebSocket, session: Session, options: SessionO
                 active = received;
                 let Some(bytes) = protocol.decode(bytes) else { continue };
                 match channels::parse(&bytes, protocol.closes_channels) {
-                    ClientMessage::Stdin(bytes) => {
-                        if let Some(input) = &input {
-                            let _ = input.send(Bytes::copy_from_slice(bytes)).await;
-                        }
-                    }
+                    ClientMessage::Stdin(bytes) => waiting = Some(Bytes::copy_from_slice(bytes)),
                     ClientMessage::StdinClosed => input = None,
                     ClientMessage::Resize(size) => {
                         let _ = control.resize(size).await;
@@ -64,10 +69,12 @@ pub(super) async fn serve(socket: WebSocket, session: Session, options: SessionO
                 }
             }
             _ = ping.tick() => {
-                if received.elapsed() > SESSION_PING * 3 || active.elapsed() > SESSION_IDLE_MAX {
+                let is_silent = waiting.is_none() && received.elapsed() > SESSION_PING * 3;
+                if is_silent || active.elapsed() > SESSION_IDLE_MAX {
                     break None;
                 }
-                if tokio::time::timeout(SESSION_PING, sink.send(Message::Ping(Bytes::new()))).await.is_err() {
+                let sent = tokio::time::timeout(SESSION_PING, sink.send(Message::Ping(Bytes::new()))).await;
+                if !matches!(sent, Ok(Ok(()))) {
                     break None;
                 }
             }
@@ -85,6 +92,11 @@ pub(super) async fn serve(socket: WebSocket, session: Session, options: SessionO
     if let Some(writing) = writing {
         writing.abort();
     }
+}
+
+/// Waits for room in the queue of input; `None` where the program takes no input.
+async fn reserve(input: Option<mpsc::Sender<Bytes>>) -> Option<mpsc::OwnedPermit<Bytes>> {
+    input?.reserve_owned().await.ok()
 }
 
 /// Writes the pieces to the program's standard input, and closes it after the last one.
