@@ -77,6 +77,8 @@ pub async fn run(
     let floor = context.floor.clone();
     floor.raise(revision);
     volumes::report_attached(&context).await;
+    // The node's first status must not invite pods to a full disk.
+    node::check_disk(&context).await;
 
     let ending = stopping.child();
     let failed: Arc<Mutex<Option<String>>> = Arc::default();

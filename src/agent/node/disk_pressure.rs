@@ -15,31 +15,37 @@ use std::sync::Arc;
 /// Checks the disk until `stopping`.
 pub(crate) async fn watch_disk_pressure(context: Arc<Context>, stopping: Stopping) {
     loop {
-        let folder = context.data_folder.clone();
-        match blocking(move || folder.disk_space()).await {
-            Ok(space) => {
-                context.disk_pressure.send_if_modified(|pressure| {
-                    let message = disk_pressure(space, &context.options.dir, pressure.is_some());
-                    let changed = message.is_some() != pressure.is_some();
-                    if changed {
-                        match &message {
-                            Some(message) => tracing::warn!("{message}"),
-                            None => tracing::info!("the disk for pods is no longer full"),
-                        }
-                        *pressure = message;
-                    }
-                    changed
-                });
-                if context.disk_pressure.borrow().is_some() {
-                    evict(&context, space).await;
-                }
-            }
-            Err(error) => tracing::warn!(error, "the free space on the disk for pods cannot be read, retrying"),
+        if let Some(space) = check_disk(&context).await
+            && context.disk_pressure.borrow().is_some()
+        {
+            evict(&context, space).await;
         }
         if !stopping.sleep(context.options.heartbeat * DISK_CHECK_HEARTBEATS).await {
             return;
         }
     }
+}
+
+/// Measures the disk, and sets or clears the condition.
+pub(crate) async fn check_disk(context: &Context) -> Option<DiskSpace> {
+    let folder = context.data_folder.clone();
+    let space = blocking(move || folder.disk_space())
+        .await
+        .inspect_err(|error| tracing::warn!(error, "the free space on the disk for pods cannot be read, retrying"))
+        .ok()?;
+    context.disk_pressure.send_if_modified(|pressure| {
+        let message = disk_pressure(space, &context.options.dir, pressure.is_some());
+        let changed = message.is_some() != pressure.is_some();
+        if changed {
+            match &message {
+                Some(message) => tracing::warn!("{message}"),
+                None => tracing::info!("the disk for pods is no longer full"),
+            }
+            *pressure = message;
+        }
+        changed
+    });
+    Some(space)
 }
 
 /// Evicts the pod that fills the disk, if one does. No other pod is evicted while an evicted one still has files.

@@ -8,7 +8,7 @@ mod lease;
 mod registration;
 mod status;
 
-pub(crate) use disk_pressure::watch_disk_pressure;
+pub(crate) use disk_pressure::{check_disk, watch_disk_pressure};
 pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;

@@ -64,9 +64,12 @@ async fn a_pod_that_fills_the_disk_is_evicted_and_the_agent_goes_on() {
     .await;
     eventually("the revision is kept", async || (seen().as_u64()? >= newest).then_some(())).await;
     agent.stop().await;
+    let mut changes = cluster.changes();
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     heartbeats(&cluster, 20).await;
     pressure("True").await;
+    let written: Vec<_> = std::iter::from_fn(|| changes.try_recv().ok()).collect();
+    assert!(!written.iter().any(|(_, change)| change.to_string().contains("NoDiskPressure")), "{written:?}");
     assert_eq!(
         running(&sim).await.len(),
         1,
