@@ -94,19 +94,21 @@ fn may_remove(view: &View, id: u64) -> Result<(), Error> {
 /// As the leader: whether a master may be removed, if those that are left answer now: one that has died a moment ago still
 /// counts as alive elsewhere.
 async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
-    check_removal(inner, id)?;
+    check_leader(inner)?;
     let seen = inner.raft.metrics().borrow().clone();
-    let View { configs, caught_up, .. } = view(inner, &seen);
+    let mut view = view(inner, &seen);
+    may_remove(&view, id)?;
     let deadline = Instant::now() + ANSWER_DEADLINE;
-    let asked = caught_up.into_iter().filter(|other| *other != id).map(|other| async move {
+    let asked = view.alive.iter().copied().filter(|other| *other != id).map(|other| async move {
         let answers = match inner.peer(other).filter(|_| other != inner.id) {
             Some(peer) => peer.call(&Request::Ping, deadline).await.is_ok(),
             None => other == inner.id,
         };
         answers.then_some(other)
     });
-    let answering: BTreeSet<u64> = futures::future::join_all(asked).await.into_iter().flatten().collect();
-    removal::check(&configs, &answering, id)
+    view.alive = futures::future::join_all(asked).await.into_iter().flatten().collect();
+    view.caught_up.retain(|other| view.alive.contains(other));
+    may_remove(&view, id)
 }
 
 /// As the leader: whether a master may be removed.
