@@ -182,8 +182,7 @@ fn three_machines_as_the_document_says() {
     }
 
     // A master dies; all goes on, through any endpoint.
-    let leader = site.status()["leader"].as_str().unwrap().to_owned();
-    let victim = site.masters.iter().position(|(place, _)| place.dir.ends_with(&leader)).unwrap();
+    let victim = site.leader();
     site.masters[victim].1.kill();
     led("create configmap after --from-literal=a=1");
     led("scale deployment web --replicas=6");

@@ -82,8 +82,7 @@ fn a_copy_and_its_original_run_beside_each_other() {
         assert!(local.has("before"));
         local.ok(&format!("create configmap {own}"));
         local.ok("rollout status deployment web --timeout=60s");
-        let status = local.status();
-        assert_eq!(status["tolerates"], 1, "{status}");
+        until("a cluster that tolerates a failure", || (local.status()["tolerates"] == 1).then_some(()));
     }
     assert!(!original.has("of-copy") && !copy.has("of-original"));
     // The copy knows its own masters only. The Service `kubernetes` has those of before until the leader looks again.

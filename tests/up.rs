@@ -42,13 +42,11 @@ fn end_and_up(cluster: &Cluster, names: &[&str], signal: Signal) {
 /// Every process runs, every master and node says so, and the gateway takes a write at the first attempt.
 fn whole(cluster: &Cluster) {
     for master in cluster.masters().expect("the masters") {
-        assert!(master.pid != 0 && matches!(&*master.role, "leader" | "follower"), "{master:?}");
+        assert_ne!(master.pid, 0, "{master:?}");
     }
     for node in cluster.nodes().expect("the nodes") {
         assert!(node.pid != 0 && node.ready, "{node:?}");
     }
-    let status = cluster.status().expect("the status");
-    assert_eq!(status["tolerates"], 1, "{status}");
     let name = format!("note-{}", cluster.term().expect("a term"));
     cluster
         .kubectl(&["create", "configmap", &name, "--from-literal=a=1", "--request-timeout=10s"])
@@ -56,6 +54,11 @@ fn whole(cluster: &Cluster) {
     cluster
         .kubectl(&["delete", "configmap", &name, "--request-timeout=10s"])
         .expect("the gateway deletes the ConfigMap");
+    // An election may be under way at any moment.
+    let has_role = |master: &chaos::Master| matches!(&*master.role, "leader" | "follower");
+    let with_roles = || Ok(cluster.masters()?.iter().all(has_role).then_some(()));
+    cluster.wait("a role for each master", PATIENCE, with_roles).expect("all lead or follow");
+    cluster.tolerates(1).expect("one master may fail");
 }
 
 #[test]

@@ -71,7 +71,11 @@ fn a_rollout_past_its_deadline_fails_in_upstreams_words() {
     let reason = "get deployment web -o jsonpath={.status.conditions[?(@.type=='Progressing')].reason}";
     assert_eq!(ok(&cluster, reason), "ProgressDeadlineExceeded");
     // A good image ends it.
-    ok(&cluster, "set image deployment/web main=sim:1");
+    let template = json!({"spec": {"containers": [{"name": "main", "image": "sim:1"}]}});
+    ok(
+        &cluster,
+        &format!("patch deployment web -p {}", json!({"spec": {"progressDeadlineSeconds": 60, "template": template}})),
+    );
     ok(&cluster, "rollout status deployment web --timeout=60s");
 }
 

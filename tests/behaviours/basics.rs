@@ -526,8 +526,10 @@ pub async fn b14_a_stale_version_is_a_conflict() {
                 "Invalid",
                 "metadata.resourceVersion: Invalid value: 0x0: must be specified for an update",
             );
-            body["metadata"]["resourceVersion"] =
-                at.get(&path).await.expect(200)["metadata"]["resourceVersion"].clone();
+            // A controller writes the status of a new budget.
+            let is_settled = |it: &Value| plural == "leases" || it["status"]["observedGeneration"] == 1;
+            let settled = at.until("its last change", &path, is_settled).await;
+            body["metadata"]["resourceVersion"] = settled["metadata"]["resourceVersion"].clone();
             assert_eq!(at.put(&path, &body).await.expect(200)["metadata"]["uid"], made["metadata"]["uid"]);
         }
     }

@@ -17,8 +17,8 @@ pub async fn b29_a_definition_lives_and_ends_on_every_master() {
         at.post(&at.of(&format!("{group}/v1"), "ships"), &json!({"metadata": {"name": "a"}})).await.expect(201);
         let path = format!("{DEFINITIONS}/ships.{group}");
         at.delete(&path, &Value::Null).await.expect(200);
-        at.until_gone(&path).await;
         for by in masters.all() {
+            by.until_gone(&path).await;
             ended(by, &group, &at.of(&format!("{group}/v1"), "ships")).await;
         }
         // Of the same name, it begins without the objects of old.

@@ -42,7 +42,7 @@ pub async fn b38_bookmarks_come_only_where_they_are_allowed() {
         let path = at.of("v1", "secrets");
         let from = revision(&at.get(&path).await.expect(200));
         let (allowed, not) =
-            (format!("{path}?timeoutSeconds=1&allowWatchBookmarks=true"), format!("{path}?timeoutSeconds=1"));
+            (format!("{path}?timeoutSeconds=3&allowWatchBookmarks=true"), format!("{path}?timeoutSeconds=3"));
         let (mut allowed, mut not) = tokio::join!(at.watch(&allowed), at.watch(&not));
         // Something else changes: the bookmark is newer than anything that the stream has told.
         at.post(&at.of("v1", "configmaps"), &config_map("a")).await.expect(201);

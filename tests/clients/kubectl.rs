@@ -38,7 +38,7 @@ impl Hand<'_> {
 
     /// The command that applies these objects.
     fn applying(&self, what: &str, objects: Vec<Value>) -> String {
-        let path = self.harbour.folder.path().join(format!("{what}-{}.json", self.name));
+        let path = self.harbour.folder.path().join(format!("{what}-{}-{}.json", self.way.name, self.name));
         let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
         std::fs::write(&path, list.to_string()).expect("a file");
         format!("apply -f {}", path.display())

@@ -165,10 +165,13 @@ fn a_terminal_and_a_followed_log_pass_through_the_gateway() {
     let mut lines = BufReader::new(following.stdout.take().expect("piped")).lines();
     let mut next = || lines.next().map(|line| line.expect("text"));
     assert_eq!(next().as_deref(), Some("one"));
-    for word in ["two", "end"] {
-        ok(&cluster, &["exec", "told", "--", "sh", "-c", &format!("> /tmp/{word}")]);
-        assert_eq!(next().as_deref(), Some(word));
+    ok(&cluster, &["exec", "told", "--", "sh", "-c", "> /tmp/two"]);
+    assert_eq!(next().as_deref(), Some("two"));
+    // The container's end kills this command if it is still there.
+    if let Err(error) = cluster.kubectl(&["exec", "told", "--", "sh", "-c", "> /tmp/end"]) {
+        assert!(error.to_string().contains("exit code 137"), "{error}");
     }
+    assert_eq!(next().as_deref(), Some("end"));
     assert_eq!(next(), None, "the log ends with its container");
     assert!(following.wait().expect("kubectl ends").success());
     until(&cluster, "told", "{.status.containerStatuses[0].state.terminated.exitCode}", "3");

@@ -14,7 +14,7 @@ fn image(reference: &str) -> Vec<u8> {
         .unwrap_or_else(|error| panic!("{BUSYBOX} ({error}): install it with `apt-get install busybox-static`"));
     let link = |name: &str| Entry::Link { path: format!("bin/{name}"), target: "busybox".into() };
     let mut entries = vec![Entry::File { path: "bin/busybox".into(), mode: 0o755, bytes }];
-    entries.extend(["sh", "cat", "grep", "hostname", "httpd", "sleep", "test", "rm", "touch"].map(link));
+    entries.extend(["sh", "cat", "grep", "hostname", "httpd", "sleep", "test", "touch"].map(link));
     entries.push(Entry::Folder { path: "tmp".into(), mode: 0o1777 });
     let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
     tar(&Archive {
@@ -73,11 +73,11 @@ async fn live(id: String, docker: Arc<Docker>, image: String) {
             }],
             "containers": [{
                 "name": "a", "image": image, "imagePullPolicy": "IfNotPresent", "terminationMessagePath": "/dev/termination-log",
-                "command": ["sh", "-c", "test \"$SECRET$(cat /shared/got)\" = hunter2hunter2 && touch /tmp/alive && exec httpd -f -p 8080 -h /web"],
+                "command": ["sh", "-c", "test \"$SECRET$(cat /shared/got)\" = hunter2hunter2 && exec httpd -f -p 8080 -h /web"],
                 "env": [{"name": "SECRET", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}],
                 "volumeMounts": [{"name": "web", "mountPath": "/web"}, {"name": "shared", "mountPath": "/shared", "subPath": "."}],
                 "readinessProbe": {"httpGet": {"path": "/index.html", "port": 8080}, "periodSeconds": 1},
-                "livenessProbe": {"exec": {"command": ["test", "-e", "/tmp/alive"]}, "periodSeconds": 1, "failureThreshold": 1},
+                "livenessProbe": {"exec": {"command": ["test", "!", "-e", "/tmp/dead"]}, "periodSeconds": 1, "timeoutSeconds": 30, "failureThreshold": 1},
                 "resources": {"requests": {"memory": "16Mi"}, "limits": {"memory": "32Mi"}},
             }],
         })),
@@ -106,7 +106,7 @@ async fn live(id: String, docker: Arc<Docker>, image: String) {
 
     // The liveness probe fails: the container is restarted and comes back ready.
     let running = docker.list().await.unwrap().containers.into_iter().find(|it| it.name == "a").unwrap();
-    let spec = runtime::ExecSpec { command: vec!["rm".into(), "/tmp/alive".into()], tty: false, stdin: false };
+    let spec = runtime::ExecSpec { command: vec!["touch".into(), "/tmp/dead".into()], tty: false, stdin: false };
     let session = docker.exec(&running.id, spec).await.unwrap();
     assert_eq!(session.control.exit_code().await.unwrap(), 0);
     eventually("the container was restarted", async || {

@@ -101,9 +101,7 @@ async fn http_probes_follow_redirects_of_the_pod_and_warn_of_others() {
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     let mut spec = server();
     spec["containers"][0]["readinessProbe"] = probe("/away");
-    let mut away = pod(spec);
-    away["metadata"]["uid"] = json!("away");
-    cluster.put(POD, away);
+    cluster.put(POD, with_uid(pod(spec), "away"));
     ready(&cluster).await;
     eventually("a warning", async || {
         cluster.all("/events/").iter().any(|event| event["reason"] == "ProbeWarning").then_some(())
@@ -111,6 +109,12 @@ async fn http_probes_follow_redirects_of_the_pod_and_warn_of_others() {
     .await;
     agent.stop().await;
     serving.abort();
+}
+
+/// A pod that follows another one of its name has a uid of its own.
+fn with_uid(mut pod: Value, uid: &str) -> Value {
+    pod["metadata"]["uid"] = json!(uid);
+    pod
 }
 
 /// The addresses of simulated pods may be those of real machines. Here they are loopback addresses with a server that
@@ -134,7 +138,7 @@ async fn the_address_of_a_simulated_pod_is_never_dialed() {
         container["readinessProbe"] = json!({"periodSeconds": 1, "grpc": {"port": port}});
         container["livenessProbe"] = json!({"periodSeconds": 1, "tcpSocket": {"port": port}});
         container["lifecycle"] = json!({"postStart": {"httpGet": {"port": port}}});
-        cluster.put(POD, pod(spec));
+        cluster.put(POD, with_uid(pod(spec), &format!("u-{host_network}")));
         let up = ready(&cluster).await;
         let address = up["status"]["podIP"].as_str().unwrap();
         assert!(address.starts_with("127."), "{address}");
@@ -152,14 +156,14 @@ async fn simulated_programs_that_name_a_port_answer_there_only() {
     let master = Master::start(&cluster).await;
     let (dir, sim) = (tempfile::tempdir().unwrap(), sim());
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
-    for (probe, said) in [
-        (json!({"httpGet": {"port": 80, "path": "/gone"}}), "HTTP probe failed with statuscode: 410"),
-        (json!({"tcpSocket": {"port": 81}}), "connection refused"),
+    for (uid, probe, said) in [
+        ("u", json!({"httpGet": {"port": 80, "path": "/gone"}}), "HTTP probe failed with statuscode: 410"),
+        ("v", json!({"tcpSocket": {"port": 81}}), "connection refused"),
     ] {
         let mut spec = server();
         spec["containers"][0]["command"] = json!(["web", "80"]);
         spec["containers"][0]["readinessProbe"] = probe;
-        cluster.put(POD, pod(spec));
+        cluster.put(POD, with_uid(pod(spec), uid));
         eventually("a probe has failed", async || {
             let events = cluster.all("/events/");
             events.iter().any(|event| event["message"].as_str().is_some_and(|text| text.contains(said))).then_some(())

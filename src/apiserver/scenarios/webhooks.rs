@@ -153,8 +153,9 @@ async fn a_webhook_that_cannot_be_asked_shuts_the_door_or_is_passed_over() {
     ];
     for (hook, words) in &rows {
         let client = hook.as_ref().map_or(&nowhere, |hook| &hook.client);
+        let seconds = if words.contains("deadline") { 1 } else { 30 };
         for path in [MUTATING, VALIDATING] {
-            let mut wanted = configuration("h", client, &["configmaps"], json!({"timeoutSeconds": 1}));
+            let mut wanted = configuration("h", client, &["configmaps"], json!({"timeoutSeconds": seconds}));
             world.post(path, &wanted).await.expect(201);
             let refused = world.post(CM, &config_map("a")).await.expect(500);
             let message = refused["message"].as_str().unwrap();

@@ -92,7 +92,7 @@ fn is_found(cluster: &Cluster, position: usize) -> bool {
 fn a_master_with_a_new_address_takes_part_again() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
-    let moved = cluster.followers()[0];
+    let moved = cluster.followers_of(leader)[0];
     cluster.nodes[moved].kill();
     cluster.nodes[leader].write("a", "1").unwrap();
     cluster.start_elsewhere(moved);
@@ -101,7 +101,7 @@ fn a_master_with_a_new_address_takes_part_again() {
     wait_until("all know its address", || is_found(&cluster, moved));
     assert_eq!(cluster.voters(leader), [1, 2, 3]);
     // From the log, also after a restart of the others.
-    let other = cluster.followers().into_iter().find(|position| *position != moved).expect("three masters");
+    let other = (0..3).find(|position| ![leader, moved].contains(position)).expect("three masters");
     cluster.nodes[other].kill();
     cluster.nodes[leader].kill();
     cluster.start(other);

@@ -136,10 +136,16 @@ fn the_log_is_purged_behind_each_snapshot() {
         cluster.nodes[leader].write(&format!("k{}", round % 30), &round.to_string()).unwrap();
     }
     for node in cluster.running() {
-        wait_until("old entries are gone from the disk", || node.log_on_disk().0 > 150);
-        let (first, last, purged) = node.log_on_disk();
-        assert_eq!(purged, first - 1, "what is gone is known to be");
-        assert!(last - first <= 4 * SOME, "{first} to {last} are left");
+        let (mut first, mut last, mut purged) = (0, 0, 0);
+        wait_until("old entries are gone from the disk, and known to be", || {
+            (first, last, purged) = node.log_on_disk();
+            let is_short = first > 150 && last - first <= 4 * SOME;
+            // A snapshot that falls due while one is being made begins with the next commit.
+            if !is_short {
+                cluster.nodes[leader].write("more", &last.to_string()).unwrap();
+            }
+            is_short && purged == first - 1
+        });
         let snapshot = node.live().consensus.status().snapshot.unwrap_or(0);
         assert!(snapshot > purged, "purged up to {purged}, the snapshot ends at {snapshot}");
     }
