@@ -113,21 +113,32 @@ fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
     place.ready(&mut running);
     let caller = place.caller();
     let mut written = Vec::new();
-    let refusal = loop {
+    let replace = |name: &String, bytes: usize| caller.replace(name, &"y".repeat(bytes)).expect("an answer").0;
+    let mut rewritten = 0;
+    loop {
         let name = format!("filler-{}", written.len());
         let (code, text) = caller.try_create(&name, WRITE_BYTES).unwrap_or_else(|| panic!("{}", running.log()));
-        if code != 201 {
-            break (code, text);
+        if code == 201 {
+            written.push(name);
+            continue;
         }
-        written.push(name);
-    };
-    assert!(refusal.0 == 500 && refusal.1.contains("the cluster is full: the disks"), "{refusal:?}");
-    assert!(written.len() > 20, "{} writes: {}", written.len(), running.log());
+        assert!(code == 500 && text.contains("the cluster is full: the disks"), "{code} {text}");
+        assert!(written.len() > 20, "{} writes: {}", written.len(), running.log());
+        // What is there cannot be rewritten: that takes as much of the log.
+        let code = replace(&written[rewritten], WRITE_BYTES);
+        if code == 500 {
+            break;
+        }
+        // Unless a flush or a compaction has just ended and freed space.
+        assert_eq!(code, 200);
+        rewritten += 1;
+        until("room that explains the rewrite", || {
+            (running.log().matches("the disks have room again").count() >= rewritten).then_some(())
+        });
+    }
     assert!(running.log().contains("the disk is nearly full"), "{}", running.log());
-    // What is there can be made smaller and deleted, but not rewritten: that takes as much of the log.
-    let name = &written[0];
-    let replace = |name: &String, bytes: usize| caller.replace(name, &"y".repeat(bytes)).expect("an answer").0;
-    assert_eq!((replace(name, WRITE_BYTES), replace(name, WRITE_BYTES / 2), replace(name, 10)), (500, 200, 200));
+    // It can be made smaller, and deleted.
+    assert_eq!((replace(&written[0], WRITE_BYTES / 2), replace(&written[0], 10)), (200, 200));
     for name in written.drain(..5) {
         assert_eq!(caller.delete(&name).expect("an answer").0, 200);
     }
@@ -135,7 +146,8 @@ fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
     until("a state that may grow", || {
         caller.get("/barque/v1/status")?.1.contains("\"holds_state\":false").then_some(())
     });
-    assert!(caller.create("afterwards", WRITE_BYTES));
+    let answer = caller.try_create("afterwards", WRITE_BYTES);
+    assert!(matches!(answer, Some((201, _))), "{answer:?}: {}", running.log());
     written.push("afterwards".into());
 
     // Something else takes the rest, what the log needs too.

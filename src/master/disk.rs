@@ -13,13 +13,15 @@ use std::time::Duration;
 use base::Stopping;
 use consensus::Consensus;
 use nix::sys::statvfs::statvfs;
+use storage::CompactionSpace;
 use store::Store;
 use tracing::{info, warn};
 
 /// Interval between checks: a fast disk fills a part of the smallest reserve in this time.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Reserve for the log, for compactions and for snapshots: this part of the disk within these bounds, in bytes. The
-/// minimum is what the files of the log and a flush take; on a very small disk the reserve is half of the disk.
+/// minimum is what the files of the log and a flush take; the space for a compaction is added to it. On a very small disk
+/// the reserve is half of the disk.
 const RESERVE_PART: u64 = 8;
 const RESERVE_MIN: u64 = 128 << 20;
 const RESERVE_MAX: u64 = 1 << 30;
@@ -28,10 +30,13 @@ const RESERVE_MAX: u64 = 1 << 30;
 const STATE_PART: u64 = 16;
 
 /// Size and free space of the disk, as last measured.
+#[derive(Default)]
 pub struct Disk {
     dir: PathBuf,
     free: AtomicU64,
     size: AtomicU64,
+    /// What the next compaction needs, in bytes.
+    compaction: AtomicU64,
 }
 
 /// What the free space means.
@@ -60,7 +65,7 @@ fn level(free: u64, reserve: u64, before: Level) -> Level {
 impl Disk {
     /// The disk that holds a folder.
     pub fn of(dir: &Path) -> Arc<Self> {
-        let disk = Self { dir: dir.to_owned(), free: AtomicU64::default(), size: AtomicU64::default() };
+        let disk = Self { dir: dir.to_owned(), ..Self::default() };
         disk.measure();
         Arc::new(disk)
     }
@@ -73,7 +78,8 @@ impl Disk {
     /// The reserve for the log.
     pub fn reserve(&self) -> u64 {
         let size = self.seen().1;
-        (size / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(size / 2)
+        let least = RESERVE_MIN + self.compaction.load(Ordering::Relaxed);
+        (size / RESERVE_PART).min(RESERVE_MAX).max(least).min(size / 2)
     }
 
     /// Measures the disk; `false` when that fails.
@@ -99,9 +105,19 @@ impl Disk {
 
 /// Checks the disk until `stopping`: reports its pressure to consensus, and limits the growth of the state while too
 /// many masters have pressure.
-pub async fn watch(disk: Arc<Disk>, consensus: Arc<Consensus>, store: Store, stopping: Stopping) {
+pub async fn watch(
+    disk: Arc<Disk>,
+    compaction: CompactionSpace,
+    consensus: Arc<Consensus>,
+    store: Store,
+    stopping: Stopping,
+) {
     let mut now = Level::Normal;
     loop {
+        let compaction = compaction.clone();
+        if let Ok(bytes) = tokio::task::spawn_blocking(move || compaction.bytes()).await {
+            disk.compaction.store(bytes, Ordering::Relaxed);
+        }
         if disk.measure() {
             let next = level(disk.seen().0, disk.reserve(), now);
             if next > now {
@@ -162,11 +178,19 @@ mod tests {
         assert_eq!(seen, expected);
     }
 
+    fn reserve_mib(size_mib: u64, compaction_mib: u64) -> u64 {
+        Disk { size: (size_mib << 20).into(), compaction: (compaction_mib << 20).into(), ..Disk::default() }.reserve()
+            >> 20
+    }
+
     #[test]
     fn what_is_kept_grows_with_the_disk() {
-        let kept = [100, 512, 4_096, 100_000]
-            .map(|mib: u64| Disk { dir: PathBuf::new(), free: 0.into(), size: (mib << 20).into() }.reserve() >> 20);
-        assert_eq!(kept, [50, 128, 512, 1_024]);
+        assert_eq!([100, 512, 4_096, 100_000].map(|size| reserve_mib(size, 0)), [50, 128, 512, 1_024]);
+    }
+
+    #[test]
+    fn small_disks_keep_room_for_a_compaction() {
+        assert_eq!([100, 640, 2_048, 4_096].map(|size| reserve_mib(size, 300)), [50, 320, 428, 512]);
     }
 
     #[test]
@@ -176,6 +200,6 @@ mod tests {
         let (free, size) = disk.seen();
         assert!(free <= size && size > 0, "{free} of {size}");
         assert!(disk.metrics().contains(&format!("\nbarque_disk_size_bytes {size}\n")));
-        assert!(!Disk { dir: folder.path().join("none"), free: 0.into(), size: 0.into() }.measure());
+        assert!(!Disk { dir: folder.path().join("none"), ..Disk::default() }.measure());
     }
 }

@@ -178,6 +178,7 @@ pub async fn run_with(
     )?;
     let hearing = Arc::clone(&authorities);
     let storage = (overrides.open)(&data)?;
+    let compaction = storage.compaction_space();
     record::remove_leftover(&options.dir);
     let liveness = Arc::new(Liveness::default());
     let member = Member {
@@ -270,7 +271,10 @@ pub async fn run_with(
     let saving = base::task::spawn("backups", backups.keep(record.id, stopping.clone()));
     let losses = base::task::spawn("quorum", quorum::watch(Arc::clone(&consensus), stopping.clone()));
     let state_size = base::task::spawn("state-size", state_size::watch(store.clone(), stopping.clone()));
-    let room = base::task::spawn("disk", disk::watch(disk, Arc::clone(&consensus), store.clone(), stopping.clone()));
+    let room = base::task::spawn(
+        "disk",
+        disk::watch(disk, compaction, Arc::clone(&consensus), store.clone(), stopping.clone()),
+    );
     let served = base::task::spawn(
         "api",
         apiserver::serve(api_options, api_listener, certificates.api_server.clone(), registry, cluster, api.stopping()),

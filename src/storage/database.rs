@@ -14,6 +14,7 @@ use rocksdb::{
 };
 
 use crate::batch::{Batch, Durability, Operation, Table};
+use crate::compaction::{COMPACTION_BYTES_MAX, TABLE_FILE_BYTES};
 use crate::error::Error;
 use crate::snapshot::Snapshots;
 use crate::{corruption, manifest, wal};
@@ -144,10 +145,7 @@ impl Storage {
         manifest::check(dir, &place)?;
         wal::check(dir, &place)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
-        let families = FAMILIES
-            .into_iter()
-            .chain(Table::ALL.iter().map(|table| table.name()))
-            .map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
+        let families = family_names().map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
         let db = DB::open_cf_descriptors(&database_options(), &place, families).map_err(|error| {
             corruption::name_file(Error::from_rocks(&place, "opening the database", &error), &place)
         })?;
@@ -233,7 +231,7 @@ impl Storage {
             let number = self.inner.db.property_int_value_cf(self.family(name)?, CURRENT_SUPER_VERSION_NUMBER);
             number.map(Option::unwrap_or_default).map_err(|error| self.failed("reading a property", &error))
         };
-        FAMILIES.into_iter().chain(Table::ALL.iter().map(|table| table.name())).map(begun).sum()
+        family_names().map(begun).sum()
     }
 
     pub(crate) fn family(&self, name: &'static str) -> Result<&ColumnFamily, Error> {
@@ -254,6 +252,11 @@ impl Storage {
     pub(crate) fn row_key(&self, key: &[u8]) -> Vec<u8> {
         row_key(self.inner.generation.load(Ordering::SeqCst), key)
     }
+}
+
+/// Names of all column families.
+pub(crate) fn family_names() -> impl Iterator<Item = &'static str> {
+    FAMILIES.into_iter().chain(Table::ALL.iter().map(|table| table.name()))
 }
 
 /// Key of a row on disk: its generation, then its own key.
@@ -327,5 +330,7 @@ fn family_options(cache: &Cache) -> Options {
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(jittered(WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(2);
+    options.set_target_file_size_base(TABLE_FILE_BYTES);
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
     options
 }

@@ -5,6 +5,7 @@
 //! becomes durable: a later write is never on disk without the earlier ones.
 
 mod batch;
+mod compaction;
 mod copy;
 mod corruption;
 mod database;
@@ -21,6 +22,7 @@ mod wal;
 mod tests;
 
 pub use batch::{Batch, Durability, Table};
+pub use compaction::CompactionSpace;
 pub use copy::copy;
 pub use database::{Closed, FORMAT, Storage};
 pub use error::Error;

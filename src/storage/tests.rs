@@ -237,6 +237,22 @@ fn other_damage_refuses_to_start_and_names_the_file() {
 }
 
 #[test]
+fn a_compaction_needs_as_much_space_as_the_largest_column_family() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = Storage::open(folder.path()).unwrap();
+    let space = storage.compaction_space();
+    assert_eq!(space.bytes(), 0);
+    synced(&storage, |batch| (1..=3).for_each(|index| batch.append(index, vec![7; 1 << 20])));
+    synced(&storage, |batch| batch.put(Table::Objects, vec![1], vec![7; 2 << 20]));
+    for table in [LOG, Table::Objects.name()] {
+        storage.inner.db.flush_cf(storage.family(table).unwrap()).unwrap();
+    }
+    assert_eq!(space.bytes() >> 20, 3);
+    let _reopened = reopen(storage);
+    assert_eq!(space.bytes(), 0, "it did not keep the database open");
+}
+
+#[test]
 fn a_damaged_table_is_refused_when_it_is_read() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(folder.path()).unwrap();

@@ -1,0 +1,34 @@
+//! Disk space for compactions. RocksDB deletes the input files of a compaction only when all of its output is written,
+//! and a compaction that finds the disk full makes every later write fail.
+
+use std::sync::{Arc, Weak};
+
+use rocksdb::properties::LIVE_SST_FILES_SIZE;
+
+use crate::database::{Inner, Storage, family_names};
+
+/// Size of the table files that a compaction writes. RocksDB allocates that much for each, however little it will hold.
+pub(crate) const TABLE_FILE_BYTES: u64 = 16 << 20;
+/// Input that RocksDB tries not to exceed in one compaction.
+pub(crate) const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
+
+/// Estimates the disk space that the next compaction needs. Does not keep the database open.
+#[derive(Clone)]
+pub struct CompactionSpace(Weak<Inner>);
+
+impl Storage {
+    /// For asking how much disk space the next compaction needs.
+    pub fn compaction_space(&self) -> CompactionSpace {
+        CompactionSpace(Arc::downgrade(&self.inner))
+    }
+}
+
+impl CompactionSpace {
+    /// The estimate, in bytes: one compaction runs at a time, and rewrites at most all tables of one column family.
+    /// Zero once the database is closed.
+    pub fn bytes(&self) -> u64 {
+        let Some(inner) = self.0.upgrade() else { return 0 };
+        let tables = |name| inner.db.property_int_value_cf(inner.db.cf_handle(name)?, LIVE_SST_FILES_SIZE).ok()?;
+        family_names().filter_map(tables).max().unwrap_or(0).min(COMPACTION_BYTES_MAX)
+    }
+}
