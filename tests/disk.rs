@@ -125,18 +125,21 @@ fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
         assert!(code == 500 && text.contains("the cluster is full: the disks"), "{code} {text}");
         assert!(written.len() > 20, "{} writes: {}", written.len(), running.log());
         // What is there cannot be rewritten: that takes as much of the log.
-        let code = replace(&written[rewritten], WRITE_BYTES);
-        if code == 500 {
+        let (code, text) = caller.replace(&written[rewritten], &"y".repeat(WRITE_BYTES)).expect("an answer");
+        if code == 500 && text.contains("the cluster is full: the disks") {
             break;
         }
         // Unless a flush or a compaction has just ended and freed space.
-        assert_eq!(code, 200);
+        assert_eq!(code, 200, "{text}");
         rewritten += 1;
         until("room that explains the rewrite", || {
             (running.log().matches("the disks have room again").count() >= rewritten).then_some(())
         });
     }
-    assert!(running.log().contains("the disk is nearly full"), "{}", running.log());
+    let log = running.log();
+    let warning = log.lines().find(|line| line.contains("the disk is nearly full")).unwrap_or_else(|| panic!("{log}"));
+    let reserve_mib: u64 = warning.rsplit("reserve_mib=").next().unwrap().trim().parse().expect(warning);
+    assert!(reserve_mib > 128, "no space is kept for a compaction: {warning}");
     // It can be made smaller, and deleted.
     assert_eq!((replace(&written[0], WRITE_BYTES / 2), replace(&written[0], 10)), (200, 200));
     for name in written.drain(..5) {

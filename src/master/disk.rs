@@ -75,7 +75,7 @@ impl Disk {
         (self.free.load(Ordering::Relaxed), self.size.load(Ordering::Relaxed))
     }
 
-    /// The reserve for the log.
+    /// The reserve for the log and its compactions.
     pub fn reserve(&self) -> u64 {
         let size = self.seen().1;
         let least = RESERVE_MIN + self.compaction.load(Ordering::Relaxed);

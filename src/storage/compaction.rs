@@ -7,7 +7,7 @@ use rocksdb::properties::LIVE_SST_FILES_SIZE;
 
 use crate::database::{Inner, Storage, family_names};
 
-/// Size of the table files that a compaction writes. RocksDB allocates that much for each, however little it will hold.
+/// Target size of the table files that a compaction writes. Small, because RocksDB allocates each in advance.
 pub(crate) const TABLE_FILE_BYTES: u64 = 16 << 20;
 /// Input that RocksDB tries not to exceed in one compaction.
 pub(crate) const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
