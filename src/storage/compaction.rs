@@ -5,12 +5,7 @@ use std::sync::{Arc, Weak};
 
 use rocksdb::properties::LIVE_SST_FILES_SIZE;
 
-use crate::database::{Inner, Storage, family_names};
-
-/// Target size of the table files that a compaction writes. Small, because RocksDB allocates each in advance.
-pub(crate) const TABLE_FILE_BYTES: u64 = 16 << 20;
-/// Input that RocksDB tries not to exceed in one compaction.
-pub(crate) const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
+use crate::database::{COMPACTION_BYTES_MAX, Inner, Storage, family_names};
 
 /// Estimates the disk space that the next compaction needs. Does not keep the database open.
 #[derive(Clone)]

@@ -14,7 +14,6 @@ use rocksdb::{
 };
 
 use crate::batch::{Batch, Durability, Operation, Table};
-use crate::compaction::{COMPACTION_BYTES_MAX, TABLE_FILE_BYTES};
 use crate::error::Error;
 use crate::snapshot::Snapshots;
 use crate::{corruption, manifest, wal};
@@ -44,6 +43,10 @@ const WRITE_BUFFERS_BYTES: usize = 64 << 20;
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
 /// Bounds what a restart has to replay.
 const WAL_BYTES_MAX: usize = 64 << 20;
+/// Target size of the table files that a compaction writes. Small, because RocksDB allocates each in advance.
+const TABLE_FILE_BYTES: u64 = 16 << 20;
+/// Input that RocksDB tries not to exceed in one compaction.
+pub(crate) const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Each open file keeps its index in memory.
 const OPEN_FILES_MAX: i32 = 128;
 /// One flush and one compaction at a time, which leaves the disk to the log.
