@@ -76,6 +76,14 @@ backups:
   # copyTo: /mnt/backups
   # hook: /usr/local/bin/upload-backup
 
+# The log on standard error. The flags --log-level and --log-format override these keys, and so do the environment variables
+# BARQUE_LOG_LEVEL and BARQUE_LOG_FORMAT.
+log:
+  # off, error, warn, info, debug or trace; also per component, as in "info,consensus=debug".
+  level: info
+  # text, or json for one object per line.
+  format: text
+
 # Who did what: one line of JSON for each request (https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/).
 audit:
   # Which requests, and how much of them. Without it as audit-policy.yaml beside this file says.

@@ -48,6 +48,14 @@ volumesSize: null
 # Folder in which storage drivers (CSI) look for the agent: their manifests name this one.
 kubeletDir: /var/lib/kubelet
 
+# The log on standard error. The flags --log-level and --log-format override these keys, and so do the environment variables
+# BARQUE_LOG_LEVEL and BARQUE_LOG_FORMAT.
+log:
+  # off, error, warn, info, debug or trace; also per component, as in "info,agent=debug".
+  level: info
+  # text, or json for one object per line.
+  format: text
+
 # How many agents share this machine: each reports its share of processors and memory.
 share: 1
 

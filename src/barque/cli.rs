@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::logging::LogArgs;
+
 /// A container orchestrator that speaks the Kubernetes API and stays up.
 #[derive(Debug, Parser)]
 #[command(name = "barque", version = crate::version::line(), about, disable_help_subcommand = true)]
@@ -89,6 +91,8 @@ pub struct UpArgs {
     /// Return once every node is Ready, instead of showing a live status
     #[arg(long)]
     pub detach: bool,
+    #[command(flatten)]
+    pub log: LogArgs,
 }
 
 /// What runs containers.
@@ -155,6 +159,8 @@ pub struct MasterArgs {
     /// Configuration file; config/master.yaml is a commented sample
     #[arg(long, required = true)]
     pub config: Option<PathBuf>,
+    #[command(flatten)]
+    pub log: LogArgs,
     /// What to do instead of running a master.
     #[command(subcommand)]
     pub command: Option<MasterCommand>,
@@ -311,6 +317,8 @@ pub struct NodeArgs {
     /// Seconds that joining may take; masters may still be coming up, or be electing
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub join_seconds: u32,
+    #[command(flatten)]
+    pub log: LogArgs,
 }
 
 /// `barque gateway`.
@@ -327,6 +335,8 @@ pub struct GatewayArgs {
     /// checks. That the cluster was rebuilt or restored is saved beside it, in KUBECONFIG.epoch
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    pub log: LogArgs,
 }
 
 /// `barque token`.
@@ -518,6 +528,7 @@ mod tests {
             "barque gateway --masters https://a:1,https://b:2",
             "barque kubeconfig --update config",
             "barque master --config f",
+            "barque master --config f --log-level debug --log-format json",
             "barque master remove m2",
             "barque master remove m2 --dry-run --kubeconfig f -o json",
             "barque master rebuild --config f --lost m2 --lost m3 --dry-run -o json",

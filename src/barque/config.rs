@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::cli::RuntimeChoice;
+use crate::logging::LogFile;
 
 /// The least `stateMibMax`, in MiB: far more than a cluster needs for itself.
 const STATE_MIB_MIN: u64 = 16;
@@ -60,6 +61,9 @@ pub struct MasterFile {
     /// Backups; without it [`BackupsFile::default`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupsFile>,
+    /// Log level and format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogFile>,
 }
 
 /// Backups in a file.
@@ -223,6 +227,9 @@ pub struct NodeFile {
     pub kubelet_dir: Option<PathBuf>,
     /// How many agents share this machine.
     pub share: Option<u32>,
+    /// Log level and format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogFile>,
     /// Labels of the node.
     pub labels: BTreeMap<String, String>,
     /// Parameters of the kernel that pods may set beside the safe ones.

@@ -12,14 +12,14 @@ use tracing::{info, warn};
 
 use crate::cli::GatewayArgs;
 use crate::kubeconfig::check_dates;
-use crate::{Error, gateway_epoch, process};
+use crate::{Error, gateway_epoch, logging, process};
 
 /// How often the kubeconfig is looked at: it is replaced when the cluster replaces its keys.
 const KUBECONFIG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves until a signal comes.
 pub async fn run(args: GatewayArgs) -> Result<(), Error> {
-    base::telemetry::init(base::telemetry::Format::Text, "info")?;
+    logging::init(&args.log, None)?;
     let endpoints =
         Endpoints::in_order(args.masters.iter().map(|text| text.parse()).collect::<Result<Vec<_>, client::Error>>()?)?;
     let kubeconfig = args.kubeconfig.as_deref().map(Kubeconfig::load).transpose()?;

@@ -14,6 +14,7 @@ mod kubeconfig_update;
 mod layout;
 mod leader;
 mod location;
+mod logging;
 mod manual;
 mod master;
 mod net;
@@ -66,16 +67,12 @@ fn main() -> ExitCode {
         .and_then(|runtime| runtime.block_on(run(cli.command)));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Error::Usage(message)) => {
-            eprintln!("barque: {message}");
-            ExitCode::from(2)
-        }
         Err(error) => {
-            eprintln!("barque: {error}");
-            if matches!(error, Error::Master(::master::Error::Removed(_))) {
-                ExitCode::from(REMOVED)
-            } else {
-                ExitCode::FAILURE
+            logging::report_failure(&error);
+            match error {
+                Error::Usage(_) => ExitCode::from(2),
+                Error::Master(::master::Error::Removed(_)) => ExitCode::from(REMOVED),
+                _ => ExitCode::FAILURE,
             }
         }
     }

@@ -5,15 +5,14 @@ use tracing::info;
 
 use crate::cli::MasterArgs;
 use crate::config::MasterFile;
-use crate::{Error, config, notify, process};
+use crate::{Error, config, logging, notify, process};
 
 /// Runs the master.
 pub async fn run(args: MasterArgs) -> Result<(), Error> {
-    // An error that ends Raft ends this process, with one line that says why; openraft's own lines would hide it.
-    base::telemetry::init(base::telemetry::Format::Text, "info,openraft=off")?;
     // The parser has seen to it.
     let path = args.config.ok_or_else(|| Error::Usage("name the configuration: --config FILE".to_owned()))?;
     let file: MasterFile = config::read(&path)?;
+    logging::init(&args.log, file.log.as_ref())?;
     let options = file.options()?;
     let shutdown = base::Shutdown::new();
     let mut signals = base::shutdown::signals()?;

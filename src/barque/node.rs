@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use crate::cli::{NodeArgs, RuntimeChoice};
 use crate::config::{self, NodeFile};
 use crate::relocation::remove_if_present;
-use crate::{Error, node_name, notify, process};
+use crate::{Error, logging, node_name, notify, process};
 
 /// The agent's port, as a kubelet's.
 const PORT: u16 = 10_250;
@@ -69,8 +69,9 @@ struct Settings {
 
 /// Runs the node.
 pub async fn run(args: NodeArgs) -> Result<(), Error> {
-    base::telemetry::init(base::telemetry::Format::Text, "info")?;
-    let settings = settings(args)?;
+    let file: NodeFile = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
+    logging::init(&args.log, file.log.as_ref())?;
+    let settings = settings(args, file)?;
     let mut signals = base::shutdown::signals()?;
     let shutdown = base::Shutdown::new();
     let record = match known(&settings.dir)? {
@@ -204,8 +205,7 @@ pub fn sim_folder(dir: &Path) -> PathBuf {
     dir.join("sim")
 }
 
-fn settings(args: NodeArgs) -> Result<Settings, Error> {
-    let file: NodeFile = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
+fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
     let dir = args.dir.or(file.dir).unwrap_or_else(|| "/var/lib/barque/node".into());
     let joined = dir.join("node.json").exists();
     let token = match (args.token, file.token_file) {

@@ -9,6 +9,8 @@ use crate::process::{self, Standing};
 /// The processes of the cluster that were started or found running.
 pub struct Supervisor {
     dir: PathBuf,
+    /// Flags that every process gets.
+    flags: Vec<String>,
     processes: Vec<Supervised>,
 }
 
@@ -21,8 +23,8 @@ struct Supervised {
 
 impl Supervisor {
     /// A supervisor without processes; their folders lie in `dir`.
-    pub fn new(dir: PathBuf) -> Self {
-        Self { dir, processes: Vec::new() }
+    pub fn new(dir: PathBuf, flags: Vec<String>) -> Self {
+        Self { dir, flags, processes: Vec::new() }
     }
 
     /// Adds a process, and starts it unless it runs. One that is ending is started by [`Supervisor::restart_ended`]
@@ -32,7 +34,7 @@ impl Supervisor {
     /// [`Error::File`] when it cannot be started.
     pub fn ensure_started(&mut self, name: &str, arguments: &[&str]) -> Result<(), Error> {
         if !self.processes.iter().any(|process| process.name == name) {
-            let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+            let arguments = arguments.iter().map(|argument| (*argument).to_owned()).chain(self.flags.clone()).collect();
             self.processes.push(Supervised { name: name.to_owned(), arguments, started_here: false });
         }
         self.restart_ended()
@@ -86,7 +88,7 @@ mod tests {
     fn what_ran_before_is_started_again_and_what_was_started_must_not_end() {
         let folder = tempfile::tempdir().unwrap();
         let mut child = sleeper(folder.path(), "m");
-        let mut supervisor = Supervisor::new(folder.path().to_owned());
+        let mut supervisor = Supervisor::new(folder.path().to_owned(), Vec::new());
         // This test's own program stands in for `barque`; told to list nothing, it ends at once.
         supervisor.ensure_started("m", &["--list", "--exact", "no such test"]).unwrap();
         assert!(supervisor.is_running("m") && supervisor.all_running());

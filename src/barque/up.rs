@@ -27,6 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Starts the cluster and waits until every node is Ready.
 pub async fn run(args: UpArgs) -> Result<(), Error> {
+    let log_flags = args.log.for_child()?;
     let mut progress = Progress::new();
     let dir = layout::absolute(&args.dir)?;
     let known = Layout::load(&dir)?;
@@ -61,7 +62,7 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
         }
     };
     let layout = without_removed(&dir, layout, &mut progress);
-    let supervisor = Supervisor::new(dir.clone());
+    let supervisor = Supervisor::new(dir.clone(), log_flags);
     let mut up = Up { dir, layout, supervisor };
     up.start_known_masters(&mut progress).await?;
     let admin = up.administrator()?;
@@ -179,6 +180,7 @@ impl Up {
             state_mib_max: None,
             audit: None,
             backups: None,
+            log: None,
         };
         let path = folder.join("config.json");
         // A file that was edited since stays as it is.
@@ -244,6 +246,7 @@ impl Up {
             let mut masters = addresses.clone();
             let count = masters.len();
             masters.rotate_left(position % count);
+            let path = folder.join("config.json");
             let file = NodeFile {
                 name: Some(node.name.clone()),
                 dir: Some(folder.clone()),
@@ -256,9 +259,9 @@ impl Up {
                 runtime: Some(self.layout.runtime),
                 kubelet_dir: Some(folder.join("kubelet")),
                 share: u32::try_from(self.layout.nodes.len()).ok(),
+                log: config::read::<NodeFile>(&path).ok().and_then(|edited| edited.log),
                 ..config::NodeFile::default()
             };
-            let path = folder.join("config.json");
             if !self.supervisor.is_running(&node.name) {
                 config::write(&path, &file)?;
             }

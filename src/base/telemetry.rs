@@ -1,9 +1,13 @@
 //! Logging set-up: one subscriber per process, to standard error.
 
 use crate::Error;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::str::FromStr;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,7 +31,8 @@ impl FromStr for Format {
     }
 }
 
-/// Sends `tracing` output that passes `filter` (as in "info,consensus=debug") to standard error.
+/// Sends `tracing` output that passes `filter` (as in "info,consensus=debug") to standard error. If that is
+/// the systemd journal, each line begins with its priority.
 ///
 /// # Errors
 /// [`Error::LogFilter`] for a filter that does not parse; [`Error::TelemetryTwice`] when this
@@ -37,7 +42,7 @@ pub fn init(format: Format, filter: &str) -> Result<(), Error> {
         .map_err(|reason| Error::LogFilter { filter: filter.to_owned(), reason: reason.to_string() })?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(parsed)
-        .with_writer(std::io::stderr)
+        .with_writer(Stderr { is_journal: stderr_is_journal(), level: Level::INFO })
         // A line that cannot be written would be reported on standard error too, and the panic would end its task: a
         // full disk must not do that.
         .log_internal_errors(false)
@@ -49,9 +54,68 @@ pub fn init(format: Format, filter: &str) -> Result<(), Error> {
     installed.map_err(|_| Error::TelemetryTwice)
 }
 
+/// Whether standard error is connected to the systemd journal. `JOURNAL_STREAM` has the device and inode of that
+/// connection; a process whose output was redirected inherits the variable too.
+pub fn stderr_is_journal() -> bool {
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    let stderr = io::stderr().as_fd().try_clone_to_owned().and_then(|fd| std::fs::File::from(fd).metadata());
+    stderr.is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
+}
+
+/// The text with the syslog priority of `level` before each line, as in `<4>`; journald removes it.
+pub fn with_priority(level: Level, text: &str) -> String {
+    let priority = match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    };
+    text.split_inclusive('\n').flat_map(|line| [priority, line]).collect()
+}
+
+/// Standard error, as the writer of one log record. The subscriber writes each record in one call.
+#[derive(Clone, Copy)]
+struct Stderr {
+    is_journal: bool,
+    level: Level,
+}
+
+impl<'a> MakeWriter<'a> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&'a self) -> Self {
+        *self
+    }
+
+    fn make_writer_for(&'a self, record: &Metadata<'_>) -> Self {
+        Self { level: *record.level(), ..*self }
+    }
+}
+
+impl Write for Stderr {
+    fn write(&mut self, record: &[u8]) -> io::Result<usize> {
+        if self.is_journal {
+            io::stderr().write_all(with_priority(self.level, &String::from_utf8_lossy(record)).as_bytes())?;
+        } else {
+            io::stderr().write_all(record)?;
+        }
+        Ok(record.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_line_gets_the_priority() {
+        assert_eq!(with_priority(Level::WARN, "one\ntwo\n"), "<4>one\n<4>two\n");
+        assert_eq!(with_priority(Level::TRACE, "one"), "<7>one");
+    }
 
     #[test]
     fn settings_are_checked_and_set_once() {

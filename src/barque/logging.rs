@@ -1,0 +1,174 @@
+//! Log level and format: chosen by flag, else by environment variable, else by configuration key.
+
+use std::sync::OnceLock;
+
+use base::telemetry::{self, Format};
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tracing::Level;
+
+use crate::Error;
+
+const LEVEL_VARIABLE: &str = "BARQUE_LOG_LEVEL";
+const FORMAT_VARIABLE: &str = "BARQUE_LOG_FORMAT";
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+/// The crates that `debug` and `trace` apply to. Libraries stay at `info` unless they are named: below that they log
+/// request bodies, which contain Secrets.
+const OWN_CRATES: &str = "admission agent apiserver audit barque base claims client consensus controllers events \
+    expressions fit identity master network objects rbac registry runtime scheduler schemas spdy state storage store";
+
+/// The format of this process's log, once it has one.
+static FORMAT: OnceLock<Format> = OnceLock::new();
+
+/// The flags of all commands that write a log.
+#[derive(Debug, Clone, Default, Args)]
+pub struct LogArgs {
+    /// Log level: off, error, warn, info, debug or trace; also per component, as in info,consensus=debug [default:
+    /// BARQUE_LOG_LEVEL, else log.level in the configuration, else info]
+    #[arg(long, value_name = "LEVEL")]
+    pub log_level: Option<String>,
+    /// Log format [default: BARQUE_LOG_FORMAT, else log.format in the configuration, else text]
+    #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
+    pub log_format: Option<String>,
+}
+
+/// The section `log` of a configuration file.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogFile {
+    /// As `--log-level`.
+    pub level: Option<String>,
+    /// As `--log-format`.
+    pub format: Option<String>,
+}
+
+impl LogArgs {
+    /// The flags that were given, for a child process.
+    ///
+    /// # Errors
+    /// [`Error::Usage`] when they or the environment variables, which the child inherits, are invalid.
+    pub fn for_child(&self) -> Result<Vec<String>, Error> {
+        resolve(self, |name| std::env::var(name).ok(), None)?;
+        let flags = [("--log-level", &self.log_level), ("--log-format", &self.log_format)];
+        Ok(flags.into_iter().filter_map(|(flag, value)| Some(format!("{flag}={}", value.as_ref()?))).collect())
+    }
+}
+
+/// Starts the log of this process.
+pub fn init(flags: &LogArgs, file: Option<&LogFile>) -> Result<(), Error> {
+    let (format, filter) = resolve(flags, |name| std::env::var(name).ok(), file)?;
+    telemetry::init(format, &filter)?;
+    FORMAT.get_or_init(|| format);
+    Ok(())
+}
+
+/// Writes the error with which the process exits, whatever the log level.
+pub fn report_failure(error: &Error) {
+    let mut line = format!("barque: {error}");
+    if FORMAT.get() == Some(&Format::Json) {
+        let now = base::clock::now();
+        line = json!({"timestamp": now, "level": "ERROR", "message": line, "target": "barque"}).to_string();
+    }
+    if telemetry::stderr_is_journal() {
+        line = telemetry::with_priority(Level::ERROR, &line);
+    }
+    eprintln!("{line}");
+}
+
+/// The format and the filter. An empty value counts as not set. Pure.
+fn resolve(
+    flags: &LogArgs,
+    variable: impl Fn(&str) -> Option<String>,
+    file: Option<&LogFile>,
+) -> Result<(Format, String), Error> {
+    let file = file.cloned().unwrap_or_default();
+    let first = |sources: [(&'static str, Option<String>); 3], default: &str| {
+        let given = sources.into_iter().find_map(|(source, value)| Some((source, value.filter(|it| !it.is_empty())?)));
+        given.unwrap_or_else(|| ("default", default.to_owned()))
+    };
+    let (flag, variable_value) = (flags.log_format.clone(), variable(FORMAT_VARIABLE));
+    let (source, format) =
+        first([("--log-format", flag), (FORMAT_VARIABLE, variable_value), ("log.format", file.format)], "text");
+    let format = format.parse::<Format>().map_err(|error| Error::Usage(format!("{source}: {error}")))?;
+    let (flag, variable_value) = (flags.log_level.clone(), variable(LEVEL_VARIABLE));
+    let (source, level) =
+        first([("--log-level", flag), (LEVEL_VARIABLE, variable_value), ("log.level", file.level)], "info");
+    let filter = filter(&level).ok_or_else(|| {
+        Error::Usage(format!(
+            "{source}: {level:?} is not a log level: use one of {}, or a list such as info,consensus=debug",
+            LEVELS.join(", ")
+        ))
+    })?;
+    Ok((format, filter))
+}
+
+/// The filter of `tracing` for a log level; `None` if it is invalid. `tracing` itself would take a misspelled level for
+/// the name of a module, and log nothing.
+fn filter(level: &str) -> Option<String> {
+    let level = level.to_ascii_lowercase();
+    let is_module = |name: &str| {
+        name.starts_with(|letter: char| letter.is_ascii_alphabetic())
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "_:".contains(letter))
+    };
+    let (mut general, mut named) = ("info", Vec::new());
+    for part in level.split(',').map(str::trim) {
+        match part.split_once('=') {
+            None if LEVELS.contains(&part) => general = part,
+            Some((module, level)) if is_module(module) && LEVELS.contains(&level) => named.push((module, level)),
+            _ => return None,
+        }
+    }
+    let is_verbose = matches!(general, "debug" | "trace");
+    let own = OWN_CRATES.split(' ').filter(|_| is_verbose).map(|name| (name, general));
+    // An error that stops Raft ends the process with one line that says why; openraft's own lines would hide it.
+    let implied = own.chain([("openraft", "off")]).filter(|(name, _)| named.iter().all(|(module, _)| module != name));
+    let mut filter = vec![if is_verbose { "info" } else { general }.to_owned()];
+    filter.extend(implied.chain(named.iter().copied()).map(|(module, level)| format!("{module}={level}")));
+    Some(filter.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolved(flag: Option<&str>, variable: Option<&str>, key: Option<&str>) -> Result<String, String> {
+        let flags = LogArgs { log_level: flag.map(str::to_owned), log_format: None };
+        let file = LogFile { level: key.map(str::to_owned), format: None };
+        let environment = |name: &str| variable.filter(|_| name == LEVEL_VARIABLE).map(str::to_owned);
+        resolve(&flags, environment, Some(&file)).map(|(_, filter)| filter).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn flag_overrides_variable_and_variable_overrides_key() {
+        assert_eq!(resolved(None, None, None).unwrap(), "info,openraft=off");
+        assert_eq!(resolved(None, Some(""), Some("WARN")).unwrap(), "warn,openraft=off");
+        assert_eq!(resolved(None, Some("error"), Some("warn")).unwrap(), "error,openraft=off");
+        assert_eq!(resolved(Some("off"), Some("error"), Some("warn")).unwrap(), "off,openraft=off");
+    }
+
+    #[test]
+    fn invalid_level_names_its_source() {
+        for level in ["verbose", "info,", "consensus", "consensus=loud", "a=b=c", "=debug", "[span]=debug"] {
+            assert!(resolved(Some(level), None, None).unwrap_err().starts_with("--log-level: "), "{level}");
+            assert!(resolved(None, Some(level), None).unwrap_err().starts_with("BARQUE_LOG_LEVEL: "), "{level}");
+            assert!(resolved(None, None, Some(level)).unwrap_err().starts_with("log.level: "), "{level}");
+        }
+    }
+
+    #[test]
+    fn debug_applies_to_libraries_only_when_they_are_named() {
+        let debug = filter("debug,agent=warn").unwrap();
+        assert!(debug.starts_with("info,") && debug.contains(",consensus=debug,"), "{debug}");
+        assert!(debug.ends_with(",agent=warn") && !debug.contains("agent=debug"), "{debug}");
+        assert_eq!(filter("openraft=debug").unwrap(), "info,openraft=debug");
+    }
+
+    #[test]
+    fn every_crate_is_listed() {
+        for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap() {
+            let name = entry.unwrap().file_name();
+            assert!(OWN_CRATES.split(' ').any(|own| name == own), "add {name:?} to OWN_CRATES");
+        }
+    }
+}
