@@ -124,7 +124,7 @@ pub struct DownArgs {
     /// Folder of the cluster
     #[arg(long, default_value = ".barque")]
     pub dir: PathBuf,
-    /// Remove the cluster's data too
+    /// Remove the cluster's data too; other files in the folder are kept
     #[arg(long)]
     pub purge: bool,
 }
@@ -241,7 +241,7 @@ pub enum BackupCommand {
 /// `barque backup create`.
 #[derive(Debug, Args)]
 pub struct BackupCreateArgs {
-    /// File here that gets a copy
+    /// File here that gets a copy; only an earlier backup of the same cluster is overwritten
     #[arg(long)]
     pub to: Option<PathBuf>,
     #[command(flatten)]
@@ -267,7 +267,7 @@ pub struct BackupKeysArgs {
     /// Data folder of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,
-    /// The file
+    /// The file; one with other content is not overwritten
     #[arg(long)]
     pub to: PathBuf,
 }

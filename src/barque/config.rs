@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use master::{audit, backups};
+use master::audit;
+use master::backups::{self, FileKind};
 use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
@@ -299,6 +300,10 @@ impl AuditFile {
             options.policy = checked.map_err(|error| Error::Parse { path: path.clone(), reason: error.to_string() })?;
         }
         if let Some(path) = &self.path {
+            if matches!(FileKind::of(path), Ok(FileKind::Backup(_) | FileKind::Keys(_))) {
+                let path = path.display();
+                return Err(Error::Usage(format!("audit.path: {path} holds a backup or keys: name another file")));
+            }
             options.path.clone_from(path);
         }
         options.mode = match self.mode {
@@ -349,11 +354,15 @@ impl MasterFile {
                 self.check_cluster(join)?;
                 None
             }
-            Some(join) => Some(master::JoinOptions {
-                masters: join.masters.clone(),
-                token: read_token(&join.token_file)?,
-                deadline: Duration::from_millis(self.timers.join_ms),
-            }),
+            Some(join) => {
+                // Before the token is missed: a master that has lost its record has none any more.
+                master::check_unused(&self.dir)?;
+                Some(master::JoinOptions {
+                    masters: join.masters.clone(),
+                    token: read_token(&join.token_file)?,
+                    deadline: Duration::from_millis(self.timers.join_ms),
+                })
+            }
             None => None,
         };
         let timers = &self.timers;

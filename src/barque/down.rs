@@ -7,7 +7,7 @@ use crate::cli::{DownArgs, RuntimeChoice};
 use crate::layout::{self, Layout};
 use crate::location::{self, Origin};
 use crate::progress::Progress;
-use crate::{Error, process};
+use crate::{Error, process, purge};
 
 /// How long a process may take to end by itself: a master drains its requests first.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -32,7 +32,9 @@ pub async fn run(args: DownArgs) -> Result<(), Error> {
             agent::unmount_subpaths(&folder)?;
             agent::unmount_volumes(&folder)?;
         }
-        std::fs::remove_dir_all(&dir).map_err(Error::file("remove", &dir))?;
+        if purge::delete(&dir, &layout)? {
+            progress.note(&format!("{} was kept: it has files that are not the cluster's", dir.display()));
+        }
     }
     progress.done();
     Ok(())

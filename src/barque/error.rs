@@ -39,6 +39,13 @@ pub enum Error {
     /// There is no cluster in this folder.
     #[error("{} holds no cluster: start one with `barque up --dir {}`", .0.display(), .0.display())]
     NoCluster(PathBuf),
+    /// A new local cluster would use a folder that has files in it.
+    #[error(
+        "{} is not empty, and there is no cluster.json beside it. Nothing was changed. If a cluster was here, put that file \
+         back; otherwise name another folder with --dir",
+        .0.display()
+    )]
+    Occupied(PathBuf),
     /// The folder is a copy that was never started: what its files name is the original's.
     #[error(
         "{} is a copy of {}: `barque up --dir {}` makes it a cluster of its own",

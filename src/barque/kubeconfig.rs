@@ -2,19 +2,24 @@
 //! other commands, where kubectl finds it.
 
 use std::ffi::OsStr;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use client::kubeconfig::Server;
 use client::{Client, Kubeconfig};
 use identity::{Authority, CaBundle, Credential, ReloadableCert, tls};
+use serde_json::Value;
 
 use crate::Error;
 use crate::cli::KubeconfigArgs;
+use crate::layout::remove_if_present;
 
 /// The default path of an administrator's kubeconfig: in the folder that `barque up` makes.
 const DEFAULT: &str = ".barque/kubeconfig";
 /// That of kubectl, in the home folder.
 const OF_KUBECTL: &str = ".kube/config";
+/// How the name of an administrator begins. Release 0.1.0 wrote `admin`.
+const USER_PREFIX: &str = "barque-admin-";
 /// Letters of the cluster's id in the names of entries: enough to tell the clusters of one person apart.
 const ID_LETTERS: usize = 8;
 
@@ -47,18 +52,18 @@ pub fn assemble(
     Ok(Kubeconfig {
         current: servers.first().map(|server| server.name.clone()).unwrap_or_default(),
         servers,
-        user: format!("barque-admin-{}", short(cluster)),
+        user: format!("{USER_PREFIX}{}", short(cluster)),
         trust: authority.serving()?,
         credential: Some(credential),
     })
 }
 
 /// Writes a kubeconfig. In the place of one of the same cluster its entries keep their names, by which scripts may call
-/// them.
+/// them. A file with other credentials, as tools add them to the file that `KUBECONFIG` names, is saved first.
 pub fn replace(path: &Path, mut file: Kubeconfig) -> Result<(), Error> {
-    if let Ok(known) = Kubeconfig::load(path)
-        && known.trust == file.trust
-    {
+    let known = Kubeconfig::load(path).ok().filter(|known| known.trust == file.trust);
+    save_unless_only_user(path, |user| known.is_some() || user == file.user)?;
+    if let Some(known) = known {
         for server in &mut file.servers {
             if let Some(known) = known.servers.iter().find(|known| known.name == server.name) {
                 server.cluster.clone_from(&known.cluster);
@@ -67,6 +72,30 @@ pub fn replace(path: &Path, mut file: Kubeconfig) -> Result<(), Error> {
         file.user = known.user;
     }
     Ok(file.save(path)?)
+}
+
+/// Deletes the kubeconfig of a local cluster. A file with other credentials is saved first.
+pub fn remove(path: &Path) -> Result<(), Error> {
+    save_unless_only_user(path, |user| user.starts_with(USER_PREFIX))?;
+    remove_if_present(path)
+}
+
+/// Copies the file to `PATH.before-N`, unless it is empty or has no other user than our own.
+fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(), Error> {
+    let content = match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        content => content.map_err(Error::file("read", path))?,
+    };
+    let parsed: Value = serde_saphyr::from_str(&String::from_utf8_lossy(&content)).unwrap_or_default();
+    let only_user = parsed["users"][0]["name"].as_str().filter(|_| parsed["users"][1].is_null());
+    if content.is_empty() || only_user.is_some_and(|user| user == "admin" || is_own(user)) {
+        return Ok(());
+    }
+    let mut names = (1..=u32::MAX).map(|number| path.with_added_extension(format!("before-{number}")));
+    let copy = names.find(|name| !name.exists()).unwrap_or_else(|| path.with_added_extension("before"));
+    identity::files::write_private(&copy, &content)?;
+    eprintln!("  ! {} had other credentials in it: it was saved as {}", path.display(), copy.display());
+    Ok(())
 }
 
 /// Where to look for an administrator's kubeconfig: where the flag says, else in all files that the variable
@@ -177,5 +206,15 @@ mod tests {
         // Another cluster's file is not the measure.
         replace(&path, made(&Authority::generate("another").unwrap())).unwrap();
         assert_eq!(names(), new);
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing had to be saved");
+        // Another tool has added its user.
+        let merged = std::fs::read_to_string(&path).unwrap() + "- name: cloud\n  user: {token: secret}\n";
+        std::fs::write(&path, &merged).unwrap();
+        replace(&path, made(&authority)).unwrap();
+        std::fs::write(&path, "not a kubeconfig").unwrap();
+        remove(&path).unwrap();
+        let saved =
+            ["before-1", "before-2"].map(|end| std::fs::read_to_string(path.with_added_extension(end)).unwrap());
+        assert_eq!(saved, [merged, "not a kubeconfig".to_owned()]);
     }
 }

@@ -23,6 +23,7 @@ mod node_name;
 mod notify;
 mod process;
 mod progress;
+mod purge;
 mod rebuild;
 mod relocation;
 mod removal;

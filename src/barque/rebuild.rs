@@ -10,7 +10,10 @@ use crate::progress::Progress;
 
 /// Rebuilds the cluster, or says what it would go on with.
 pub async fn run(args: MasterRebuildArgs) -> Result<(), Error> {
-    let options = config::read::<MasterFile>(&args.config)?.options()?;
+    let mut file: MasterFile = config::read(&args.config)?;
+    // It joins nobody, also when its record is lost.
+    file.join = None;
+    let options = file.options()?;
     let mut progress = Progress::new();
     let request = RebuildRequest { lost: args.lost, accepts_older: args.accept_older_data, dry_run: args.dry_run };
     let rebuilt = master::rebuild(&options, &request, &mut |phase| progress.begin(phase)).await?;
@@ -38,10 +41,11 @@ fn text(rebuilt: &Rebuilt, dry_run: bool) -> String {
         newest_change.map_or_else(|| "never".to_owned(), |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string());
     let verb = if dry_run { "would go on" } else { "goes on" };
     let mut text = format!(
-        "The cluster {verb} with master {master} alone, with {objects} objects as of {newest} (entry {index} of term {term}).\n\
-         What only {} had is lost.\n",
-        lost.join(" and ")
+        "The cluster {verb} with master {master} alone, with {objects} objects as of {newest} (entry {index} of term {term}).\n"
     );
+    if !lost.is_empty() {
+        text.push_str(&format!("What only {} had is lost.\n", lost.join(" and ")));
+    }
     if *unconfirmed > 0 {
         text.push_str(&format!(
             "{unconfirmed} changes at the end of its log are kept. Whoever made them may have been told that their outcome is \

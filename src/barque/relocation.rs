@@ -2,16 +2,15 @@
 //! becomes another cluster, with other ports and another id, so that both can run at once and neither uses the other's
 //! processes, containers, masters or agents.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use master::Member;
 
 use crate::config::{self, MasterFile, PortFile};
-use crate::layout::{self, GATEWAY, Layout, LocalMaster};
+use crate::layout::{self, GATEWAY, Layout, LocalMaster, remove_if_present};
 use crate::location::{self, Origin};
 use crate::progress::Progress;
-use crate::{Error, down, node};
+use crate::{Error, down, kubeconfig, node};
 
 /// Updates the files of a cluster that was moved or copied, before anything is started from them, and returns its
 /// layout.
@@ -68,6 +67,7 @@ fn make_independent(dir: &Path, original: &Layout) -> Result<Layout, Error> {
             update_paths(dir, master)?;
             update_ports(dir, master, &addresses[..1])?;
         } else {
+            master::check_unused(&folder)?;
             // It had not joined yet, and is not to join the original.
             remove_if_present(&folder.join("config.json"))?;
             remove_if_present(&folder.join("joining.json"))?;
@@ -81,7 +81,7 @@ fn make_independent(dir: &Path, original: &Layout) -> Result<Layout, Error> {
         // The process is the original's.
         remove_if_present(&layout::process_dir(dir, name).join("process.json"))?;
     }
-    remove_if_present(&layout::kubeconfig_path(dir))?;
+    kubeconfig::remove(&layout::kubeconfig_path(dir))?;
     layout.save(dir)?;
     Ok(layout)
 }
@@ -121,12 +121,4 @@ fn edit(dir: &Path, master: &LocalMaster, change: impl FnOnce(&mut MasterFile, &
     let mut file: MasterFile = config::read(&path)?;
     change(&mut file, &folder);
     config::write(&path, &file)
-}
-
-/// Removes a file, if it is there.
-pub fn remove_if_present(path: &Path) -> Result<(), Error> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::file("remove", path)(error)),
-        _ => Ok(()),
-    }
 }

@@ -16,7 +16,7 @@ use crate::layout::{self, GATEWAY, Layout, LocalMaster};
 use crate::process::{self, Standing};
 use crate::progress::Progress;
 use crate::supervisor::Supervisor;
-use crate::{Error, config, kubeconfig, location, relocation, status, token};
+use crate::{Error, config, kubeconfig, location, purge, relocation, status, token};
 
 /// How long a phase may take before `up` gives up; a cold disk may be slow, a cluster that needs longer is broken.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,6 +53,7 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
         None => {
             let runtime = choose_runtime(args.runtime, &mut progress).await?;
             let mut plan = Layout::plan(&dir, args.masters, args.nodes, runtime)?;
+            purge::check_vacant(&dir, &plan)?;
             if args.ipv6 {
                 plan.ranges.add_ipv6();
             }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing::info;
 
-use crate::{Error, Options, Record, record};
+use crate::{Error, Options, Record, folder, record};
 
 /// Raft ids are drawn at random so that none is ever used twice; 53 bits survive JSON.
 const ID_BITS: u32 = 53;
@@ -16,6 +16,15 @@ const SECRET_LENGTH: usize = 32;
 
 /// Founds or joins a cluster and writes the record of this master into its folder.
 pub async fn found_or_join(options: &Options) -> Result<(Record, Authority), Error> {
+    let _lock = folder::lock(&options.dir)?;
+    // Again under the lock: another command may have been quicker.
+    if !options.dir.join(record::FILE).exists() {
+        folder::check_unused(&options.dir)?;
+        record::complete_save(&options.dir)?;
+    }
+    if let Some(known) = record::load(&options.dir)? {
+        return Ok(known);
+    }
     let (record, authority) = match &options.join {
         None => {
             let cluster = base::random::uid();

@@ -17,13 +17,32 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The folder's record does not parse.
-    #[error("{path} does not parse ({reason}): restore it, or empty the folder and join the cluster anew")]
+    #[error(
+        "{path} does not parse ({reason}): restore it; or, if other masters run, empty the folder and join the \
+         cluster anew; or delete this file and continue from the data alone (barque master rebuild)"
+    )]
     Record {
         /// The file.
         path: PathBuf,
         /// Where it does not parse.
         reason: String,
     },
+    /// A file or folder cannot be read or written.
+    #[error("failed to {action} {path}: {source}")]
+    File {
+        /// What was tried, as a verb.
+        action: &'static str,
+        /// The file or folder.
+        path: PathBuf,
+        /// What the system reported.
+        source: std::io::Error,
+    },
+    /// The keys of a master are gone.
+    #[error(
+        "{0} is missing: it holds the keys without which Secrets and backups cannot be read. Copy it from another master of \
+         this cluster, or put the file of `barque backup keys` in its place"
+    )]
+    NoKeys(PathBuf),
     /// The data folder cannot be replaced.
     #[error("{place} cannot take the place of the data beside it: {reason}. Nothing is lost; try again")]
     Replacement {
@@ -76,4 +95,12 @@ pub enum Error {
     /// The API server ended while the master ran.
     #[error("the API server has ended: {0}")]
     Api(String),
+}
+
+impl Error {
+    /// For `map_err` on file operations.
+    pub(crate) fn file(action: &'static str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+        let path = path.to_owned();
+        move |source| Self::File { action, path, source }
+    }
 }

@@ -10,6 +10,7 @@ mod cluster;
 mod cluster_identity;
 mod disk;
 mod error;
+mod folder;
 mod join;
 mod key_replacement;
 mod level;
@@ -45,6 +46,7 @@ pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;
 pub use consensus::{Member, Timers};
 pub use error::Error;
+pub use folder::check_unused;
 pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
@@ -149,6 +151,9 @@ pub async fn run_with(
 ) -> Result<(), Error> {
     let api_listener = bind("API", options.api.listen).await?;
     let peers_listener = bind("peers", options.peers.listen).await?;
+    if !options.dir.join(record::FILE).exists() {
+        folder::check_unused(&options.dir)?;
+    }
     // Before a cluster is founded or joined: a master that cannot write its audit log must not start.
     let log = audit::Log::open(options.audit.clone())?;
     let (mut record, authority) = match record::load(&options.dir)? {

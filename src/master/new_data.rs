@@ -7,13 +7,12 @@ use std::sync::Arc;
 use consensus::{Member, Remains};
 use identity::Epoch;
 use jiff::Timestamp;
-use rustix::fs::FlockOperation;
 use state::{State, Stored};
 use storage::{Owner, Storage};
 
 use crate::record::{DATA, NEW_DATA, Record};
 use crate::survivors::Hearsay;
-use crate::{Error, Options, record};
+use crate::{Error, Options, folder, record};
 
 /// The new data. They are removed again unless they take over.
 pub struct NewData {
@@ -66,7 +65,7 @@ impl Drop for Folder {
 impl NewData {
     /// A copy of the data of the master in `dir`, which must not run.
     pub fn copied(dir: &Path) -> Result<Self, Error> {
-        let turn = take_turn(dir)?;
+        let turn = folder::lock(dir)?;
         let folder = Folder::new(dir)?;
         let original = Some(storage::copy(&dir.join(DATA), &folder.path)?);
         Ok(Self { storage: Storage::open(&folder.path)?, folder, _original: original, _turn: turn })
@@ -74,8 +73,7 @@ impl NewData {
 
     /// Empty data for the master in `dir`.
     pub fn empty(dir: &Path) -> Result<Self, Error> {
-        std::fs::create_dir_all(dir).map_err(|error| unusable(dir, &error))?;
-        let turn = take_turn(dir)?;
+        let turn = folder::lock(dir)?;
         let folder = Folder::new(dir)?;
         Ok(Self { storage: Storage::open(&folder.path)?, folder, _original: None, _turn: turn })
     }
@@ -111,19 +109,6 @@ impl NewData {
         record::write(&options.dir, record)?;
         record::complete_replacement(&options.dir, record)
     }
-}
-
-/// Locks the folder of a master against other commands that prepare data for it.
-fn take_turn(dir: &Path) -> Result<File, Error> {
-    let folder = File::open(dir).map_err(|error| unusable(dir, &error))?;
-    match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(folder),
-        Err(_) => Err(Error::Refused(format!("another command works on {}: wait until it has ended", dir.display()))),
-    }
-}
-
-fn unusable(dir: &Path, error: &std::io::Error) -> Error {
-    Error::Replacement { place: dir.to_owned(), reason: error.to_string() }
 }
 
 impl Folder {

@@ -2,14 +2,15 @@
 //! that it has. This works on a copy of its data.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use consensus::{Member, Remains};
 use identity::Epoch;
 use jiff::Timestamp;
-use storage::Storage;
+use storage::{Owner, Storage};
 
 use crate::new_data::{NewData, newest_change_ms};
-use crate::record::DATA;
+use crate::record::{DATA, Record};
 use crate::{Error, Options, record, survivors};
 
 /// What a rebuilt cluster begins with, or would begin with.
@@ -53,16 +54,27 @@ pub async fn rebuild(
     progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Rebuilt, Error> {
     let dir = options.dir.as_path();
-    let (mut record, authority) = record::load(dir)?.ok_or_else(|| Error::NoMaster(dir.to_owned()))?;
-    record::complete_replacement(dir, &mut record)?;
     let data = dir.join(DATA);
+    let (saved, authority) = match record::load(dir)? {
+        Some((mut record, authority)) => {
+            record::complete_replacement(dir, &mut record)?;
+            (Some(record), authority)
+        }
+        None if data.exists() => (None, record::load_keys(dir)?),
+        None => return Err(Error::NoMaster(dir.to_owned())),
+    };
     Storage::must_exist(&data)?;
     progress("copying the data");
     let new = NewData::copied(dir)?;
     progress("reading the copy");
     let remains = Remains::read(new.storage())?;
+    let is_record_lost = saved.is_none();
+    let mut record = saved.map_or_else(|| record_of(new.storage(), dir), Ok)?;
     let known = remains.members.get(&record.id).cloned();
-    check_lost(&remains.members, record.id, &request.lost)?;
+    // The only master of a cluster is rebuilt for one reason: it cannot start without its record.
+    if !(is_record_lost && known.is_some() && remains.members.len() == 1 && request.lost.is_empty()) {
+        check_lost(&remains.members, record.id, &request.lost)?;
+    }
     progress("asking the other masters");
     let answering = survivors::masters(&authority, record.id, &remains.members, &options.other_masters).await?;
     check_silence(&answering, remains.voters.len())?;
@@ -98,6 +110,12 @@ pub async fn rebuild(
         new.take_over(options, (remains, base::clock::now()), &hearsay, &mut record)?;
     }
     Ok(rebuilt)
+}
+
+/// The record of a master that has lost it, from the owner of its data.
+fn record_of(storage: &Storage, dir: &Path) -> Result<Record, Error> {
+    let Owner { cluster, id } = storage.owner()?.ok_or_else(|| Error::NoMaster(dir.to_owned()))?;
+    Ok(Record { version: 1, cluster, id, founder: false, begun: true, replaced: false, removed: false })
 }
 
 /// Refuses unless all the others are named as lost.

@@ -16,6 +16,10 @@ pub const DATA: &str = "data";
 pub const NEW_DATA: &str = "data.new";
 /// The folder of the authorities.
 pub const AUTHORITY: &str = "pki";
+/// The file in it.
+pub const KEYS: &str = "pki/authority.json";
+/// The record during the first start, until the keys are saved. It tells an interrupted first start from a lost record.
+pub const PENDING: &str = "master.pending.json";
 
 /// Identity of a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,15 +51,29 @@ pub fn load(dir: &Path) -> Result<Option<(Record, Authority)>, Error> {
     let Some(text) = files::read_private(&path)? else { return Ok(None) };
     let unusable = |reason: String| Error::Record { path: path.clone(), reason };
     let record = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
-    let authority = Authority::load(&dir.join(AUTHORITY))?;
-    let authority = authority.ok_or_else(|| unusable(format!("the folder {AUTHORITY} beside it is gone")))?;
-    Ok(Some((record, authority)))
+    Ok(Some((record, load_keys(dir)?)))
 }
 
-/// Writes both; the record comes last, so that an interrupted write leaves no master.
+/// Reads the authority alone.
+pub fn load_keys(dir: &Path) -> Result<Authority, Error> {
+    Authority::load(&dir.join(AUTHORITY))?.ok_or_else(|| Error::NoKeys(dir.join(KEYS)))
+}
+
+/// Writes both into an unused folder. If that is interrupted, either no keys are there, or [`complete_save`] completes it.
 pub fn save(dir: &Path, record: &Record, authority: &Authority) -> Result<(), Error> {
+    write_to(dir.join(PENDING), record)?;
     authority.save(&dir.join(AUTHORITY))?;
-    write(dir, record)
+    complete_save(dir)
+}
+
+/// Puts the pending record in its place, if there is one and its keys are saved.
+pub fn complete_save(dir: &Path) -> Result<(), Error> {
+    let (pending, path) = (dir.join(PENDING), dir.join(FILE));
+    if path.exists() || !pending.exists() || !dir.join(KEYS).exists() {
+        return Ok(());
+    }
+    let renamed = std::fs::rename(&pending, &path).and_then(|()| std::fs::File::open(dir)?.sync_all());
+    renamed.map_err(Error::file("write", &path))
 }
 
 /// Records that the log has begun.
@@ -108,7 +126,10 @@ fn former_data(dir: &Path) -> PathBuf {
 
 /// Writes the record alone.
 pub fn write(dir: &Path, record: &Record) -> Result<(), Error> {
-    let path = dir.join(FILE);
+    write_to(dir.join(FILE), record)
+}
+
+fn write_to(path: PathBuf, record: &Record) -> Result<(), Error> {
     let text = serde_json::to_vec_pretty(record)
         .map_err(|error| Error::Record { path: path.clone(), reason: error.to_string() })?;
     files::write_private(&path, &text)?;
@@ -143,6 +164,19 @@ mod tests {
         assert_eq!((found, authority.cluster_id().as_str()), (record, "c1"));
         let old = r#"{"version": 1, "cluster": "c1", "id": 7, "founder": true}"#;
         assert!(!serde_json::from_str::<Record>(old).unwrap().begun);
+    }
+
+    #[test]
+    fn interrupted_save_is_completed_once_the_keys_are_there() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path();
+        std::fs::write(dir.join(PENDING), r#"{"version": 1, "cluster": "c1", "id": 7, "founder": true}"#).unwrap();
+        complete_save(dir).unwrap();
+        assert!(load(dir).unwrap().is_none());
+        Authority::generate("c1").unwrap().save(&dir.join(AUTHORITY)).unwrap();
+        complete_save(dir).unwrap();
+        assert_eq!(load(dir).unwrap().expect("a master").0.id, 7);
+        assert!(!dir.join(PENDING).exists());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use consensus::backup::Head;
 
 use crate::new_data::NewData;
-use crate::{Error, Options, Record, backups, bootstrap, record, survivors};
+use crate::{Error, Options, Record, backups, bootstrap, folder, record, survivors};
 
 /// Restores the cluster in the backup at `from` with the keys in the file at `keys`; `dry_run` only says whether that is
 /// possible. `progress` is told what is being done.
@@ -21,15 +21,9 @@ pub async fn restore(
     progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Head, Error> {
     let dir = options.dir.as_path();
-    if record::load(dir)?.is_some() {
-        return Err(Error::Refused(format!(
-            "{} holds a master already. If its data are good, start it, or rebuild the cluster from it (barque master rebuild); \
-             else move the folder away and restore into an empty one",
-            dir.display()
-        )));
-    }
     progress("reading the backup");
     let authority = backups::read_keys(keys)?;
+    folder::check_restorable(dir, &authority)?;
     let (head, remains) = backups::read(from, Some(&authority))?;
     progress("asking the masters of then");
     let id = bootstrap::draw_id();
@@ -51,15 +45,16 @@ pub async fn restore(
     if !dry_run {
         progress("writing the data");
         let new = NewData::empty(dir)?;
+        // Again under the lock: a master may have started meanwhile.
+        folder::check_restorable(dir, &authority)?;
+        // The record of an interrupted first start must not be completed with these keys.
+        let _ = std::fs::remove_file(dir.join(record::PENDING));
         authority.save(&dir.join(record::AUTHORITY))?;
         // Masters that come back call this address by the id that they know. Only under that id they hear that they were given up.
         let former = remains.members.iter().find(|(_, member)| member.peer == options.peers.advertise);
         let (id, cluster) = (former.map_or(id, |(id, _)| *id), head.cluster.clone());
         let mut record =
             Record { version: 1, cluster, id, founder: false, begun: true, replaced: false, removed: false };
-        if dir.join(record::FILE).exists() {
-            return Err(Error::Refused(format!("{} holds a master since a moment ago", dir.display())));
-        }
         let now = base::clock::now();
         let taken = head.made.parse().map_or(now, |made| now.min(made));
         new.take_over(options, (remains, taken), &hearsay, &mut record)?;

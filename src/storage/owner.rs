@@ -69,7 +69,11 @@ impl Storage {
         self.commit(writes, Durability::Synced)
     }
 
-    fn owner(&self) -> Result<Option<Owner>, Error> {
+    /// The master that the folder belongs to; `None` before the first [`Storage::claim`].
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] or [`Error::Disk`] when it cannot be read.
+    pub fn owner(&self) -> Result<Option<Owner>, Error> {
         let row = self.inner.db.get_cf(self.meta()?, OWNER_KEY).map_err(|error| self.failed("reading", &error))?;
         row.map(|bytes| {
             Owner::decode(&bytes).ok_or_else(|| Error::Damaged {

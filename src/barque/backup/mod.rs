@@ -60,6 +60,9 @@ pub async fn run(args: BackupArgs) -> Result<(), Error> {
 
 async fn create(args: BackupCreateArgs) -> Result<(), Error> {
     let BackupCreateArgs { to, options } = args;
+    if let Some(to) = &to {
+        backups::check_backup_target(to, None)?;
+    }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
     let mut progress = Progress::new();
     progress.begin("making a backup");
@@ -75,11 +78,12 @@ async fn create(args: BackupCreateArgs) -> Result<(), Error> {
         }
         progress.begin("checking it");
         // Before it takes the place of an earlier one.
-        master::consensus_backup::read(&*content.body, to, None).map_err(|error| master::Error::Backup {
-            path: name.clone().into(),
-            reason: format!("it has arrived damaged, and was not saved: {error}"),
-        })?;
-        identity::files::write_private(to, &content.body)?;
+        let (head, _) =
+            master::consensus_backup::read(&*content.body, to, None).map_err(|error| master::Error::Backup {
+                path: name.clone().into(),
+                reason: format!("it has arrived damaged, and was not saved: {error}"),
+            })?;
+        identity::files::write_private(&backups::check_backup_target(to, Some(&head))?, &content.body)?;
     }
     progress.done();
     match options.output {

@@ -2,6 +2,7 @@
 //! and keeps the last few beside its data.
 
 mod elsewhere;
+mod file_kind;
 mod plan;
 mod reading;
 
@@ -26,6 +27,7 @@ use tracing::{info, warn};
 use crate::disk::Disk;
 use crate::{Record, authorities};
 pub use elsewhere::Elsewhere;
+pub use file_kind::{FileKind, check_backup_target};
 pub use reading::{Verified, export_keys, read, read_keys, verify};
 
 /// How the name of a backup ends.

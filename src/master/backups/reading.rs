@@ -10,10 +10,14 @@ use consensus::backup::{self, Head};
 use identity::Authority;
 use objects::Resource;
 
-use crate::Error;
+use super::file_kind::{FileKind, check_keys_target};
+use crate::{Error, record};
 
 /// What to do about a damaged backup.
 const OTHER_BACKUP: &str = "Copy it again, or take the one before it; `barque backup verify` checks each";
+
+/// The likely reason for a file of the wrong kind.
+const SWAPPED: &str = "are the backup and --keys swapped?";
 
 /// What a backup was found to hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,31 +49,38 @@ pub fn verify(path: &Path, keys: Option<&Path>) -> Result<Verified, Error> {
 
 /// The keys in a file that [`export_keys`] wrote.
 pub fn read_keys(path: &Path) -> Result<Authority, Error> {
-    let missing = || Error::Backup { path: path.to_owned(), reason: "there is no such file of keys".into() };
-    Authority::read(path)?.ok_or_else(missing)
+    let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
+    if let FileKind::Backup(_) = FileKind::of(path)? {
+        return Err(refused(format!("it is a backup, not a file of keys: {SWAPPED}")));
+    }
+    match Authority::read(path) {
+        Err(identity::Error::Damaged { reason, .. }) => {
+            Err(refused(format!("it is not a file of `barque backup keys`, or it is damaged: {reason}")))
+        }
+        keys => keys?.ok_or_else(|| refused("there is no such file of keys".into())),
+    }
 }
 
 /// Writes the keys of the master in `dir` to a file of their own, without which no backup opens.
 ///
 /// # Errors
-/// [`Error::NoMaster`], [`Error::Refused`] when the file holds other keys, or why they cannot be read or written.
+/// [`Error::NoMaster`], [`Error::Refused`] when the file holds anything but these keys, or why they cannot be read or written.
 pub fn export_keys(dir: &Path, to: &Path) -> Result<(), Error> {
-    let (_, authority) = crate::record::load(dir)?.ok_or_else(|| Error::NoMaster(dir.to_owned()))?;
-    if let Some(known) = Authority::read(to).ok().flatten()
-        && known.fingerprint()? != authority.fingerprint()?
-    {
-        return Err(Error::Refused(format!(
-            "{} holds other keys, without which earlier backups do not open: name another file",
-            to.display()
-        )));
+    // A master that has lost its record still has its keys.
+    if !dir.join(record::FILE).exists() && !dir.join(record::KEYS).exists() {
+        return Err(Error::NoMaster(dir.to_owned()));
     }
-    Ok(authority.newest().write(to)?)
+    let keys = record::load_keys(dir)?.newest();
+    Ok(keys.write(&check_keys_target(to, &keys)?)?)
 }
 
 /// Reads a whole backup; `keys` open the Secrets in it, and must be those of its cluster.
 pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Error> {
     let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
     let open = || File::open(path).map_err(|error| refused(error.to_string()));
+    if let FileKind::Keys(_) = FileKind::of(path)? {
+        return Err(refused(format!("it is a file of keys, not a backup: {SWAPPED}")));
+    }
     let head = backup::read_head(open()?, path).map_err(|error| refused(reason(error)))?;
     if head.level > state::level::known() {
         let Head { release, level, .. } = &head;

@@ -1,0 +1,138 @@
+//! Checks of a master's folder before anything is written into it, and the lock that commands hold while they do.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use identity::Authority;
+use rustix::fs::FlockOperation;
+
+use crate::Error;
+use crate::record::{AUTHORITY, DATA, FILE, KEYS, NEW_DATA, PENDING};
+
+/// Creates the folder if necessary, and locks it against other commands that found, join, rebuild or restore in it.
+pub fn lock(dir: &Path) -> Result<File, Error> {
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    let folder = created.and_then(|()| File::open(dir)).map_err(Error::file("open", dir))?;
+    match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(folder),
+        Err(_) => Err(Error::Refused(format!("another command works on {}: wait until it has ended", dir.display()))),
+    }
+}
+
+/// Checks that a cluster can be founded or joined in a folder without a record.
+///
+/// # Errors
+/// [`Error::Refused`] when it has the data or the keys of a master.
+pub fn check_unused(dir: &Path) -> Result<(), Error> {
+    check_no_data(dir)?;
+    let shown = dir.display();
+    if has_entries(&dir.join(NEW_DATA))? {
+        return Err(Error::Refused(format!(
+            "{shown} has {NEW_DATA} from an interrupted restore: repeat `barque master restore`, or move the folder away to found \
+             or join a cluster"
+        )));
+    }
+    if has_keys(dir)? && !dir.join(PENDING).exists() {
+        return Err(Error::Refused(format!(
+            "{shown} has the keys of a cluster ({KEYS}), but no {FILE} and no data. Nothing was changed. If other masters run, \
+             move the folder away and join again; otherwise restore a backup with these keys (barque master restore)"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that a backup with these keys can be restored into the folder. Keys that are there already must be the same, as
+/// after an interrupted restore.
+pub fn check_restorable(dir: &Path, keys: &Authority) -> Result<(), Error> {
+    if dir.join(FILE).exists() {
+        return Err(Error::Refused(format!(
+            "{} holds a master already. If its data are good, start it, or rebuild the cluster from it (barque master rebuild); \
+             else move the folder away and restore into an empty one",
+            dir.display()
+        )));
+    }
+    check_no_data(dir)?;
+    if Authority::load(&dir.join(AUTHORITY))?.is_some_and(|present| present.bundle() != keys.bundle()) {
+        return Err(Error::Refused(format!(
+            "{} has other keys than those given, and a restore would overwrite them: move the folder away and restore into an \
+             empty one",
+            dir.join(KEYS).display()
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a folder that has lost its record but not its data.
+fn check_no_data(dir: &Path) -> Result<(), Error> {
+    if !has_entries(&dir.join(DATA))? {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "{} is missing, but the data of a master are beside it. Nothing was changed. Put the file back; or, if other masters run, \
+         move the folder away and join again; or continue from these data alone (barque master rebuild)",
+        dir.join(FILE).display()
+    )))
+}
+
+fn has_keys(dir: &Path) -> Result<bool, Error> {
+    let path = dir.join(KEYS);
+    // A link to a disk that is not mounted counts.
+    match fs::symlink_metadata(&path) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(Error::file("read", &path)(error)),
+    }
+}
+
+/// Whether a folder has more in it than a new file system does.
+fn has_entries(folder: &Path) -> Result<bool, Error> {
+    match fs::read_dir(folder) {
+        Ok(mut entries) => Ok(entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found"))),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(Error::file("read", folder)(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn folder_with(files: &[&str]) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        for path in files.iter().map(|file| folder.path().join(file)) {
+            identity::files::write_private(&path, b"x").unwrap();
+        }
+        folder
+    }
+
+    #[test]
+    fn only_a_folder_without_keys_and_data_is_unused() {
+        for files in [&[][..], &["audit.log", "joining.json"], &["data/lost+found/1"], &[PENDING], &[PENDING, KEYS]] {
+            assert!(check_unused(folder_with(files).path()).is_ok(), "{files:?}");
+        }
+        for (files, remedy) in [
+            (&["data/FORMAT", KEYS][..], "barque master rebuild"),
+            (&["data/db/CURRENT"], "barque master rebuild"),
+            (&["data/FORMAT", PENDING, KEYS], "barque master rebuild"),
+            (&[KEYS], "restore a backup"),
+            (&["data.new/FORMAT", KEYS], "repeat `barque master restore`"),
+        ] {
+            let error = check_unused(folder_with(files).path()).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{files:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn restore_overwrites_no_other_keys_and_no_data() {
+        let [own, other] = ["own", "other"].map(|id| Authority::generate(id).unwrap());
+        let interrupted = folder_with(&["data.new/FORMAT"]);
+        own.save(&interrupted.path().join(AUTHORITY)).unwrap();
+        check_restorable(interrupted.path(), &own).unwrap();
+        assert!(check_restorable(interrupted.path(), &other).unwrap_err().to_string().contains("other keys"));
+        for file in [FILE, KEYS, "data/FORMAT"] {
+            assert!(check_restorable(folder_with(&[file]).path(), &own).is_err(), "{file}");
+        }
+    }
+}
