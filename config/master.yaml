@@ -1,7 +1,7 @@
 # A master of a real cluster: one such file on each of three machines. `barque master --config master.yaml` runs it.
 # Durations are in milliseconds. A mistake stops the master before it opens a port, and names the key.
 
-# Name of this master, as `barque status` shows it. Any name, but one of its own.
+# Name of this master, as `barque status` shows it. Any name, but one of its own. If it is a DNS name, the API's certificate has it.
 name: master-1
 
 # Data folder, this master's alone: the log, the state, the cluster's keys. A disk with fast fsync pays off.
@@ -66,11 +66,16 @@ timers:
 # memory than four times this, set less. Give all masters the same.
 stateMibMax: 2048
 
-# Each master makes backups of the cluster's state and keeps the last few in `dir`. docs/operations.md says how to restore one.
+# Each master makes backups of the cluster's state and keeps some in `dir`. docs/operations.md says how to restore one.
 backups:
   # 0: none.
   everyMinutes: 60
+  # The newest ones that are kept.
   kept: 6
+  # The first backup of each of the last so many hours, days and weeks (UTC) is kept as well; 0: none. The same holds in `copyTo`.
+  keptHourly: 24
+  keptDaily: 7
+  keptWeekly: 4
   # Another place for copies, without which all is lost with the masters' disks: a folder of another disk, or a program that is run
   # with the path of each backup.
   # copyTo: /mnt/backups

@@ -73,8 +73,17 @@ pub struct MasterFile {
 pub struct BackupsFile {
     /// Minutes between two backups of a master; none are made with 0.
     pub every_minutes: u32,
-    /// How many are kept.
+    /// How many of the newest are kept.
     pub kept: usize,
+    /// For how many hours one is kept as well. Written only if set: earlier releases do not know this key and the next two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_hourly: Option<usize>,
+    /// The same for days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_daily: Option<usize>,
+    /// The same for weeks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_weekly: Option<usize>,
     /// Folder that gets a copy of each.
     pub copy_to: Option<PathBuf>,
     /// Program that is run with the path of each.
@@ -83,7 +92,15 @@ pub struct BackupsFile {
 
 impl Default for BackupsFile {
     fn default() -> Self {
-        Self { every_minutes: 60, kept: 6, copy_to: None, hook: None }
+        Self {
+            every_minutes: 60,
+            kept: 6,
+            kept_hourly: None,
+            kept_daily: None,
+            kept_weekly: None,
+            copy_to: None,
+            hook: None,
+        }
     }
 }
 
@@ -97,9 +114,15 @@ impl BackupsFile {
                 return Err(Error::Usage(format!("backups.{key}: {} does not begin with /", path.display())));
             }
         }
+        let default = backups::Retention::default();
         Ok(backups::Options {
             every: Duration::from_secs(60 * u64::from(self.every_minutes)),
-            kept: self.kept,
+            kept: backups::Retention {
+                latest: self.kept,
+                hourly: self.kept_hourly.unwrap_or(default.hourly),
+                daily: self.kept_daily.unwrap_or(default.daily),
+                weekly: self.kept_weekly.unwrap_or(default.weekly),
+            },
             elsewhere: backups::Elsewhere { folder: self.copy_to, hook: self.hook },
         })
     }
@@ -372,7 +395,7 @@ impl MasterFile {
                 timers.heartbeat_ms, timers.election_ms_min, timers.election_ms_max
             )));
         }
-        Ok(master::Options {
+        let options = master::Options {
             name: self.name.clone(),
             dir: self.dir.clone(),
             api: self.api.options("api")?,

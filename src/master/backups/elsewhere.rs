@@ -12,7 +12,8 @@ use tokio::process::Command;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
-use super::{files, maker, plan};
+use super::retention::{Retention, by_age, made};
+use super::{files, maker};
 
 /// How the name of a copy ends until it is whole.
 const PART: &str = ".part";
@@ -34,12 +35,12 @@ impl Elsewhere {
         self.folder.is_none() && self.hook.is_none()
     }
 
-    /// Copies a backup, and removes older copies of the same master beyond `most`. `turn` is held until the copy into the folder has
+    /// Copies a backup, and removes the expired copies of the same master. `turn` is held until the copy into the folder has
     /// ended, also when this has given up. Folder and hook do not depend on each other.
     /// Returns for each of them what is in the way, if anything.
-    pub async fn send(&self, backup: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Vec<Result<(), String>> {
+    pub async fn send(&self, backup: &Path, kept: Retention, turn: &Arc<Mutex<()>>) -> Vec<Result<(), String>> {
         let copied =
-            OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, most, turn)));
+            OptionFuture::from(self.folder.as_deref().map(|folder| copy_on_thread(backup, folder, kept, turn)));
         let hooked = OptionFuture::from(self.hook.as_deref().map(|hook| run_hook(hook, backup)));
         // The hook starts before the copy opens its file: a new process closes the files that it inherits, and that hangs on a
         // dead server.
@@ -48,14 +49,14 @@ impl Elsewhere {
     }
 }
 
-async fn copy_on_thread(backup: &Path, folder: &Path, most: usize, turn: &Arc<Mutex<()>>) -> Result<(), String> {
+async fn copy_on_thread(backup: &Path, folder: &Path, kept: Retention, turn: &Arc<Mutex<()>>) -> Result<(), String> {
     let failed = |reason: &dyn std::fmt::Display| format!("copying it to {}: {reason}", folder.display());
     let turn = Arc::clone(turn).try_lock_owned();
     let turn = turn.map_err(|_| failed(&"an earlier copy has not ended: does its server answer?"))?;
     let (from, to, (done, copied)) = (backup.to_owned(), folder.to_owned(), oneshot::channel());
     // A thread of its own: one that hangs on a dead server must not keep the process from ending.
     let copying = move || {
-        let outcome = copy(&from, &to, most);
+        let outcome = copy(&from, &to, kept);
         drop(turn);
         // The receiver may have given up.
         let _ = done.send(outcome);
@@ -84,13 +85,16 @@ async fn run_hook(hook: &Path, backup: &Path) -> Result<(), String> {
     Err(failed(format!("it ended with {}: {last}", output.status)))
 }
 
-fn copy(from: &Path, folder: &Path, most: usize) -> std::io::Result<()> {
+fn copy(from: &Path, folder: &Path, kept: Retention) -> std::io::Result<()> {
     let name = from.file_name().unwrap_or_default();
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev());
     if device(folder)? == device(from)? {
         return Err(std::io::Error::other("it is on the disk of the data: is the share mounted?"));
     }
     let (to, draft) = (folder.join(name), folder.join(format!("{}{PART}", name.to_string_lossy())));
+    if to.exists() {
+        return Err(std::io::Error::other("a file of its name is there already, and was not overwritten"));
+    }
     let own = maker(&name.to_string_lossy()).to_owned();
     // What is left of copies that were interrupted.
     for entry in fs::read_dir(folder)?.flatten() {
@@ -106,8 +110,8 @@ fn copy(from: &Path, folder: &Path, most: usize) -> std::io::Result<()> {
         let _ = fs::remove_file(&draft);
     }
     copied?;
-    let copies: Vec<_> = files(folder)?.into_iter().filter(|(name, _)| maker(name) == own).collect();
-    for (old, _) in plan::by_age(copies, &name.to_string_lossy()).iter().rev().skip(most) {
+    let copies = files(folder)?.into_iter().filter(|(name, _)| maker(name) == own && made(name).is_some());
+    for old in kept.expired(&by_age(copies.collect(), &name.to_string_lossy())) {
         fs::remove_file(folder.join(old))?;
     }
     Ok(())
@@ -120,8 +124,12 @@ mod tests {
     use super::super::SUFFIX;
     use super::*;
 
+    fn latest(latest: usize) -> Retention {
+        Retention { latest, hourly: 0, daily: 0, weekly: 0 }
+    }
+
     async fn send(elsewhere: &Elsewhere, backup: &Path, most: usize) -> Result<(), String> {
-        elsewhere.send(backup, most, &Arc::default()).await.into_iter().collect()
+        elsewhere.send(backup, latest(most), &Arc::default()).await.into_iter().collect()
     }
 
     #[tokio::test]
@@ -163,7 +171,7 @@ mod tests {
         let failed = send(&elsewhere, Path::new("/c"), 1).await.unwrap_err();
         assert!(failed.contains("exit status: 4: no bucket"), "{failed}");
         let both = Elsewhere { folder: Some(folder.path().join("unmounted")), ..elsewhere };
-        let outcomes = both.send(Path::new("/b"), 1, &Arc::default()).await;
+        let outcomes = both.send(Path::new("/b"), latest(1), &Arc::default()).await;
         assert!(matches!(outcomes[..], [Err(_), Ok(())]), "both are tried: {outcomes:?}");
     }
 }

@@ -1,10 +1,11 @@
 //! Backups of the cluster's state: each master makes its own from time to time, from a copy of the state that costs nothing,
-//! and keeps the last few beside its data.
+//! and keeps some beside its data.
 
 mod elsewhere;
 mod file_kind;
 mod plan;
 mod reading;
+mod retention;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -29,6 +30,8 @@ use crate::{Record, authorities};
 pub use elsewhere::Elsewhere;
 pub use file_kind::{FileKind, check_backup_target};
 pub use reading::{Verified, export_keys, read, read_keys, verify};
+pub use retention::Retention;
+use retention::{Kept, made};
 
 /// How the name of a backup ends.
 pub const SUFFIX: &str = ".backup";
@@ -40,6 +43,8 @@ const SENT: &str = "elsewhere.json";
 const NICE: i32 = 10;
 /// How much of the cluster's id is in the names of its backups.
 const CLUSTER_CHARS: usize = 8;
+/// How often a name is tried, four times a second.
+const NAME_ATTEMPTS: u32 = 20;
 
 /// When backups are made, and how many are kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,14 +52,14 @@ pub struct Options {
     /// Time between two backups of a master; none are made with zero.
     pub every: Duration,
     /// How many are kept.
-    pub kept: usize,
+    pub kept: Retention,
     /// Where copies go.
     pub elsewhere: Elsewhere,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { every: Duration::from_secs(3_600), kept: 6, elsewhere: Elsewhere::default() }
+        Self { every: Duration::from_secs(3_600), kept: Retention::default(), elsewhere: Elsewhere::default() }
     }
 }
 
@@ -125,7 +130,7 @@ impl Backups {
 
     /// What the status of the cluster says of them.
     pub fn status(&self) -> Value {
-        let files = plan::by_age(files(&self.folder).unwrap_or_default(), &self.name_at(base::clock::now()));
+        let files = self.own_files(&self.name_at(base::clock::now())).unwrap_or_default();
         let failures = self.failures();
         let failure = failures.making.as_ref().or(failures.sending.as_ref());
         json!({
@@ -183,19 +188,14 @@ impl Backups {
     }
 
     fn write(&self) -> Result<String, String> {
-        let remains = self.consensus.remains();
         private_folder(&self.folder)?;
-        let now = base::clock::now();
-        let name = self.name_at(now);
-        let kept = files(&self.folder).map_err(|error| format!("{}: {error}", self.folder.display()))?;
-        let kept = plan::by_age(kept, &name);
+        let (now, name) = self.unused_name()?;
+        let remains = self.consensus.remains();
+        let kept = self.own_files(&name)?;
         // Compressed it is a fraction; the first one, of which nothing is known, may be as large as the state.
         let expected = kept.last().map_or(remains.state.bytes(), |(_, bytes)| 2 * bytes);
-        let room = plan::make_room(&kept, self.options.kept, expected, self.disk.seen().0, self.disk.reserve());
-        for name in &room.remove {
-            let path = self.folder.join(name);
-            fs::remove_file(&path).map_err(|error| format!("removing {}: {error}", path.display()))?;
-        }
+        let room = self.options.kept.make_room(&kept, expected, self.disk.seen().0, self.disk.reserve());
+        room.remove.iter().try_for_each(|name| self.remove(name))?;
         self.disk.measure();
         if !room.suffices {
             let free = self.disk.seen().0 >> 20;
@@ -212,7 +212,36 @@ impl Backups {
             // The next one overwrites it if this fails.
             let _ = fs::remove_file(&draft);
         }
-        written.map(|()| name)
+        written?;
+        // Only now: a backup that fails must not cost an earlier one.
+        let kept = self.own_files(&name)?;
+        self.options.kept.expired(&kept).into_iter().try_for_each(|name| self.remove(name))?;
+        Ok(name)
+    }
+
+    /// The time and the name of the next backup. Names are exact to the second, so this may wait for the next one.
+    fn unused_name(&self) -> Result<(Timestamp, String), String> {
+        for _ in 0..NAME_ATTEMPTS {
+            let now = base::clock::now();
+            let name = self.name_at(now);
+            if !self.folder.join(&name).exists() {
+                return Ok((now, name));
+            }
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        Err(format!("{} has backups of the present time already: check the clock", self.folder.display()))
+    }
+
+    /// The backups that masters of this cluster have made here, ordered by age. No other file is ever deleted.
+    fn own_files(&self, newest: &str) -> Result<Vec<Kept>, String> {
+        let mut files = files(&self.folder).map_err(|error| format!("{}: {error}", self.folder.display()))?;
+        files.retain(|(name, _)| is_of_cluster(name, &self.cluster));
+        Ok(retention::by_age(files, newest))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), String> {
+        let path = self.folder.join(name);
+        fs::remove_file(&path).map_err(|error| format!("removing {}: {error}", path.display()))
     }
 
     /// The name of the backup that is made at this time.
@@ -337,7 +366,7 @@ impl Write for Bounded {
 }
 
 /// The backups in a folder, the oldest first.
-fn files(folder: &Path) -> io::Result<Vec<plan::Kept>> {
+fn files(folder: &Path) -> io::Result<Vec<Kept>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -353,11 +382,10 @@ fn files(folder: &Path) -> io::Result<Vec<plan::Kept>> {
     Ok(found)
 }
 
-/// When a backup was made, by its name.
-fn made(name: &str) -> Option<Timestamp> {
-    let (time, _) = name.split_once('-')?;
-    let parsed = jiff::fmt::strtime::parse("%Y%m%dT%H%M%SZ", time).ok()?.to_datetime().ok()?;
-    parsed.to_zoned(jiff::tz::TimeZone::UTC).ok().map(|zoned| zoned.timestamp())
+/// Whether a master of this cluster has given a backup its name, in any epoch.
+fn is_of_cluster(name: &str, cluster: &str) -> bool {
+    let short: String = cluster.chars().take(CLUSTER_CHARS).collect();
+    made(name).is_some() && maker(name).starts_with(&format!("{short}-"))
 }
 
 /// The cluster and the master that made a backup, as its name has them.
@@ -386,5 +414,12 @@ mod tests {
         assert_eq!(name, "20260102T030405Z-m-1--.backup");
         assert_eq!(made(&name), "2026-01-02T03:04:05Z".parse().ok());
         assert_eq!(made("x.backup"), None);
+    }
+
+    #[test]
+    fn backups_of_other_clusters_and_of_users_are_not_pruned() {
+        let is_own = |name: &str| is_of_cluster(name, "0123abcd-ef.5-x-1");
+        assert!(is_own("20260102T030405Z-0123abcd-m.backup") && is_own("20260102T030405Z-0123abcd-5-renamed.backup"));
+        assert!(!is_own("20260102T030405Z-99999999-m.backup") && !is_own("mine-0123abcd-m.backup"));
     }
 }
