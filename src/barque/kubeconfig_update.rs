@@ -1,7 +1,6 @@
 //! `barque kubeconfig --update`: replaces the addresses of masters that have left or moved in a kubeconfig. The rest of the
 //! file stays as it is, with its comments and other clusters.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, files, tls};
+use serde_json::Value;
 
 use crate::{Error, kubeconfig, status};
 
@@ -21,7 +21,7 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     kubeconfig::check_dates(&file, &[path.to_owned()])?;
     let named = file.endpoints()?.addresses();
     let given = servers.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>()?;
-    let own = file.credential.map(ReloadableCert::new).transpose()?;
+    let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
     let endpoints = Endpoints::in_order(given.into_iter().chain(named.clone()))?;
     let client = Client::new(endpoints, tls::api_client(&file.trust, own)?);
     let masters = status::masters(&client).await;
@@ -39,33 +39,63 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     for address in named.iter().filter(|address| masters.iter().all(|(_, member, _)| member != *address)) {
         // It may be a gateway, a load balancer, or another name of a master.
         if client.request_to(address, Call::get("/livez").deadline(DEADLINE)).await.is_err() {
-            gone.push(address);
+            gone.push(address.clone());
         }
     }
-    if gone.is_empty() {
+    let members: Vec<Address> = masters.into_iter().map(|(_, address, _)| address).collect();
+    let mut entries: Vec<&Server> = file.servers.iter().collect();
+    // Of several entries with one address, that of the current context keeps it.
+    entries.sort_by_key(|server| server.name != file.current);
+    let changes = plan(&entries, &members, &running, &gone);
+    if changes.is_empty() {
         println!("{} is unchanged: each of its servers is a master of the cluster or leads to one.", path.display());
         return Ok(());
     }
-    let unnamed = running.iter().filter(|address| !named.contains(address));
-    let changes: Vec<_> = gone.into_iter().zip(unnamed.chain(running.iter().cycle())).collect();
-    rewrite(path, &file.servers, &changes)?;
-    for (from, to) in changes {
-        println!("{from} is no master and does not answer: replaced by {to}.");
+    rewrite(path, &changes)?;
+    for (Server { cluster, address: from, .. }, to) in changes {
+        let reason =
+            if gone.contains(from) { "is no master and does not answer" } else { "is in the file more than once" };
+        println!("{from} {reason}: replaced by {to} in the entry {cluster}.");
     }
     Ok(())
 }
 
-fn rewrite(path: &Path, servers: &[Server], changes: &[(&Address, &Address)]) -> Result<(), Error> {
+/// The cluster entries that get another address. Running masters that the file lacks replace first the addresses that are
+/// gone, then repeated masters: while a cluster has few masters, several entries have to name the same one. Pure.
+fn plan<'a>(
+    servers: &[&'a Server],
+    members: &[Address],
+    running: &'a [Address],
+    gone: &[Address],
+) -> Vec<(&'a Server, &'a Address)> {
+    let (mut seen, mut dead, mut repeated) = (Vec::<&Server>::new(), Vec::new(), Vec::new());
+    for &server in servers {
+        // Several contexts may share an entry.
+        if seen.iter().any(|other| other.cluster == server.cluster) {
+            continue;
+        }
+        if gone.contains(&server.address) {
+            dead.push(server);
+        } else if members.contains(&server.address) && seen.iter().any(|other| other.address == server.address) {
+            repeated.push(server);
+        }
+        seen.push(server);
+    }
+    let mut missing = running.iter().filter(|address| servers.iter().all(|server| server.address != **address));
+    let mut changes: Vec<_> = dead.into_iter().zip(missing.by_ref().chain(running.iter().cycle())).collect();
+    changes.extend(repeated.into_iter().zip(missing));
+    changes
+}
+
+fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
     // A symbolic link stays one.
     let path = path.canonicalize().map_err(Error::file("find", path))?;
     let mut text = std::fs::read_to_string(&path).map_err(Error::file("read", &path))?;
-    for (from, to) in changes {
-        let entries: BTreeSet<_> =
-            servers.iter().filter(|server| server.address == **from).map(|server| &server.cluster).collect();
-        text = replace(&text, from, to, entries.len()).ok_or_else(|| {
+    for (Server { cluster, address, .. }, to) in changes {
+        text = replace(&text, cluster, address, to).ok_or_else(|| {
             Error::Usage(format!(
-                "{} is unchanged, because {from} may be in it for another cluster, too: change it with `kubectl config set-cluster NAME \
-                 --server={to}`",
+                "{} is unchanged, because {address} cannot be replaced in the entry {cluster} alone: change it with `kubectl config \
+                 set-cluster {cluster} --server={to}`",
                 path.display()
             ))
         })?;
@@ -78,20 +108,26 @@ fn rewrite(path: &Path, servers: &[Server], changes: &[(&Address, &Address)]) ->
         .map_err(Error::file("keep the owner and the mode of", &path))
 }
 
-/// The text with another URL; `None` unless the former one is there `expected` times: another cluster may have it, too.
-fn replace(text: &str, from: &Address, to: &Address, expected: usize) -> Option<String> {
+/// The text with another URL in one cluster entry. Other entries and comments may have the same URL, so each occurrence is
+/// tried until the result parses as wanted.
+fn replace(text: &str, entry: &str, from: &Address, to: &Address) -> Option<String> {
+    let parse = |text: &str| serde_saphyr::from_str::<Value>(text).ok();
+    let mut wanted = parse(text)?;
+    let named = wanted.get_mut("clusters")?.as_array_mut()?.iter_mut().find(|named| named["name"] == entry)?;
+    *named.pointer_mut("/cluster/server")? = to.to_string().into();
     let separates = |letter: char| letter.is_whitespace() || "\"',{}".contains(letter);
-    let (mut found, mut changed) = (0, String::new());
+    let mut start = 0;
     for piece in text.split_inclusive(separates) {
         let word = piece.trim_end_matches(separates);
-        if word.contains("://") && word.parse::<Address>().is_ok_and(|address| address == *from) {
-            found += 1;
-            changed.push_str(&format!("{to}{}", &piece[word.len()..]));
-        } else {
-            changed.push_str(piece);
+        if word.parse::<Address>().is_ok_and(|address| address == *from) {
+            let changed = format!("{}{to}{}", &text[..start], &text[start + word.len()..]);
+            if parse(&changed).as_ref() == Some(&wanted) {
+                return Some(changed);
+            }
         }
+        start += piece.len();
     }
-    (found == expected).then_some(changed)
+    None
 }
 
 #[cfg(test)]
@@ -99,12 +135,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_one_url_changes() {
-        let replaced = |text: &str| replace(text, &"a:644".parse().unwrap(), &"b:1".parse().unwrap(), 1);
-        let yaml = "# büro\r\nserver: https://a:644\r\nserver: https://a:6443\r\n";
-        assert_eq!(replaced(yaml).unwrap(), "# büro\r\nserver: https://b:1\r\nserver: https://a:6443\r\n");
-        assert_eq!(replaced(r#"{"server":"https://a:644"}"#).unwrap(), r#"{"server":"https://b:1"}"#);
-        assert_eq!(replaced("server: https://a:644\nserver: https://a:644"), None, "one is another cluster's");
-        assert_eq!(replaced("server: https://c:644"), None);
+    fn only_the_url_of_the_one_entry_changes() {
+        let replaced = |text: &str| replace(text, "own", &"a:644".parse().unwrap(), &"b:1".parse().unwrap());
+        let yaml = |own: &str| {
+            format!(
+                "# büro https://a:644\r\nclusters:\r\n- name: other\r\n  cluster:\r\n    server: https://a:644\r\n\
+                 - name: own\r\n  cluster:\r\n    server: {own}\r\n"
+            )
+        };
+        assert_eq!(replaced(&yaml("https://a:644")), Some(yaml("https://b:1")));
+        assert_eq!(replaced(&yaml("https://a:6443")), None);
+        let json = |own: &str| format!(r#"{{"clusters":[{{"name":"own","cluster":{{"server":"{own}"}}}}]}}"#);
+        assert_eq!(replaced(&json("https://a:644")), Some(json("https://b:1")));
+        let shared = "clusters:\n- name: other\n  cluster: &c\n    server: https://a:644\n- name: own\n  cluster: *c\n";
+        assert_eq!(replaced(shared), None, "the other entry would change too");
+    }
+
+    #[test]
+    fn entries_spread_over_the_running_masters() {
+        // Each letter is a host.
+        let hosts =
+            |letters: &str| -> Vec<Address> { letters.chars().map(|it| Address::new(it, 1).unwrap()).collect() };
+        for (file, members, running, gone, expected) in [
+            ("abc", "a", "a", "bc", "aaa"),
+            ("aaa", "abc", "abc", "", "abc"),
+            ("aaa", "abc", "bc", "", "abc"),
+            ("aaa", "ab", "ab", "", "aba"),
+            ("xxx", "abc", "abc", "x", "abc"),
+            ("aax", "ab", "ab", "x", "aab"),
+            ("gga", "abc", "abc", "", "gga"),
+            ("abc", "abc", "a", "", "abc"),
+        ] {
+            let server = |(number, address): (usize, Address)| Server {
+                name: String::new(),
+                cluster: number.to_string(),
+                address,
+            };
+            let servers: Vec<Server> = hosts(file).into_iter().enumerate().map(server).collect();
+            let (mut result, running) = (hosts(file), hosts(running));
+            for (server, to) in plan(&servers.iter().collect::<Vec<_>>(), &hosts(members), &running, &hosts(gone)) {
+                result[server.cluster.parse::<usize>().unwrap()] = to.clone();
+            }
+            assert_eq!(result, hosts(expected), "{file} with the masters {members}");
+        }
     }
 }
