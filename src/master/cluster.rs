@@ -142,6 +142,7 @@ impl Cluster for Serving {
         if let Some(began) = Epoch::of_cluster(&self.id).began() {
             shown["epoch"] = json!(began);
         }
+        shown["keys_replaced"] = json!(crate::authorities::read(&state).is_some());
         shown["level"] = json!({"cluster": state.level(), "known": state::level::known()});
         shown["nodes"] = Value::Array(nodes);
         shown["revision"] = json!(state.revision().0);

@@ -63,17 +63,22 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
             leader.name, leader.release.level
         )));
     }
-    let answer = if cluster.level == own.level {
+    let mut answer = if cluster.level == own.level {
         json!({"level": own.level, "before": own.level})
     } else {
         leader::ask(&client, "/barque/v1/level", &json!({"level": own.level}), FINISH_DEADLINE).await?
     };
+    answer["downgradeLimits"] = json!(cluster.downgrade_limits);
     let (level, before) = (&answer["level"], &answer["before"]);
     match options.output {
         Output::Json => println!("{answer}"),
         Output::Text if level == before => println!(
-            "The cluster is at level {level}, the newest that this release knows: there is nothing to finish. Releases \
-             that know level {level} can come back."
+            "The cluster is at level {level}, the newest that this release knows: there is nothing to finish. {}",
+            if cluster.downgrade_limits.is_empty() {
+                format!("Releases that know level {level} can come back.")
+            } else {
+                cluster.downgrade_limits.join(" ")
+            }
         ),
         Output::Text => println!(
             "The cluster went from level {before} to {level}. Masters of releases that do not know it cannot come back."
@@ -111,7 +116,22 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         ready: objects::conditions::is_true(&node["status"], "Ready"),
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
-    Ok(Cluster { level, quorum, masters, nodes: nodes.collect() })
+    Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best) })
+}
+
+/// What excludes earlier releases although they know the cluster's level, by a master's status.
+fn downgrade_limits(status: &Value) -> Vec<&'static str> {
+    let limits = [
+        (
+            !status["epoch"].is_null(),
+            "The cluster was rebuilt or restored, so masters need release 0.2.0 or later: agents refuse older ones.",
+        ),
+        (
+            status["keys_replaced"] == true,
+            "The cluster's keys were replaced, so nodes need release 0.2.0 or later unless they join again.",
+        ),
+    ];
+    limits.into_iter().filter_map(|(applies, limit)| applies.then_some(limit)).collect()
 }
 
 /// What a master runs. Releases that do not name their level know the first one only.

@@ -51,6 +51,9 @@ pub struct Cluster {
     pub masters: Vec<Master>,
     /// Its nodes.
     pub nodes: Vec<Node>,
+    /// What excludes earlier releases although they know its level.
+    #[serde(rename = "downgradeLimits")]
+    pub downgrade_limits: Vec<&'static str>,
 }
 
 /// What to do next.
@@ -147,6 +150,7 @@ mod tests {
             ready: true,
         };
         Cluster {
+            downgrade_limits: Vec::new(),
             level: 1,
             quorum: true,
             masters: (1..).zip(versions).map(master).collect(),

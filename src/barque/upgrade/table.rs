@@ -32,6 +32,9 @@ pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String]) -> String 
         let _ = writeln!(out, "{:<20} {release:<12} {ready:<6} {done}", node.name);
     }
     out.push('\n');
+    for limit in &cluster.downgrade_limits {
+        let _ = writeln!(out, "{limit}");
+    }
     for obstacle in obstacles {
         let _ = writeln!(out, "! {obstacle}");
     }
@@ -84,6 +87,7 @@ mod tests {
             level: 1,
             quorum: true,
             masters: vec![master("master-1", "0.1.0", "leader"), master("master-2", "0.2.0", "follower")],
+            downgrade_limits: Vec::new(),
             nodes: vec![Node { name: "node-1".into(), version: "0.1.0".into(), ready: true }],
         };
         let own = release("0.2.0", 1);
