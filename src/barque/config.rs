@@ -10,9 +10,9 @@ use master::backups::{self, FileKind};
 use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
 use crate::cli::RuntimeChoice;
 use crate::logging::LogFile;
+use crate::{Error, first_start};
 
 /// The least `stateMibMax`, in MiB: far more than a cluster needs for itself.
 const STATE_MIB_MIN: u64 = 16;
@@ -414,7 +414,13 @@ impl MasterFile {
             state_bytes_max: self.state_bytes_max()?,
             audit: self.audit.clone().unwrap_or_default().options(&self.dir)?,
             backups: self.backups.clone().unwrap_or_default().options()?,
-        })
+        };
+        match first_start::check_master(&options) {
+            // Earlier releases accepted such values, and an upgrade must not stop a master.
+            Err(error) if self.dir.join("master.json").exists() => tracing::warn!(%error, "invalid configuration"),
+            checked => checked?,
+        }
+        Ok(options)
     }
 }
 

@@ -5,6 +5,7 @@ mod cli;
 mod config;
 mod down;
 mod error;
+mod first_start;
 mod gateway;
 mod gateway_epoch;
 mod key_replacement;

@@ -17,8 +17,8 @@ use tracing::{info, warn};
 
 use crate::cli::{NodeArgs, RuntimeChoice};
 use crate::config::{self, NodeFile};
-use crate::relocation::remove_if_present;
-use crate::{Error, logging, node_name, notify, process};
+use crate::layout::remove_if_present;
+use crate::{Error, first_start, logging, node_name, notify, process};
 
 /// The agent's port, as a kubelet's.
 const PORT: u16 = 10_250;
@@ -332,6 +332,7 @@ async fn join(settings: &Settings) -> Result<Record, Error> {
     let token = settings.token.as_ref().ok_or_else(|| {
         Error::Usage("this node has not joined yet: give --token TOKEN (see `barque token create --role node`)".into())
     })?;
+    first_start::check_node(&settings.name, settings.address, settings.share, &settings.labels)?;
     // Kept until the answer is: a node that has to ask again must be known by its keys, its token may be used up.
     let asked = ["joining-client.pem", "joining-serving.pem"].map(|file| settings.dir.join(file));
     let [client_key, serving_key] = [0, 1].map(|which| KeyRequest::load_or_generate(&asked[which], &settings.name));
@@ -343,6 +344,7 @@ async fn join(settings: &Settings) -> Result<Record, Error> {
     let endpoints = Endpoints::parse(&settings.masters.join(","))?;
     let answer = ask(&endpoints, token, &request, settings).await?;
     let text = |field: &'static str| answer[field].as_str().map(str::to_owned).ok_or(Error::JoinAnswer(field));
+    first_start::check_agent_folder(&settings.dir, &agent_folder(&settings.dir), &text("cluster")?)?;
     client_key.complete(text("certificate")?)?.save(&settings.dir.join("client.json"))?;
     serving_key.complete(text("servingCertificate")?)?.save(&settings.dir.join("serving.json"))?;
     let masters = answer["masters"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -47,7 +47,9 @@ impl Certificates {
         let host = |address: &str| {
             address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
         };
-        let mut names = vec![host(&options.api.advertise), options.name.clone()];
+        let mut names = vec![host(&options.api.advertise)];
+        // A master may have any name; a certificate holds only those of hosts.
+        names.extend(identity::names::host_server_name(&options.name).is_ok().then(|| options.name.clone()));
         names.extend(options.names.iter().cloned());
         let peer = ReloadableCert::new(authority.master_peer(record.id)?)?;
         let api = ReloadableCert::new(authority.api_serving(record.id, &names)?)?;
