@@ -24,7 +24,7 @@ pub enum Role {
 }
 
 /// One member, as this master knows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct MemberStatus {
     /// Its id.
     pub id: u64,
@@ -45,6 +45,15 @@ pub struct MemberStatus {
     /// The address that it has announced itself, while the log has another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<String>,
+    /// It has lost entries or a vote, and does not vote until it has caught up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
+    /// Its log contradicts that of this master; no entries or votes pass between the two.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
+    /// Peer address of a clone of it that was refused in the last ten minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_clone: Option<String>,
 }
 
 /// This master's view of the cluster.
@@ -73,6 +82,9 @@ pub struct Status {
     /// Why the log has an old address of this master, while it does.
     #[serde(rename = "astray", skip_serializing_if = "Option::is_none")]
     pub outdated_address: Option<String>,
+    /// This master has lost entries or a vote, and does not vote until it has caught up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
     /// Whether there is a leader with a quorum, as far as this master can tell.
     pub quorum: bool,
     /// Upper bound of the median fsync of the log, in microseconds.
@@ -127,6 +139,9 @@ pub fn status(inner: &Inner) -> Status {
                     answered.and_then(|ago| u64::try_from(ago.as_millis()).ok())
                 },
                 moved_to: inner.peers.moved_to(*id),
+                rolled_back: false,
+                diverged: false,
+                refused_clone: None,
             }
         })
         .collect();
@@ -142,6 +157,7 @@ pub fn status(inner: &Inner) -> Status {
         members,
         changing: membership.get_joint_config().len() > 1,
         outdated_address: inner.outdated_address.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        rolled_back: false,
         quorum: leader.is_some(),
         fsync_p50_us: inner.counters.fsync_quantile_us(0.5),
         fsync_p99_us: inner.counters.fsync_quantile_us(0.99),

@@ -88,17 +88,8 @@ mod tests {
 
     #[test]
     fn a_master_is_found_by_its_name_or_id() {
-        let member = |id: u64, name: &str| MemberStatus {
-            id,
-            name: name.into(),
-            peer: String::new(),
-            api: String::new(),
-            voter: true,
-            matched: None,
-            lag: None,
-            last_contact_ms: None,
-            moved_to: None,
-        };
+        let member =
+            |id: u64, name: &str| MemberStatus { id, name: name.into(), voter: true, ..MemberStatus::default() };
         let members = [member(11, "a"), member(12, "b"), member(13, "b")];
         assert_eq!(find(&members, "a").unwrap().id, 11);
         assert_eq!(find(&members, "13").unwrap().id, 13);
