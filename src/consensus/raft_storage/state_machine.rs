@@ -68,10 +68,12 @@ impl StateMachine {
                 None
             }
         });
-        let state = State::load(rows, sealer)?;
+        let state = State::load(rows, sealer);
+        // A read error names the file, and is the cause of whatever the state then lacks.
         if let Some(error) = failed {
             return Err(error.into());
         }
+        let state = state?;
         let replica = Replica::new(state.reader_copy());
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
@@ -224,10 +226,11 @@ fn install(storage: &Storage, path: &Path, applied: &Applied, sealer: Option<Arc
             None
         }
     });
-    let state = State::load(rows, sealer)?;
+    let state = State::load(rows, sealer);
     if let Some(error) = failed {
         return Err(error);
     }
+    let state = state?;
     let record = codec::encode("the applied state", applied)?;
     storage.install(read_rows(path)?.map(|row| row.map(|row| (table_of(row.table), row.key, row.value))), &record)?;
     storage.snapshots().commit(path)?;
