@@ -95,7 +95,7 @@ async fn report(gateway: Gateway) {
     let found: Vec<String> = masters
         .iter()
         .map(|master| match &master.health {
-            Health::Down { reason } => format!("{}: {reason}", master.url),
+            Health::Down { reason } | Health::Suspect { reason, .. } => format!("{}: {reason}", master.url),
             _ => format!("{}: not probed", master.url),
         })
         .collect();

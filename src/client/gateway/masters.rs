@@ -34,7 +34,7 @@ pub enum Health {
         /// What it answered.
         reason: String,
     },
-    /// It missed a probe, perhaps by chance. Connections to it stay, new ones go elsewhere.
+    /// It missed a probe, perhaps by chance, or is slow while no other one answers. Connections to it stay, new ones go elsewhere.
     Suspect {
         /// How many in a row.
         misses: u32,
@@ -180,6 +180,12 @@ impl MasterTable {
         self.state().entry(address).map_or(Health::Unknown, |entry| entry.health.clone())
     }
 
+    /// Whether another master than this one answers its probes.
+    pub(super) fn another_answers(&self, address: &Address) -> bool {
+        let answers = |entry: &Entry| matches!(entry.health, Health::Ready { .. } | Health::NotReady { .. });
+        self.state().masters.iter().any(|entry| &entry.address != address && answers(entry))
+    }
+
     /// Notes that a probe is on its way.
     pub(super) fn probe_sent(&self, address: &Address) {
         if let Some(entry) = self.state().entry(address) {
@@ -190,7 +196,11 @@ impl MasterTable {
     /// Notes what a probe found; resets connections when the master is down.
     pub(super) fn report(&self, address: &Address, health: Health) {
         let mut state = self.state();
-        let any_reset = matches!(health, Health::Ready { leads: true }) && state.reset_deposed_leaders(address);
+        // A late answer proves nothing about the others: they may be the same slow master at another address.
+        let sent = state.entry(address).and_then(|entry| entry.probe_sent);
+        let is_prompt = sent.is_none_or(|sent| sent.elapsed() <= DEPOSED_ANSWERS_WITHIN);
+        let any_reset =
+            is_prompt && matches!(health, Health::Ready { leads: true }) && state.reset_deposed_leaders(address);
         let another_serves = state.masters.iter().any(|entry| matches!(entry.health, Health::Ready { .. }));
         let Some(entry) = state.entry(address) else { return };
         entry.probe_sent = None;

@@ -2,7 +2,8 @@
 //!
 //! TLS passes through: the gateway sees no request and holds no identity, it only moves bytes. It probes every master.
 //! New connections go to the chosen one, and when a master stops answering, all connections to it are reset, so that
-//! their clients notice at once and connect again to another.
+//! their clients notice at once and connect again to another. While no other master answers, connections wait for a slow
+//! one instead.
 
 mod choice;
 mod masters;
@@ -38,6 +39,8 @@ pub struct Options {
     /// How many probes in a row a master may miss until its connections are reset. The first miss
     /// already keeps new connections away.
     pub misses_max: u32,
+    /// How long connections wait for a master that has stopped answering while no other one answers either.
+    pub slow_master_wait: Duration,
     /// The path that says whether a master is ready.
     pub probe_path: String,
     /// How long connecting to a master may take until the next one is tried.
@@ -61,6 +64,7 @@ impl Default for Options {
             probe_interval: Duration::from_millis(400),
             probe_deadline: Duration::from_secs(1),
             misses_max: 2,
+            slow_master_wait: Duration::from_secs(120),
             probe_path: "/readyz".to_owned(),
             connect_deadline: Duration::from_secs(1),
             wait_max: Duration::from_secs(5),
@@ -122,7 +126,10 @@ impl Gateway {
         let mut changes = self.shared.masters.subscribe();
         loop {
             let view = self.view();
-            let undecided = |master: &MasterHealth| matches!(master.health, Health::Unknown | Health::Suspect { .. });
+            let undecided = |master: &MasterHealth| match master.health {
+                Health::Suspect { misses, .. } => misses < self.shared.options.misses_max,
+                _ => master.health == Health::Unknown,
+            };
             let answered =
                 |master: &MasterHealth| matches!(master.health, Health::Ready { .. } | Health::NotReady { .. });
             if view.masters.iter().any(answered) || !view.masters.iter().any(undecided) {

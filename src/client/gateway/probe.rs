@@ -37,6 +37,7 @@ enum ProbeResult {
 pub(super) async fn run(shared: &Shared, address: &Address) {
     let options = &shared.options;
     let mut connection = None;
+    let mut answered = Instant::now();
     loop {
         let started = Instant::now();
         shared.masters.probe_sent(address);
@@ -46,10 +47,17 @@ pub(super) async fn run(shared: &Shared, address: &Address) {
             Err(_) if started.elapsed() > options.probe_deadline + OWN_STALL => ProbeResult::Void,
             Err(_) => ProbeResult::Missed(format!("it did not answer within {:?}", options.probe_deadline)),
         };
-        if !matches!(finding, ProbeResult::Ready(_) | ProbeResult::NotReady(_)) {
+        if matches!(finding, ProbeResult::Ready(_) | ProbeResult::NotReady(_)) {
+            answered = Instant::now();
+        } else {
             connection = None;
         }
-        let health = health_after(shared.masters.health(address), finding, options.misses_max);
+        // A reset helps clients only if they can go elsewhere. A probe that fails early shows a fault, not slowness.
+        let is_awaited = started.elapsed() >= options.probe_deadline
+            && answered.elapsed() < options.slow_master_wait
+            && !shared.masters.another_answers(address);
+        let misses_max = if is_awaited { u32::MAX } else { options.misses_max };
+        let health = health_after(shared.masters.health(address), finding, misses_max);
         match &health {
             Health::Ready { .. } => shared.endpoints.succeeded(address),
             Health::Down { reason } => shared.endpoints.failed(address, reason),

@@ -160,6 +160,34 @@ async fn a_frozen_master_loses_its_connections_by_reset() {
 }
 
 #[tokio::test]
+async fn connections_wait_for_a_slow_master_until_another_one_answers() {
+    let one = FakeMaster::ready("one").await;
+    let running = start(&[&one], options()).await;
+    running.all_ready().await;
+    let counted = |count| running.gateway.view().masters[0].connections == count;
+    let mut open = running.connect().await;
+    eventually("the connection is passed on", || counted(1)).await;
+    one.freeze();
+    let is_awaited = || matches!(running.health(&one.address), Health::Suspect { misses: 4.., .. });
+    eventually("it has missed several probes", is_awaited).await;
+    let _later = running.connect().await;
+    eventually("old and new connections wait", || counted(2)).await;
+    let two = FakeMaster::ready("two").await;
+    running.endpoints.replace([one.address.clone(), two.address.clone()]).unwrap();
+    let outcome = tokio::time::timeout(Duration::from_secs(20), open.read_u8()).await.unwrap();
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn the_wait_for_a_slow_master_is_limited() {
+    let one = FakeMaster::ready("one").await;
+    let running = start(&[&one], Options { slow_master_wait: Duration::from_secs(1), ..options() }).await;
+    running.all_ready().await;
+    one.freeze();
+    eventually("it is given up", || matches!(running.health(&one.address), Health::Down { .. })).await;
+}
+
+#[tokio::test]
 async fn a_call_in_flight_is_told_when_its_master_freezes() {
     let slow = |name: &'static str| {
         move |call: crate::fake::Call| (call.path != "/slow").then(|| json(200, &value!({"master": name})))
