@@ -2,6 +2,7 @@
 //!
 //! The choice is sticky: it changes only when the chosen master fails, to the one that works best. The list can be
 //! replaced at any time from what the cluster says; the caller keeps it over restarts ([`Endpoints::snapshot`]).
+//! Configured addresses stay on it beside those, and are tried after them.
 
 use crate::limits::{MASTERS_MAX, REASON_CHARS_MAX};
 use crate::{Address, Error};
@@ -71,6 +72,8 @@ struct Shared {
 #[derive(Debug)]
 struct List {
     masters: Vec<Master>,
+    // They stay whatever the cluster says.
+    configured: Vec<Address>,
     current: usize,
     // Orders failures: the one that failed longest ago is tried first.
     failures: u64,
@@ -80,6 +83,8 @@ struct List {
 #[derive(Debug, Clone)]
 struct Master {
     address: Address,
+    // It is configured, and not among those that the cluster names.
+    is_fallback: bool,
     // The number of its last failure, until it is used with success.
     failed: Option<u64>,
     last_ok: Option<Timestamp>,
@@ -120,6 +125,11 @@ impl Endpoints {
         self.list().masters.iter().map(|master| master.address.clone()).collect()
     }
 
+    /// The addresses that the cluster has named, in the order of the list.
+    pub fn learned(&self) -> Vec<Address> {
+        self.list().masters.iter().filter(|master| !master.is_fallback).map(|master| master.address.clone()).collect()
+    }
+
     /// The master in use.
     pub fn current(&self) -> Address {
         let list = self.list();
@@ -141,14 +151,18 @@ impl Endpoints {
     pub fn replace(&self, addresses: impl IntoIterator<Item = Address>) -> Result<(), Error> {
         let mut masters = masters_of(addresses)?;
         let mut list = self.list();
+        add_fallbacks(&mut masters, &list.configured);
         let same = masters.len() == list.masters.len()
             && masters.iter().all(|new| list.masters.iter().any(|old| old.address == new.address));
         if same {
+            for old in &mut list.masters {
+                old.is_fallback = masters.iter().any(|new| new.address == old.address && new.is_fallback);
+            }
             return Ok(());
         }
         for master in &mut masters {
             if let Some(known) = list.masters.iter().find(|known| known.address == master.address) {
-                *master = known.clone();
+                *master = Master { is_fallback: master.is_fallback, ..known.clone() };
             }
         }
         let chosen = list.masters[list.current].address.clone();
@@ -235,18 +249,27 @@ impl Endpoints {
         }
     }
 
-    /// The addresses for the caller to keep over a restart, the best first.
+    /// The learned addresses, for the caller to keep over a restart, the best first.
     pub fn snapshot(&self) -> Vec<Address> {
-        self.candidates()
+        let learned = self.learned();
+        self.candidates().into_iter().filter(|address| learned.contains(address)).collect()
     }
 
-    /// A list from what [`snapshot`](Self::snapshot) gave, with `configured` as further masters: a
-    /// kept list may be out of date altogether.
+    /// A list from what [`snapshot`](Self::snapshot) gave, with `configured` as further masters that
+    /// are never dropped: a learned list may be out of date altogether.
     ///
     /// # Errors
     /// [`Error::Masters`] when both are empty.
     pub fn restore(kept: Vec<Address>, configured: impl IntoIterator<Item = Address>) -> Result<Self, Error> {
-        Self::in_order(kept.into_iter().chain(configured).take(MASTERS_MAX))
+        let configured: Vec<Address> = configured.into_iter().collect();
+        let endpoints = Self::in_order(kept.iter().chain(&configured).take(MASTERS_MAX).cloned())?;
+        let mut list = endpoints.list();
+        for master in &mut list.masters {
+            master.is_fallback = !kept.contains(&master.address);
+        }
+        list.configured = configured;
+        drop(list);
+        Ok(endpoints)
     }
 
     /// Wakes whenever masters were added or removed.
@@ -255,7 +278,7 @@ impl Endpoints {
     }
 
     /// The last failure of every master, for an error message.
-    pub(crate) fn reasons(&self) -> String {
+    pub fn reasons(&self) -> String {
         let list = self.list();
         let reasons: Vec<String> = list
             .masters
@@ -269,7 +292,7 @@ impl Endpoints {
     }
 
     fn start(masters: Vec<Master>, current: usize) -> Self {
-        let list = Mutex::new(List { masters, current, failures: 0, switched: None });
+        let list = Mutex::new(List { masters, configured: Vec::new(), current, failures: 0, switched: None });
         Self { shared: Arc::new(Shared { list, replaced: watch::Sender::new(0) }) }
     }
 
@@ -290,7 +313,10 @@ impl List {
         let mut order: Vec<usize> = (0..count).map(|step| (self.current + step) % count).collect();
         // A stable sort: never failed before failed, then by age of the failure; the current one
         // stays first as long as it does not fail.
-        order.sort_by_key(|index| self.masters[*index].failed.unwrap_or(0));
+        order.sort_by_key(|index| {
+            let master = &self.masters[*index];
+            (master.failed.unwrap_or(0), master.is_fallback && *index != self.current)
+        });
         order
     }
 
@@ -301,11 +327,20 @@ impl List {
     }
 }
 
+fn add_fallbacks(masters: &mut Vec<Master>, configured: &[Address]) {
+    for address in configured {
+        if masters.len() < MASTERS_MAX && !masters.iter().any(|known| known.address == *address) {
+            let address = address.clone();
+            masters.push(Master { address, is_fallback: true, failed: None, last_ok: None, last_error: None });
+        }
+    }
+}
+
 fn masters_of(addresses: impl IntoIterator<Item = Address>) -> Result<Vec<Master>, Error> {
     let mut masters: Vec<Master> = Vec::new();
     for address in addresses {
         if !masters.iter().any(|known| known.address == address) {
-            masters.push(Master { address, failed: None, last_ok: None, last_error: None });
+            masters.push(Master { address, is_fallback: false, failed: None, last_ok: None, last_error: None });
         }
     }
     if masters.is_empty() || masters.len() > MASTERS_MAX {
@@ -384,6 +419,20 @@ mod tests {
         assert_eq!(order(&restored), [1, 2, 3, 9]);
         let shown = serde_json::to_value(three().view()).unwrap();
         assert_eq!(shown["masters"][0]["condition"], "untried");
+    }
+
+    #[test]
+    fn configured_masters_stay_and_are_tried_last() {
+        let endpoints = Endpoints::restore(vec![address(1)], [1, 9].map(address)).unwrap();
+        endpoints.replace([2, 1].map(address)).unwrap();
+        assert_eq!(order(&endpoints), [1, 2, 9]);
+        endpoints.failed(&address(1), "refused");
+        endpoints.failed(&address(2), "refused");
+        assert_eq!(endpoints.current(), address(9));
+        assert_eq!(endpoints.snapshot(), [1, 2].map(address), "only learned addresses are saved");
+        endpoints.replace([9].map(address)).unwrap();
+        assert_eq!((order(&endpoints), endpoints.learned()), (vec![9, 1], vec![address(9)]));
+        assert!(endpoints.replace([]).is_err());
     }
 
     #[test]

@@ -12,6 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 
+/// While no master answers, one of so many heartbeats is logged.
+const MISSED_PER_WARNING: u64 = 30;
+
 /// Sends heartbeats until `stopping`.
 pub(crate) async fn send_heartbeats(
     context: Arc<Context>,
@@ -21,6 +24,7 @@ pub(crate) async fn send_heartbeats(
     let mut ticks = tokio::time::interval(context.options.heartbeat);
     // Heartbeats that were missed while the machine slept are not sent later.
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut missed = 0_u64;
     loop {
         tokio::select! {
             () = stopping.stopped() => return,
@@ -33,14 +37,16 @@ pub(crate) async fn send_heartbeats(
         if context.options.trust.is_some() {
             body["authorities"] = json!(context.authorities.borrow().version);
         }
-        if stopping.unless(send(&context, &body)).await.is_none() {
-            return;
+        let Some(is_answered) = stopping.unless(send(&context, &body)).await else { return };
+        missed = if is_answered { 0 } else { missed + 1 };
+        if missed % MISSED_PER_WARNING == 1 {
+            tracing::warn!(missed, reasons = context.client.endpoints().reasons(), "no master accepted the heartbeat");
         }
     }
 }
 
-/// Sends one heartbeat to the current master, and to the next one if that fails.
-async fn send(context: &Context, body: &Value) {
+/// Sends one heartbeat to the current master, and to the next one if that fails. False when none answers.
+async fn send(context: &Context, body: &Value) -> bool {
     let endpoints = context.client.endpoints();
     for master in endpoints.candidates() {
         let call = Call::new(Method::POST, "/barque/v1/heartbeat").json(body).deadline(HEARTBEAT_DEADLINE).repeatable();
@@ -51,7 +57,7 @@ async fn send(context: &Context, body: &Value) {
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
-                return;
+                return true;
             }
             Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE || response.status.is_server_error() => {
                 endpoints.failed(&master, &format!("it answered a heartbeat with {}", response.status));
@@ -59,19 +65,19 @@ async fn send(context: &Context, body: &Value) {
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
                 tracing::warn!(%master, status = %response.status, "a heartbeat was rejected");
-                return;
+                return true;
             }
             Err(error) => endpoints.failed(&master, &error.to_string()),
         }
     }
-    tracing::warn!("no master accepted the heartbeat");
+    false
 }
 
-/// Uses the cluster's list of masters from now on, and saves it.
+/// Uses the cluster's list of masters from now on, beside the configured ones, and saves it.
 async fn update_masters(context: &Context, masters: &[Address]) {
     let endpoints = context.client.endpoints();
     let saved = !context.masters_unsaved.load(Ordering::Relaxed);
-    if masters.is_empty() || (saved && endpoints.addresses() == masters) {
+    if masters.is_empty() || (saved && endpoints.learned() == masters) {
         return;
     }
     if let Err(error) = endpoints.replace(masters.iter().cloned()) {

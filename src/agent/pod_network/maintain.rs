@@ -276,7 +276,8 @@ impl Upkeep {
         tasks.spawn("dead nodes", dead_nodes::find(context.clone(), routed.clone(), sender));
         let refused = watch::Sender::new(BTreeSet::new());
         tasks.spawn("connections with dead nodes", resets::end(routed.clone(), refused.subscribe()));
-        let gateway = Gateway::new(context.client.endpoints().clone(), self.options.tls.clone());
+        let options = client::gateway::Options { epoch: context.client.epoch().clone(), ..Default::default() };
+        let gateway = Gateway::with_options(context.client.endpoints().clone(), self.options.tls.clone(), options);
         for address in [own.api, own.router] {
             let serving = serve_api(routed.clone(), gateway.clone(), address, self.stopping.clone());
             tasks.spawn(format!("API at {address}"), serving);

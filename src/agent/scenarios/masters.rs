@@ -21,7 +21,7 @@ async fn kept(dir: &Path, masters: &[&Master]) {
 }
 
 /// Gives the node a pod of this name and waits until it is ready.
-async fn serves(cluster: &Cluster, name: &str) {
+pub(super) async fn serves(cluster: &Cluster, name: &str) {
     let path = format!("/api/v1/namespaces/ns/pods/{name}");
     let mut pod = pod(server());
     pod["metadata"]["name"] = json!(name);
@@ -81,5 +81,23 @@ async fn the_gateway_follows_the_list() {
     kept(dir.path(), &[&first, &second]).await;
     first.kill().await;
     eventually("the endpoint leads to the second", asks).await;
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_configured_master_is_used_when_all_learned_ones_are_gone() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let first = Master::start(&cluster).await;
+    let [port] = base::ports::for_process().unwrap();
+    let spare = SocketAddr::from(([127, 0, 0, 1], port));
+    list(&cluster, &[&first]);
+    let endpoints = Endpoints::restore(Vec::new(), [Address::from(first.address), spare.into()]).unwrap();
+    let agent = Agent::start_with_endpoints(dir.path(), Arc::new(sim), "scenario", endpoints, None).await;
+    kept(dir.path(), &[&first]).await;
+    first.kill().await;
+    let second = Master::start_at(&cluster, spare).await;
+    list(&cluster, &[&second]);
+    kept(dir.path(), &[&second]).await;
+    serves(&cluster, "after").await;
     agent.stop().await;
 }
