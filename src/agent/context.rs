@@ -34,6 +34,8 @@ pub(crate) struct Context {
     pub client: Arc<Client>,
     /// The highest revision that this agent has seen.
     pub floor: RevisionFloor,
+    /// Has the Lease renewed at once.
+    pub lease_due: tokio::sync::Notify,
     pub data_folder: DataFolder,
     pub runtime_cache: RuntimeCache,
     pub configs: ConfigCache,
@@ -97,6 +99,7 @@ impl Context {
             tokens: TokenCache::new(client.clone()),
             client,
             floor: RevisionFloor::default(),
+            lease_due: tokio::sync::Notify::new(),
             local_volumes,
             pulled_images: Mutex::new(data_folder.pulled_images()),
             saved_images: tokio::sync::Mutex::new(data_folder.pulled_images()),

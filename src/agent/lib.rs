@@ -7,7 +7,7 @@
 //!
 //! The agent fails static: it stops a container only when its pod is deleted, has ended, or is missing in a list that
 //! is at least as new as everything the agent has seen. Masters that do not answer, have lost their state or lag behind
-//! stop nothing.
+//! stop nothing. When the whole cluster has gone back, the pods that it has forgotten run on.
 //!
 //! Not here: the scheduling of pods, the decision whether a node is alive (the leader, from heartbeats), and the
 //! execution of containers (`runtime`).

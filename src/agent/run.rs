@@ -36,10 +36,10 @@ pub async fn run(
     options.check()?;
     let opening = options.clone();
     let engine_shares_mounts = runtime.shares_mounts().await?;
-    let (data_folder, revision, disk_bytes) = tokio::task::spawn_blocking(move || {
-        let (data_folder, revision) = DataFolder::open(&opening, engine_shares_mounts)?;
+    let (data_folder, seen, disk_bytes) = tokio::task::spawn_blocking(move || {
+        let (data_folder, seen) = DataFolder::open(&opening, engine_shares_mounts)?;
         let size = data_folder.disk_space()?.bytes;
-        Ok::<_, Error>((data_folder, revision, size))
+        Ok::<_, Error>((data_folder, seen, size))
     })
     .await
     .map_err(|error| Error::Task(format!("opening the data folder: {error}")))??;
@@ -75,7 +75,7 @@ pub async fn run(
     let context =
         Arc::new(Context::new(options, runtime, client.clone(), data_folder, events, allocatable, local_volumes));
     let floor = context.floor.clone();
-    floor.raise(revision);
+    floor.restore(seen);
     volumes::report_attached(&context).await;
     // The node's first status must not invite pods to a full disk.
     node::check_disk(&context).await;

@@ -121,6 +121,11 @@ impl Error {
         self.code() == Some(410)
     }
 
+    /// The cluster has not reached the revision that was asked for.
+    pub fn is_too_large_revision(&self) -> bool {
+        matches!(self, Self::Api { code: 504, message, .. } if message.contains("Too large resource version"))
+    }
+
     /// A change may or may not have happened: no answer came, or a master gave up waiting (504).
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown { .. }) || self.code() == Some(504)

@@ -9,6 +9,7 @@ mod client;
 mod connection;
 pub mod endpoints;
 mod error;
+mod floor;
 pub mod gateway;
 mod join;
 pub mod kubeconfig;
@@ -22,11 +23,12 @@ pub use call::{Call, PatchKind, Response};
 pub use client::{Client, Options};
 pub use endpoints::Endpoints;
 pub use error::Error;
+pub use floor::{Marker, RevisionFloor, Rollback, Seen};
 pub use gateway::Gateway;
 pub use join::join;
 pub use kubeconfig::Kubeconfig;
 pub use newest_epoch::NewestEpoch;
-pub use reflector::{ListWatch, Reflector, RevisionFloor};
+pub use reflector::{ListWatch, Reflector};
 pub use watch::{EventKind, Watch, WatchEvent};
 
 #[cfg(test)]

@@ -1,19 +1,19 @@
 //! A reflector, as client-go's: a local copy of a list of objects, listed once and then kept up to date by a watch that
 //! resumes on another master when one fails.
 //!
-//! The copy never goes back: answers older than the highest revision seen are refused, and while no master is reachable
-//! the last state stays. Its reader decides whether to act on it ([`Reflector::last_contact`]).
+//! The copy goes back only when the whole cluster has ([`RevisionFloor`]): answers of a stale master are refused, and
+//! while no master is reachable the last state stays. Its reader decides whether to act on it
+//! ([`Reflector::last_contact`]).
 
 use crate::client::Client;
 use crate::watch::revision_of;
-use crate::{Address, Error, EventKind, WatchEvent};
+use crate::{Error, EventKind, RevisionFloor, Rollback, WatchEvent};
 use base::shutdown::TriggerOnDrop;
 use base::{Backoff, Stopping};
 use identity::Epoch;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -25,30 +25,6 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 
 /// A watch that lasted this long worked, even if it brought nothing.
 const WATCH_LIFE_GOOD: Duration = Duration::from_secs(5);
-
-/// The highest revision that a process has seen, shared by all its reflectors. Kept over restarts by
-/// its owner.
-#[derive(Debug, Clone, Default)]
-pub struct RevisionFloor {
-    revision: Arc<AtomicU64>,
-}
-
-impl RevisionFloor {
-    /// Starts from a kept revision; 0 when nothing was seen yet.
-    pub fn new(revision: u64) -> Self {
-        Self { revision: Arc::new(AtomicU64::new(revision)) }
-    }
-
-    /// The highest revision seen.
-    pub fn get(&self) -> u64 {
-        self.revision.load(Ordering::SeqCst)
-    }
-
-    /// Notes that `revision` was seen.
-    pub fn raise(&self, revision: u64) {
-        self.revision.fetch_max(revision, Ordering::SeqCst);
-    }
-}
 
 /// What a reflector lists and watches.
 #[derive(Debug, Clone)]
@@ -69,6 +45,8 @@ pub struct Snapshot<T> {
     pub revision: u64,
     /// The epoch of the cluster that it is from.
     pub epoch: Epoch,
+    /// The last rollback of the cluster before it was listed.
+    pub rollback: Option<Rollback>,
     /// Whether it was ever listed; before that it is empty and means nothing.
     pub synced: bool,
     /// The objects.
@@ -92,6 +70,7 @@ struct Cache<T> {
 struct State<T> {
     revision: u64,
     epoch: Epoch,
+    rollback: Option<Rollback>,
     synced: bool,
     objects: Arc<Objects<T>>,
     last_contact: Option<Instant>,
@@ -126,6 +105,7 @@ impl<T: Send + Sync + 'static> Reflector<T> {
             state: RwLock::new(State {
                 revision: 0,
                 epoch: Epoch::default(),
+                rollback: None,
                 synced: false,
                 objects: Arc::default(),
                 last_contact: None,
@@ -148,6 +128,7 @@ impl<T: Send + Sync + 'static> Reflector<T> {
         Snapshot {
             revision: state.revision,
             epoch: state.epoch.clone(),
+            rollback: state.rollback,
             synced: state.synced,
             objects: state.objects.clone(),
         }
@@ -198,17 +179,31 @@ where
     D: Fn(Value) -> Result<T, String> + Send + Sync,
 {
     async fn run(self) {
+        let floor = &self.source.floor;
+        loop {
+            let generation = floor.generation();
+            tokio::select! {
+                biased;
+                () = floor.outdated(generation) => {}
+                () = self.follow(generation) => {}
+            }
+        }
+    }
+
+    /// Lists and watches, until it is dropped at the end of `generation`.
+    async fn follow(&self, generation: u64) {
         let mut phase = Phase::Listing;
         let mut pause = Backoff::doubling(PAUSE.0, PAUSE.1);
         loop {
             let started = Instant::now();
             let outcome = match phase {
-                Phase::Listing => self.list().await.map(|revision| phase = Phase::Watching(revision)),
+                Phase::Listing => self.list(generation).await.map(|listed| phase = listed),
                 Phase::Watching(from) => {
                     let mut reached = from;
-                    let outcome = self.watch(&mut reached).await;
+                    let outcome = self.watch(generation, &mut reached).await;
                     phase = match &outcome {
-                        Err(error) if error.is_expired() || matches!(error, Error::Stale { .. }) => Phase::Listing,
+                        Err(Error::Stale { .. }) => Phase::Listing,
+                        Err(error) if error.is_expired() || error.is_too_large_revision() => Phase::Listing,
                         _ => Phase::Watching(reached),
                     };
                     // A server that ends every watch at once must not be asked without pause.
@@ -230,12 +225,21 @@ where
         }
     }
 
-    async fn list(&self) -> Result<u64, Error> {
+    async fn list(&self, generation: u64) -> Result<Phase, Error> {
+        let floor = &self.source.floor;
+        // Read before the request: other reflectors may see newer revisions while it is under way.
+        let seen = floor.seen();
         let (mut list, master, epoch) = self.client.list_with_origin(&self.source.path).await?;
         let unusable =
             |reason: &str| Error::Answer { what: format!("GET {}", self.source.path), reason: reason.to_owned() };
         let revision = revision_of(&list).ok_or_else(|| unusable("the list has no numeric resourceVersion"))?;
-        self.check_floor(revision, &master)?;
+        if revision < seen.revision {
+            let separator = if self.source.path.contains('?') { '&' } else { '?' };
+            let path = format!("{}{separator}limit=1", self.source.path);
+            floor.behind(&self.client, generation, &path, &master, (revision, seen.revision)).await?;
+            return Ok(Phase::Listing);
+        }
+        floor.verify(&self.client).await?;
         let Some(Value::Array(items)) = list.get_mut("items").map(Value::take) else {
             return Err(unusable("it is not a list"));
         };
@@ -255,19 +259,24 @@ where
                 }
             }
         }
-        self.source.floor.raise(revision);
+        if !floor.raise(generation, revision) {
+            return Ok(Phase::Listing);
+        }
         self.cache.change(|state| {
             state.revision = revision;
             state.epoch = epoch;
+            state.rollback = seen.rollback;
             state.synced = true;
             state.objects = Arc::new(objects);
         });
-        Ok(revision)
+        Ok(Phase::Watching(revision))
     }
 
     /// Follows the changes after `reached` and moves it along.
-    async fn watch(&self, reached: &mut u64) -> Result<(), Error> {
+    async fn watch(&self, generation: u64, reached: &mut u64) -> Result<(), Error> {
         let mut watch = self.client.watch(&self.source.path, Some(&reached.to_string())).await?;
+        // Only now: the call may have waited for masters that came back with another history.
+        self.source.floor.verify(&self.client).await?;
         {
             let mut state = self.cache.write();
             state.last_contact = Some(Instant::now());
@@ -282,9 +291,11 @@ where
                 self.client.endpoints().failed(watch.master(), &error.to_string());
                 return Err(error);
             }
+            if !self.source.floor.raise(generation, revision) {
+                break;
+            }
             self.apply(event, revision);
             *reached = revision;
-            self.source.floor.raise(revision);
         }
         Ok(())
     }
@@ -313,17 +324,6 @@ where
                 self.cache.write().revision = revision;
             }
         }
-    }
-
-    fn check_floor(&self, revision: u64, master: &Address) -> Result<(), Error> {
-        let floor = self.source.floor.get().max(self.cache.read().revision);
-        if revision >= floor {
-            return Ok(());
-        }
-        let error = Error::Stale { found: revision, floor };
-        tracing::warn!(path = %self.source.path, %master, found = revision, floor, "ignoring stale list");
-        self.client.endpoints().failed(master, &error.to_string());
-        Err(error)
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) use unknown_pods::{STOP, UnknownPods};
 use crate::certificates::Authorities;
 use crate::mounts::tmpfs;
 use crate::{Error, Options};
+use client::Seen;
 pub(crate) use files::folder_usage;
 use files::{create_private_folder, file_usage, replace_file};
 use identity::Epoch;
@@ -44,8 +45,9 @@ const CLAIMED_VOLUMES: &str = "claims.json";
 struct Checkpoint {
     /// The cluster that the folder belongs to.
     cluster: String,
-    /// The highest revision seen.
-    revision: u64,
+    /// The highest revision seen, and the evidence by which a rollback of the cluster is detected.
+    #[serde(flatten)]
+    seen: Seen,
 }
 
 /// An agent's data folder.
@@ -70,13 +72,13 @@ pub(crate) struct DiskSpace {
 }
 
 impl DataFolder {
-    /// Opens the folder, or creates it, and returns the highest revision seen. `engine_shares_mounts` says whether the
+    /// Opens the folder, or creates it, and returns what was seen of the cluster. `engine_shares_mounts` says whether the
     /// container engine sees what this process mounts.
     ///
     /// # Errors
     /// [`Error::OtherCluster`] for the folder of another cluster, [`Error::Disk`] when it cannot be used. A damaged
     /// `seen.json` is an error too: with revision 0 an outdated list of pods could stop healthy ones.
-    pub fn open(options: &Options, engine_shares_mounts: bool) -> Result<(Self, u64), Error> {
+    pub fn open(options: &Options, engine_shares_mounts: bool) -> Result<(Self, Seen), Error> {
         let dir = options.dir.clone();
         let on_disk = dir.join(MEMORY);
         let memory = match &options.memory_dir {
@@ -97,10 +99,10 @@ impl DataFolder {
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                if let Err(error) = folder.save_revision(0) {
+                if let Err(error) = folder.save_seen(Seen::default()) {
                     tracing::warn!(%error, "the file of the highest revision seen cannot be created, retrying later");
                 }
-                return Ok((folder, 0));
+                return Ok((folder, Seen::default()));
             }
             Err(error) => return Err(Error::disk("read", &path)(error)),
         };
@@ -110,7 +112,7 @@ impl DataFolder {
             let (expected, found) = (options.cluster.clone(), checkpoint.cluster);
             return Err(Error::OtherCluster { path: folder.dir, expected, found });
         }
-        Ok((folder, checkpoint.revision))
+        Ok((folder, checkpoint.seen))
     }
 
     /// The space on the file system of the data folder, on which the pods' volumes lie.
@@ -142,8 +144,8 @@ impl DataFolder {
     }
 
     /// Saves the highest revision seen. Must be done before the agent acts on that revision.
-    pub fn save_revision(&self, revision: u64) -> Result<(), Error> {
-        let (path, checkpoint) = (self.checkpoint_path(), Checkpoint { cluster: self.cluster.clone(), revision });
+    pub fn save_seen(&self, seen: Seen) -> Result<(), Error> {
+        let (path, checkpoint) = (self.checkpoint_path(), Checkpoint { cluster: self.cluster.clone(), seen });
         match self.write_json(&path, &checkpoint) {
             // On a full disk there is no room for another file, but the old one can be overwritten.
             Err(error) => overwrite(&path, &checkpoint).map_err(|_| error),
@@ -449,14 +451,14 @@ mod tests {
     #[test]
     fn a_data_folder_keeps_its_state_and_belongs_to_one_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let (folder, revision) = DataFolder::open(&options(dir.path(), "c"), false).unwrap();
-        assert_eq!(revision, 0);
-        folder.save_revision(7).unwrap();
+        let (folder, seen) = DataFolder::open(&options(dir.path(), "c"), false).unwrap();
+        assert_eq!(seen, Seen::default());
+        folder.save_seen(Seen { revision: 7, ..seen }).unwrap();
         let pod = Pod { metadata: Default::default(), ..Default::default() };
         folder.save_pod("../evil", &pod).unwrap();
         folder.save_pod("u", &pod).unwrap();
-        let (folder, revision) = DataFolder::open(&options(dir.path(), "c"), false).unwrap();
-        assert_eq!((revision, folder.saved_pods().len()), (7, 2));
+        let (folder, seen) = DataFolder::open(&options(dir.path(), "c"), false).unwrap();
+        assert_eq!((seen.revision, folder.saved_pods().len()), (7, 2));
         assert!(folder.pod_dir("../evil").starts_with(dir.path().join("pods")));
         folder.delete_pod("u").unwrap();
         assert_eq!(folder.saved_pods().len(), 1);

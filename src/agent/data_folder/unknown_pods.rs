@@ -1,12 +1,13 @@
-//! Pods that run on this node, and that the cluster does not know since it was rebuilt or restored: they are younger than
-//! what it goes on from. They run on until an administrator has them stopped.
+//! Pods that run on this node, and that the cluster does not know since it was rebuilt, restored or rolled back: they are
+//! younger than what it goes on from. They run on until an administrator has them stopped.
 
+use client::Rollback;
 use identity::Epoch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The annotation of a Node with which an administrator has these pods stopped. Its value is the number of the epoch: it may
-/// outlive a request, and come back with a backup.
+/// The annotation of a Node with which an administrator has these pods stopped. Its value is the number of the epoch or
+/// rollback: it may outlive a request, and come back with a backup.
 pub(crate) const STOP: &str = "barque.io/stop-unknown-pods";
 /// How many names a message has.
 const NAMED_MAX: usize = 20;
@@ -16,6 +17,9 @@ const NAMED_MAX: usize = 20;
 pub(crate) struct UnknownPods {
     /// The epoch of the cluster whose list of pods lacks them.
     epoch: String,
+    /// The number of the last rollback before that list; 0 without one.
+    #[serde(default)]
+    rollback: u64,
     /// Their names as `NAMESPACE/NAME`, by uid.
     pub pods: BTreeMap<String, String>,
 }
@@ -27,16 +31,27 @@ impl UnknownPods {
         self.epoch.parse::<Epoch>().is_ok_and(|known| known == *epoch)
     }
 
-    /// Takes the pods that were found at the beginning of an epoch.
-    pub fn begin(&mut self, epoch: &Epoch, found: impl IntoIterator<Item = (String, String)>) {
+    /// Whether a list of pods from after this rollback was compared with those that run here.
+    pub fn covers_rollback(&self, rollback: Option<Rollback>) -> bool {
+        rollback.is_none_or(|rollback| rollback.number == self.rollback)
+    }
+
+    /// Takes the pods that were found at the beginning of an epoch, or after a rollback.
+    pub fn begin(
+        &mut self,
+        epoch: &Epoch,
+        rollback: Option<Rollback>,
+        found: impl IntoIterator<Item = (String, String)>,
+    ) {
         self.epoch = epoch.to_string();
+        self.rollback = rollback.map_or(0, |rollback| rollback.number);
         self.pods.extend(found);
     }
 
     /// The value of [`STOP`] that has them stopped.
     pub fn stop_value(&self) -> String {
         // Text is always an epoch.
-        self.epoch.parse::<Epoch>().unwrap_or_default().number().to_string()
+        self.epoch.parse::<Epoch>().unwrap_or_default().number().max(self.rollback).to_string()
     }
 
     /// What to tell administrators; `None` without such pods.
@@ -64,7 +79,7 @@ mod tests {
         let (first, second): (Epoch, Epoch) = (Epoch::default(), "9-a-1".parse().unwrap());
         let mut unknown = UnknownPods::default();
         assert!(unknown.covers(&first) && !unknown.covers(&second) && unknown.message("n").is_none());
-        unknown.begin(&second, (0..22).map(|number| (format!("u{number:02}"), format!("d/p{number:02}"))));
+        unknown.begin(&second, None, (0..22).map(|number| (format!("u{number:02}"), format!("d/p{number:02}"))));
         let message = unknown.message("n1").unwrap();
         assert!(
             unknown.covers(&second)

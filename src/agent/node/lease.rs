@@ -1,10 +1,12 @@
 //! The node's Lease, by which other tools see whether the node is alive. Barque itself uses heartbeats.
+//!
+//! Only this agent writes it, so it is also the marker that shows a rollback of the cluster ([`client::RevisionFloor`]).
 
 use crate::context::Context;
-use crate::limits::{LEASE_INTERVAL, LEASE_SECONDS};
+use crate::limits::{LEASE_INTERVAL, LEASE_SECONDS, WRITE_PAUSE};
 use base::Stopping;
 use client::{Call, Error};
-use http::Method;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -19,29 +21,53 @@ pub(crate) async fn renew_lease(context: Arc<Context>, mut uid: watch::Receiver<
     }
     loop {
         let owner = uid.borrow().clone().unwrap_or_default();
-        match stopping.unless(write(&context, &owner)).await {
+        let generation = context.floor.generation();
+        match stopping.unless(renew(&context, &owner)).await {
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::debug!(%error, "the lease could not be renewed, retrying"),
         }
-        if !stopping.sleep(LEASE_INTERVAL).await {
+        // Pods that come in a burst share a renewal.
+        if !stopping.sleep(WRITE_PAUSE.0).await {
             return;
         }
+        tokio::select! {
+            slept = stopping.sleep(LEASE_INTERVAL) => if !slept { return },
+            () = context.lease_due.notified() => {}
+            () = context.floor.outdated(generation) => {}
+        }
+    }
+}
+
+/// Writes the Lease. If it is not as this agent left it, checks for a rollback first.
+async fn renew(context: &Context, owner: &str) -> Result<(), Error> {
+    match write(context, owner).await {
+        Err(error) if error.is_conflict() || error.is_not_found() => {
+            context.floor.verify(&context.client).await?;
+            write(context, owner).await
+        }
+        outcome => outcome,
     }
 }
 
 async fn write(context: &Context, owner: &str) -> Result<(), Error> {
     let node = &context.options.node;
+    let (generation, marker) = (context.floor.generation(), context.floor.seen().marker);
     let now = objects::time::format_micro(base::clock::now());
-    let patch = json!({"spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now}});
-    let call = Call::new(Method::PATCH, format!("{PATH}/{node}"))
+    let mut patch = json!({"spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now}});
+    if let Some(marker) = &marker {
+        patch["metadata"] = json!({"resourceVersion": marker.revision().to_string()});
+    }
+    let path = format!("{PATH}/{node}");
+    let call = Call::new(Method::PATCH, &*path)
         .body("application/merge-patch+json", patch.to_string())
         .deadline(LEASE_INTERVAL)
         .repeatable();
-    match context.client.json(call).await {
-        Err(error) if error.is_not_found() => context.client.create(PATH, &lease(node, owner, &patch)).await.map(drop),
-        outcome => outcome.map(drop),
+    let mut response = context.client.request(call).await?;
+    if response.status == StatusCode::NOT_FOUND && marker.is_none() {
+        response = context.client.request(Call::new(Method::POST, PATH).json(&lease(node, owner, &patch))).await?;
     }
+    context.floor.mark(generation, &path, &response)
 }
 
 fn lease(node: &str, owner: &str, patch: &Value) -> Value {

@@ -1,7 +1,7 @@
 //! The registration of the Node object: it is created when it is missing, and its status is written when it changes,
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
-use super::status::{NodeFacts, NodeProblems, is_marked_unreachable};
+use super::status::{NodeFacts, NodeProblems, is_marked_unreachable, rollback_message};
 use crate::blocking::blocking;
 use crate::context::Context;
 use crate::data_folder::STOP;
@@ -51,6 +51,7 @@ pub(crate) async fn keep_registered(
             disk: disk.borrow_and_update().clone(),
             network: connected,
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
+            rollback: reflector.snapshot().rollback.and_then(|rollback| rollback_message(rollback, seen.as_deref())),
         };
         let missing = reflector.snapshot().synced && seen.is_none();
         let marked = seen.as_deref().is_some_and(is_marked_unreachable) && problems.runtime.is_none();

@@ -1,6 +1,7 @@
 //! The Node object and its status. Pure.
 
 use crate::Options;
+use client::Rollback;
 use fit::Amounts;
 use jiff::Timestamp;
 use objects::quantity::Quantity;
@@ -18,6 +19,10 @@ const VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
 const PODS_ON_BRIDGE: &str = "PodsOnBridge";
 /// Whether pods run on a node that the cluster does not know; absent on others.
 const UNKNOWN_PODS: &str = "UnknownPods";
+/// Whether the cluster has lost writes that a node saw, until an administrator acknowledges it; absent on others.
+const WENT_BACK: &str = "ClusterWentBack";
+/// The annotation of a Node that acknowledges all rollbacks up to a time, in seconds since 1970.
+const ACKNOWLEDGED: &str = "barque.io/rollback-acknowledged";
 
 /// What the Node object is made from.
 #[derive(Debug, Clone)]
@@ -128,6 +133,23 @@ pub(crate) struct NodeProblems {
     pub network: Option<Result<(), String>>,
     /// What to tell of pods that the cluster does not know; `None` without such pods.
     pub unknown_pods: Option<String>,
+    /// The message of the condition ClusterWentBack.
+    pub rollback: Option<String>,
+}
+
+/// The message about a rollback; `None` once it is acknowledged in the `node`.
+pub(crate) fn rollback_message(rollback: Rollback, node: Option<&Value>) -> Option<String> {
+    let acknowledged: Option<u64> =
+        node.and_then(|node| node["metadata"]["annotations"][ACKNOWLEDGED].as_str()?.parse().ok());
+    let at = Timestamp::from_second(i64::try_from(rollback.number).unwrap_or(0)).unwrap_or_default();
+    (acknowledged < Some(rollback.number)).then(|| {
+        format!(
+            "the cluster went back to an older state, as after a restore of the masters' disks: at {at} it lacked writes \
+             up to revision {} that this node had seen. Apply the lost changes again, then: kubectl annotate nodes --all \
+             --overwrite {ACKNOWLEDGED}=$(date +%s)",
+            rollback.seen
+        )
+    })
 }
 
 /// The conditions of this agent, after those of others.
@@ -154,11 +176,14 @@ fn own_and_others(last: &Value, problems: &NodeProblems, now: Timestamp) -> Valu
         ("Ready", ready),
     ];
     let unknown = problems.unknown_pods.clone().map(|message| (UNKNOWN_PODS, ("True", "ClusterWentBack", message)));
+    let rollback = problems.rollback.clone().map(|message| (WENT_BACK, ("True", "WritesLost", message)));
     let network = network.map(|network| (PODS_ON_BRIDGE, network));
-    let own: Vec<_> = network.into_iter().chain(unknown).chain(own).collect();
+    let own: Vec<_> = network.into_iter().chain(unknown).chain(rollback).chain(own).collect();
     let others = last["conditions"].as_array().into_iter().flatten();
     let mut list: Vec<Value> = others
-        .filter(|it| it["type"] != UNKNOWN_PODS && !own.iter().any(|(name, _)| it["type"] == *name))
+        .filter(|it| {
+            it["type"] != UNKNOWN_PODS && it["type"] != WENT_BACK && !own.iter().any(|(name, _)| it["type"] == *name)
+        })
         .cloned()
         .collect();
     list.extend(own.into_iter().map(|(name, (status, reason, message))| {
@@ -252,6 +277,7 @@ mod tests {
         assert_eq!(find("DiskPressure")["lastTransitionTime"], "1970-01-01T00:00:00Z");
         let problems = NodeProblems {
             runtime: Some("no engine".into()),
+            rollback: None,
             disk: Some("the disk is full".into()),
             network: Some(Err("nft is missing".into())),
             unknown_pods: Some("d/web-0".into()),

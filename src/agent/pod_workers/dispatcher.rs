@@ -13,7 +13,7 @@ use crate::pod::view;
 use crate::runtime_cache::RuntimeSnapshot;
 use crate::volumes;
 use base::{Stopping, TaskGroup};
-use client::{ListWatch, Reflector, RevisionFloor};
+use client::{ListWatch, Reflector, RevisionFloor, Rollback, Seen};
 use identity::Epoch;
 use k8s_openapi::api::core::v1::Pod;
 use runtime::PodRef;
@@ -48,7 +48,7 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
         workers,
         handles: BTreeMap::new(),
         leftovers: Arc::default(),
-        saved_revision: floor.get(),
+        saved: floor.seen(),
         unsaved: BTreeSet::new(),
         unknown: context.data_folder.unknown_pods(),
         ending: BTreeMap::new(),
@@ -66,14 +66,15 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
     let mut unknown = context.unknown_pods.subscribe();
     loop {
         let list = reflector.snapshot();
+        let seen = floor.seen();
         if list.synced {
             // Saved before the agent acts on it.
-            dispatcher.save_revision(list.revision.max(floor.get())).await;
+            dispatcher.save_seen(&seen).await;
             let pods: BTreeMap<String, Arc<Pod>> =
                 list.objects.values().filter_map(|pod| Some((pod.metadata.uid.clone()?, pod.clone()))).collect();
             let snapshot = context.runtime_cache.snapshot();
             unknown.mark_unchanged();
-            dispatcher.keep_unknown_pods(&list.epoch, &pods).await;
+            dispatcher.keep_unknown_pods(&list.epoch, list.rollback, &pods).await;
             dispatcher.update(&pods, &snapshot).await;
         }
         tokio::select! {
@@ -81,6 +82,7 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
             changed = changes.changed() => if changed.is_err() { break },
             changed = snapshots.changed() => if changed.is_err() { break },
             changed = unknown.changed() => if changed.is_err() { break },
+            () = floor.marker_changed(seen.marker.as_ref()) => {}
             () = tokio::time::sleep(SAVE_INTERVAL) => {}
         }
     }
@@ -94,7 +96,7 @@ struct Dispatcher {
     handles: BTreeMap<String, WorkerHandle>,
     /// Held while the folders of deleted pods are deleted whose volumes lie elsewhere.
     leftovers: Arc<tokio::sync::Mutex<()>>,
-    saved_revision: u64,
+    saved: Seen,
     /// What could not be saved and is retried: pods by uid, and the revision under an empty name.
     unsaved: BTreeSet<String>,
     /// Pods that the cluster does not know since it was rebuilt or restored, as they were saved; they run on.
@@ -106,13 +108,13 @@ struct Dispatcher {
 impl Dispatcher {
     /// Saves the highest revision seen. An error does not stop the agent, which must be able to evict a pod that fills
     /// the disk. Only an agent that restarts before there is space again would accept an older list.
-    async fn save_revision(&mut self, revision: u64) {
-        if revision <= self.saved_revision {
+    async fn save_seen(&mut self, seen: &Seen) {
+        if *seen == self.saved {
             return;
         }
-        let folder = self.context.data_folder.clone();
-        if self.save(String::new(), "the revision", move || folder.save_revision(revision)).await {
-            self.saved_revision = revision;
+        let (folder, saving) = (self.context.data_folder.clone(), seen.clone());
+        if self.save(String::new(), "the revision", move || folder.save_seen(saving)).await {
+            self.saved = seen.clone();
         }
     }
 
@@ -137,14 +139,21 @@ impl Dispatcher {
         }
     }
 
-    /// Finds the pods that run here and that the cluster does not know since it was rebuilt or restored, and saves them before
-    /// anything is done about the others. Drops those that an administrator had stopped.
-    async fn keep_unknown_pods(&mut self, epoch: &Epoch, pods: &BTreeMap<String, Arc<Pod>>) {
+    /// Finds the pods that run here and that the cluster does not know since it was rebuilt, restored or rolled back, and
+    /// saves them before anything is done about the others. Drops those that an administrator had stopped.
+    async fn keep_unknown_pods(
+        &mut self,
+        epoch: &Epoch,
+        rollback: Option<Rollback>,
+        pods: &BTreeMap<String, Arc<Pod>>,
+    ) {
         self.context.unknown_pods.send_if_modified(|unknown| {
             let runs = |uid: &str| self.handles.get(uid).is_some_and(|handle| !handle.desired.is_closed());
             let before = unknown.pods.len();
-            unknown.pods.retain(|uid, _| runs(uid));
-            if unknown.covers(epoch) {
+            // One that the cluster has again is an ordinary pod.
+            unknown.pods.retain(|uid, _| runs(uid) && !pods.contains_key(uid));
+            let went_back = !unknown.covers_rollback(rollback);
+            if unknown.covers(epoch) && !went_back {
                 return unknown.pods.len() != before;
             }
             let found = self.handles.iter().filter(|(uid, handle)| {
@@ -154,11 +163,11 @@ impl Dispatcher {
                     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
                     started.max(pod.metadata.creation_timestamp.as_ref())
                 });
-                // What is older was deleted before: it only returns with this node.
-                let is_younger = made.is_some_and(|made| epoch.may_lack(made.0));
+                // What is older was deleted before: it only returns with this node. How far a rollback went is not known.
+                let is_younger = went_back || made.is_some_and(|made| epoch.may_lack(made.0));
                 runs(uid) && !pods.contains_key(*uid) && !desired.gone && is_younger
             });
-            unknown.begin(epoch, found.map(|(uid, handle)| (uid.clone(), handle.pod_ref.to_string())));
+            unknown.begin(epoch, rollback, found.map(|(uid, handle)| (uid.clone(), handle.pod_ref.to_string())));
             true
         });
         let unknown = self.context.unknown_pods.borrow().clone();
@@ -214,6 +223,7 @@ impl Dispatcher {
                 // Its worker has ended: nothing of the pod is left.
                 self.handles.remove(&uid);
                 self.context.remove_pod(&uid);
+                self.context.lease_due.notify_one();
                 continue;
             }
             handle.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.gone, true));
@@ -291,6 +301,8 @@ impl Dispatcher {
 
     fn start_worker(&mut self, pod_ref: PodRef, desired: DesiredPod) {
         let (sender, receiver) = watch::channel(desired);
+        // A cluster that loses this pod then loses a write to the Lease too, which shows the rollback.
+        self.context.lease_due.notify_one();
         let name = format!("worker of {pod_ref}");
         self.workers.spawn(name, run_worker(self.context.clone(), pod_ref.clone(), receiver));
         self.handles.insert(pod_ref.uid.clone(), WorkerHandle { desired: sender, pod_ref });

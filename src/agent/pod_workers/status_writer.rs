@@ -1,11 +1,11 @@
 //! The status writer of a pod: writes its newest status to the API, retries after errors, and writes an unchanged
-//! status again only when another client has overwritten it.
+//! status again only when another client has overwritten it or the cluster may have lost it.
 
 use crate::limits::{STATUS_DEADLINE, WRITE_PAUSE};
 use crate::pod::status::equal_except_times;
 use base::Backoff;
 use base::task::Task;
-use client::{Call, Client};
+use client::{Call, Client, RevisionFloor};
 use http::Method;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use runtime::PodRef;
@@ -77,10 +77,10 @@ fn revision(pod: &Pod) -> Option<u64> {
 
 impl StatusWriter {
     /// Starts the writer of a pod.
-    pub fn start(client: Arc<Client>, pod: PodRef) -> Self {
+    pub fn start(client: Arc<Client>, floor: RevisionFloor, pod: PodRef) -> Self {
         let (newest, wanted) = watch::channel(Value::Null);
         let (done, written) = watch::channel(WrittenStatus::default());
-        let task = base::task::spawn(format!("status of {pod}"), write_all(client, pod, wanted, done));
+        let task = base::task::spawn(format!("status of {pod}"), write_all(client, floor, pod, wanted, done));
         Self { newest, written, corrected: 0, task }
     }
 
@@ -91,7 +91,7 @@ impl StatusWriter {
         let written = self.written.borrow();
         // During a write the pod may already have the new status although the response has not arrived.
         let idle = written.status == *self.newest.borrow();
-        let overwritten = written.overwritten(pod).filter(|seen| idle && *seen > self.corrected);
+        let overwritten = written.overwritten(pod).filter(|seen| idle && *seen != self.corrected);
         drop(written);
         self.corrected = overwritten.unwrap_or(self.corrected);
         self.newest.send_if_modified(|newest| {
@@ -138,13 +138,18 @@ impl StatusWriter {
 
 async fn write_all(
     client: Arc<Client>,
+    floor: RevisionFloor,
     pod: PodRef,
     mut wanted: watch::Receiver<Value>,
     done: watch::Sender<WrittenStatus>,
 ) {
     let path = format!("/api/v1/namespaces/{}/pods/{}/status", pod.namespace, pod.name);
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
-    while wanted.changed().await.is_ok() {
+    if wanted.changed().await.is_err() {
+        return;
+    }
+    loop {
+        let generation = floor.generation();
         loop {
             let status = wanted.borrow_and_update().clone();
             let patch = json!({"metadata": {"uid": pod.uid}, "status": status});
@@ -175,6 +180,10 @@ async fn write_all(
                     }
                 }
             }
+        }
+        tokio::select! {
+            changed = wanted.changed() => if changed.is_err() { return },
+            () = floor.outdated(generation) => {}
         }
     }
 }

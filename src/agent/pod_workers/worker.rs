@@ -52,7 +52,7 @@ struct FinishedAction {
 pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: watch::Receiver<DesiredPod>) {
     let (finished, finished_actions) = mpsc::channel(WORKER_QUEUE_MAX);
     let (probe_results, results) = mpsc::channel(WORKER_QUEUE_MAX);
-    let status_writer = StatusWriter::start(context.client.clone(), pod_ref.clone());
+    let status_writer = StatusWriter::start(context.client.clone(), context.floor.clone(), pod_ref.clone());
     let needed = context.runtime_cache.request_relist();
     let worker = Worker {
         snapshots: context.runtime_cache.subscribe(),

@@ -70,6 +70,14 @@ impl Cluster {
         })
     }
 
+    /// Another cluster with the present objects and history of this one, as a snapshot of its masters' disks.
+    pub fn snapshot(&self) -> Arc<Self> {
+        let (store, copy) = (self.store.lock().unwrap(), Self::at(0));
+        *copy.store.lock().unwrap() =
+            Store { revision: store.revision, objects: store.objects.clone(), history: store.history.clone() };
+        copy
+    }
+
     pub fn get(&self, path: &str) -> Option<Value> {
         self.store.lock().unwrap().objects.get(path).cloned()
     }
@@ -121,7 +129,10 @@ impl Cluster {
         let mut store = self.store.lock().unwrap();
         let Some(mut object) = store.objects.get(path).cloned() else { return absent() };
         let uid = &patch["metadata"]["uid"];
-        if !uid.is_null() && *uid != object["metadata"]["uid"] {
+        let version = &patch["metadata"]["resourceVersion"];
+        let is_outdated =
+            is_in(path, "leases") && !version.is_null() && *version != object["metadata"]["resourceVersion"];
+        if is_outdated || (!uid.is_null() && *uid != object["metadata"]["uid"]) {
             return reply(409, &json!({"reason": "Conflict", "code": 409}));
         }
         merge(&mut object, patch);
@@ -144,6 +155,9 @@ impl Cluster {
     fn watch(&self, collection: String, from: u64) -> Response<Body> {
         // Changes between the list and this watch come first.
         let store = self.store.lock().unwrap();
+        if from > store.revision {
+            return reply(504, &json!({"reason": "Timeout", "message": "Timeout: Too large resource version"}));
+        }
         let receiver = self.changes.subscribe();
         let missed: Vec<Value> = store
             .history

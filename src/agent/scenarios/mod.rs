@@ -9,6 +9,7 @@ mod health;
 mod masters;
 mod nfs;
 mod probes;
+mod rollback;
 mod server;
 mod spdy_streams;
 

@@ -1,4 +1,4 @@
-//! Tests of reflectors: complete, never going back, and kept while masters fail.
+//! Tests of reflectors: complete, going back only with the whole cluster, and kept while masters fail.
 
 use crate::fake::{Body, Call, FakeMaster, client, client_tls, eventually, json, stream};
 use crate::{Client, Endpoints, ListWatch, Options, Reflector, RevisionFloor};
@@ -72,6 +72,9 @@ impl Cluster {
         let from: u64 = from.parse().unwrap();
         if from < world.compacted {
             return json(410, &value!({"reason": "Expired"}));
+        }
+        if from > world.revision {
+            return json(504, &value!({"reason": "Timeout", "message": "Timeout: Too large resource version"}));
         }
         let (sender, response) = stream();
         for (_, event) in world.history.iter().filter(|(revision, _)| *revision > from) {
@@ -175,9 +178,33 @@ async fn an_older_cluster_is_not_believed() {
     assert!(reflector.synced().await);
     assert_eq!(names(&reflector), ["ns/a", "ns/b", "ns/c"]);
     assert!(wiped.lists() >= 1, "the stale master was never asked");
-    let alone = mirror(&[&stale], floor, &Stopping::never());
-    eventually("the refusal is told", || alone.last_error().is_some_and(|error| error.contains("revision 1"))).await;
-    assert!(!alone.snapshot().synced && alone.snapshot().objects.is_empty());
+    assert_eq!(floor.seen().rollback, None, "one stale master is no rollback");
+}
+
+#[tokio::test]
+async fn all_reflectors_list_again_when_the_cluster_is_behind() {
+    let cluster = Cluster::default();
+    for name in ["a", "b", "c"] {
+        cluster.put(name);
+    }
+    let (master, floor) = (cluster.master().await, RevisionFloor::default());
+    let reflectors = [0, 1].map(|_| mirror(&[&master], floor.clone(), &Stopping::never()));
+    eventually("both watch", || cluster.0.lock().unwrap().watches.len() == 2).await;
+    {
+        // One watch stays open and sees nothing.
+        let mut world = cluster.0.lock().unwrap();
+        world.watches.pop();
+        world.history.truncate(1);
+        world.objects.retain(|name, _| name == "a");
+        world.revision = 1;
+    }
+    let went_back = |reflector: &Reflector<String>| {
+        reflector.snapshot().rollback.is_some_and(|rollback| rollback.seen == 3) && names(reflector) == ["ns/a"]
+    };
+    eventually("both have the older state", || reflectors.iter().all(went_back)).await;
+    assert_eq!((floor.get(), floor.generation()), (1, 1));
+    cluster.put("d");
+    eventually("both follow it", || reflectors.iter().all(|one| names(one) == ["ns/a", "ns/d"])).await;
 }
 
 #[tokio::test]
