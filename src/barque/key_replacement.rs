@@ -133,8 +133,8 @@ fn nodes_away(answer: &Value) -> String {
         return String::new();
     }
     format!(
-        "These nodes are away: {}. One that was away the whole time does not return by itself: remove\nnode.json from its folder, \
-         and start it with a token.\n",
+        "These nodes are away: {}. One that was away the whole time does not return by itself: put\na new token into its token file \
+         (`barque token create --role node`), and it joins again.\n",
         away.join(", ")
     )
 }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Address, Client, Endpoints};
-use identity::{CaBundle, Credential, JoinToken, KeyRequest, ReloadableCert, ReloadableTrust, node_labels, tls};
+use identity::{CaBundle, Credential, JoinToken, ReloadableCert, ReloadableTrust, node_labels, tls};
 use objects::quantity::Quantity;
 use objects::sysctls;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::cli::{NodeArgs, RuntimeChoice};
 use crate::config::{self, NodeFile};
 use crate::layout::remove_if_present;
+pub use crate::node_join::agent_folder;
+use crate::node_join::{Issuer, Joining, Record, known, record_path};
+use crate::node_rejoin::Rejoin;
 use crate::{Error, first_start, logging, node_name, notify, process};
 
 /// The agent's port, as a kubelet's.
@@ -28,20 +28,6 @@ const HEALTH_PORT: u16 = 10_256;
 const VXLAN_PORT: u16 = 4789;
 /// Where the manifests of storage drivers look for a node's agent.
 const KUBELET_DIR: &str = "/var/lib/kubelet";
-/// How often a node repeats its request when its name is taken.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-
-/// The record of a node that has joined.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Record {
-    version: u32,
-    cluster: String,
-    name: String,
-    clients_authority: String,
-    serving_authority: String,
-    masters: Vec<String>,
-}
 
 /// The settings of a node, from flags and file together.
 struct Settings {
@@ -49,6 +35,8 @@ struct Settings {
     dir: PathBuf,
     masters: Vec<String>,
     token: Option<JoinToken>,
+    /// The file that the token is from; it is read again when the node has to join again.
+    token_file: Option<PathBuf>,
     address: IpAddr,
     external_address: Option<IpAddr>,
     port: u16,
@@ -73,57 +61,54 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
     logging::init(&args.log, file.log.as_ref())?;
     let settings = settings(args, file)?;
     let mut signals = base::shutdown::signals()?;
-    let shutdown = base::Shutdown::new();
-    let record = match known(&settings.dir)? {
-        Some(record) => {
-            check_cluster(&settings, &record)?;
-            record
+    let mut record = enrol(&settings).await?;
+    let runtime = open_runtime(&settings, &record).await?;
+    loop {
+        let node = Node::assemble(&settings, &record, Arc::clone(&runtime))?;
+        let claiming =
+            node_name::claim(&node.client, &record.name, settings.address, &settings.dir, settings.join_deadline);
+        tokio::select! {
+            claimed = claiming => claimed?,
+            _ = signals.next() => return Ok(()),
         }
-        None => {
-            check_ports(&settings)?;
-            join(&settings).await?
+        let mut registered = node.options.registered.subscribe();
+        base::task::spawn("readiness", async move {
+            if registered.wait_for(|is| *is).await.is_ok() {
+                notify::ready();
+            }
+        });
+        let shutdown = base::Shutdown::new();
+        let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
+        let rejoined = tokio::select! {
+            outcome = &mut running => return Ok(outcome?),
+            joined = Box::pin(node.access.rejoin(&settings, &record).when_locked_out()) => Some(joined),
+            signal = signals.next() => {
+                process::announce_ending();
+                info!(signal, "stopping agent, containers keep running");
+                None
+            }
+        };
+        shutdown.trigger();
+        tokio::select! {
+            outcome = running => outcome?,
+            _ = signals.next() => return Ok(()),
         }
-    };
-    let node = Node::assemble(&settings, &record).await?;
-    let claiming =
-        node_name::claim(&node.client, &record.name, settings.address, &settings.dir, settings.join_deadline);
-    tokio::select! {
-        claimed = claiming => claimed?,
-        _ = signals.next() => return Ok(()),
-    }
-    let mut registered = node.options.registered.subscribe();
-    base::task::spawn("readiness", async move {
-        if registered.wait_for(|is| *is).await.is_ok() {
-            notify::ready();
-        }
-    });
-    let mut running =
-        std::pin::pin!(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
-    tokio::select! {
-        outcome = &mut running => return Ok(outcome?),
-        signal = signals.next() => {
-            process::announce_ending();
-            info!(signal, "stopping agent, containers keep running");
-        }
-    }
-    shutdown.trigger();
-    tokio::select! {
-        outcome = running => Ok(outcome?),
-        _ = signals.next() => Ok(()),
+        // The agent starts again with its new certificates, and adopts its containers.
+        let Some(joined) = rejoined else { return Ok(()) };
+        record = joined;
     }
 }
 
-/// The parts that an agent is run with.
-struct Node {
-    options: agent::Options,
-    runtime: Arc<dyn runtime::Runtime>,
-    client: Arc<Client>,
-    tls: Arc<tls::ServerTls>,
+/// What a node that has joined reaches its cluster with.
+struct Access {
+    certificates: agent::Certificates,
+    trust: agent::Trust,
+    to_api: Arc<rustls::ClientConfig>,
+    masters: Endpoints,
 }
 
-impl Node {
-    async fn assemble(settings: &Settings, record: &Record) -> Result<Self, Error> {
-        let runtime = open_runtime(settings, record).await?;
+impl Access {
+    fn load(settings: &Settings, record: &Record) -> Result<Self, Error> {
         let own = |file: &str| {
             let path = settings.dir.join(file);
             let missing = || Error::file("read", &path)(std::io::ErrorKind::NotFound.into());
@@ -134,7 +119,6 @@ impl Node {
         let data = agent_folder(&settings.dir);
         let trust = trust(&data, record)?;
         let to_api = tls::api_client(&trust.serving, Some(Arc::clone(&certificates.client.certificate)))?;
-        let tls = tls::agent_server(&trust.clients, Arc::clone(&certificates.serving.certificate))?;
         let learnt = agent::read_masters(&data);
         let kept = if learnt.is_empty() {
             record.masters.iter().filter_map(|text| text.parse().ok()).collect::<Vec<Address>>()
@@ -142,7 +126,37 @@ impl Node {
             learnt
         };
         let configured = settings.masters.iter().map(|text| text.parse()).collect::<Result<Vec<Address>, _>>()?;
-        let client = Client::new(Endpoints::restore(kept, configured)?, Arc::clone(&to_api));
+        Ok(Self { certificates, trust, to_api, masters: Endpoints::restore(kept, configured)? })
+    }
+
+    fn rejoin<'a>(&self, settings: &'a Settings, record: &'a Record) -> Rejoin<'a> {
+        Rejoin {
+            dir: &settings.dir,
+            record,
+            token: settings.token.as_ref(),
+            token_file: settings.token_file.as_deref(),
+            client: Client::new(self.masters.clone(), Arc::clone(&self.to_api)),
+            certificate: Arc::clone(&self.certificates.client.certificate),
+        }
+    }
+}
+
+/// The parts that an agent is run with.
+struct Node {
+    options: agent::Options,
+    runtime: Arc<dyn runtime::Runtime>,
+    client: Arc<Client>,
+    tls: Arc<tls::ServerTls>,
+    access: Access,
+}
+
+impl Node {
+    fn assemble(settings: &Settings, record: &Record, runtime: Arc<dyn runtime::Runtime>) -> Result<Self, Error> {
+        let access = Access::load(settings, record)?;
+        let (certificates, trust) = (access.certificates.clone(), access.trust.clone());
+        let (data, to_api) = (agent_folder(&settings.dir), Arc::clone(&access.to_api));
+        let tls = tls::agent_server(&trust.clients, Arc::clone(&certificates.serving.certificate))?;
+        let client = Client::new(access.masters.clone(), Arc::clone(&to_api));
         client.epoch().raise(agent::read_epoch(&data));
         let listen = SocketAddr::new(settings.address, settings.port);
         let mut options = agent::Options::new(&record.name, &record.cluster, data, listen, settings.address);
@@ -168,7 +182,7 @@ impl Node {
             external_ips: settings.external_ips,
         });
         options.gateway = settings.gateway.map(|listen| agent::GatewayOptions { listen, tls: to_api });
-        Ok(Self { options, runtime, client: Arc::new(client), tls })
+        Ok(Self { options, runtime, client: Arc::new(client), tls, access })
     }
 }
 
@@ -195,11 +209,6 @@ async fn open_runtime(settings: &Settings, record: &Record) -> Result<Arc<dyn ru
     Ok(runtime::connect(options).await?)
 }
 
-/// Where the agent of a node with this data folder keeps its own.
-pub fn agent_folder(dir: &Path) -> PathBuf {
-    dir.join("agent")
-}
-
 /// Where simulated containers of the node in `dir` are kept.
 pub fn sim_folder(dir: &Path) -> PathBuf {
     dir.join("sim")
@@ -208,6 +217,7 @@ pub fn sim_folder(dir: &Path) -> PathBuf {
 fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
     let dir = args.dir.or(file.dir).unwrap_or_else(|| "/var/lib/barque/node".into());
     let joined = dir.join("node.json").exists();
+    let token_file = file.token_file.clone().filter(|_| args.token.is_none());
     let token = match (args.token, file.token_file) {
         (Some(text), _) => Some(text.parse()?),
         // A node that is in already needs no token, and its file may be gone; if not, it tells the cluster.
@@ -238,6 +248,7 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
         dir,
         masters,
         token,
+        token_file,
         address,
         external_address,
         port: file.port.unwrap_or(PORT),
@@ -306,83 +317,37 @@ fn check_ports(settings: &Settings) -> Result<(), Error> {
     Ok(())
 }
 
-fn record_path(dir: &Path) -> PathBuf {
-    dir.join("node.json")
-}
-
-fn known(dir: &Path) -> Result<Option<Record>, Error> {
-    let path = record_path(dir);
-    if path.exists() { config::read(&path).map(Some) } else { Ok(None) }
-}
-
-/// Refuses a folder of another cluster than the one whose token this node was given.
-fn check_cluster(settings: &Settings, record: &Record) -> Result<(), Error> {
-    let newer = agent::read_authorities(&agent_folder(&settings.dir)).unwrap_or_default();
-    let joined = CaBundle::from_pem(record.serving_authority.clone())?;
-    match &settings.token {
-        Some(token) if !joined.has(token.authority_hash()) && !newer.made_token_with(token.authority_hash()) => {
-            Err(Error::OtherCluster { dir: settings.dir.clone(), cluster: record.cluster.clone() })
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Asks the cluster for certificates. The record is written last, so that half a folder counts as none.
-async fn join(settings: &Settings) -> Result<Record, Error> {
-    let token = settings.token.as_ref().ok_or_else(|| {
-        Error::Usage("this node has not joined yet: give --token TOKEN (see `barque token create --role node`)".into())
-    })?;
-    first_start::check_node(&settings.name, settings.address, settings.share, &settings.labels)?;
-    // Kept until the answer is: a node that has to ask again must be known by its keys, its token may be used up.
-    let asked = ["joining-client.pem", "joining-serving.pem"].map(|file| settings.dir.join(file));
-    let [client_key, serving_key] = [0, 1].map(|which| KeyRequest::load_or_generate(&asked[which], &settings.name));
-    let (client_key, serving_key) = (client_key?, serving_key?);
-    let request = json!({
-        "role": "node", "name": settings.name,
-        "csr": client_key.request_pem(), "servingCsr": serving_key.request_pem(),
-    });
-    let endpoints = Endpoints::parse(&settings.masters.join(","))?;
-    let answer = ask(&endpoints, token, &request, settings).await?;
-    let text = |field: &'static str| answer[field].as_str().map(str::to_owned).ok_or(Error::JoinAnswer(field));
-    first_start::check_agent_folder(&settings.dir, &agent_folder(&settings.dir), &text("cluster")?)?;
-    client_key.complete(text("certificate")?)?.save(&settings.dir.join("client.json"))?;
-    serving_key.complete(text("servingCertificate")?)?.save(&settings.dir.join("serving.json"))?;
-    let masters = answer["masters"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let record = Record {
-        version: 1,
-        cluster: text("cluster")?,
-        name: settings.name.clone(),
-        clients_authority: text("clientsAuthority")?,
-        serving_authority: text("servingAuthority")?,
-        masters: masters.iter().filter_map(|master| master.as_str().map(str::to_owned)).collect(),
+/// Joins at the first start. Later, checks a token that is of other authorities than those known here: it is for another
+/// cluster, or this one has replaced its keys while the node was away.
+async fn enrol(settings: &Settings) -> Result<Record, Error> {
+    let configured = || Endpoints::parse(&settings.masters.join(","));
+    let Some(record) = known(&settings.dir)? else {
+        check_ports(settings)?;
+        let token = settings.token.as_ref().ok_or_else(|| {
+            let usage = "this node has not joined yet: give --token TOKEN (see `barque token create --role node`)";
+            Error::Usage(usage.into())
+        })?;
+        first_start::check_node(&settings.name, settings.address, settings.share, &settings.labels)?;
+        let joining = Joining { dir: &settings.dir, name: &settings.name, cluster: None, masters: configured()? };
+        return joining.join(token, settings.join_deadline).await;
     };
-    // A node that joins anew has those of before.
-    agent::forget_authorities(&agent_folder(&settings.dir))?;
-    config::write(&record_path(&settings.dir), &record)?;
-    for file in asked {
-        // A leftover would do no harm.
-        let _ = std::fs::remove_file(file);
+    let Some(token) = &settings.token else { return Ok(record) };
+    if record.issuer_of(token, &settings.dir)? != Issuer::Unknown {
+        return Ok(record);
     }
-    info!(node = %record.name, cluster = %record.cluster, "joined");
-    Ok(record)
-}
-
-/// Sends the join request, again while the name is taken: a node that was just replaced still counts as alive for some
-/// seconds.
-async fn ask(endpoints: &Endpoints, token: &JoinToken, request: &Value, settings: &Settings) -> Result<Value, Error> {
-    let end = Instant::now() + settings.join_deadline;
-    let mut told = false;
-    loop {
-        let left = end.saturating_duration_since(Instant::now());
-        match client::join(endpoints, token, request, left).await {
-            Err(refused) if refused.is_conflict() && left > 2 * ASK_AGAIN => {
-                if !told {
-                    warn!(%refused, seconds = left.as_secs(), "join request refused, retrying");
-                    told = true;
-                }
-                tokio::time::sleep(ASK_AGAIN).await;
-            }
-            outcome => return Ok(outcome?),
+    let access = Access::load(settings, &record)?;
+    match access.rejoin(settings, &record).join_again(token).await {
+        Ok(joined) => Ok(joined),
+        Err(error @ Error::OtherCluster { .. }) => Err(error),
+        // No master has the token's authority, although the node's own cluster answers.
+        Err(Error::Client(client::Error::Unreachable { .. }))
+            if access.rejoin(settings, &record).is_accepted().await =>
+        {
+            Err(Error::OtherCluster { dir: settings.dir.clone(), cluster: record.cluster })
+        }
+        Err(error) => {
+            warn!(%error, "failed to join again with the new token, starting with the present certificates");
+            Ok(record)
         }
     }
 }

@@ -32,6 +32,9 @@ struct Request {
     /// Nodes: signing request for the certificate of the agent's own port.
     #[serde(default)]
     serving_csr: String,
+    /// Nodes that join again: the cluster that their folder belongs to.
+    #[serde(default)]
+    cluster: Option<String>,
     /// Masters: the Raft id that it has drawn.
     #[serde(default)]
     id: u64,
@@ -103,6 +106,9 @@ impl Request {
         let authority = &serving.authority;
         let refused = |error: identity::Error| Status::bad_request(error.to_string());
         match role {
+            JoinRole::Node if self.cluster.as_ref().is_some_and(|cluster| cluster != founded_as(&serving.id)) => {
+                Err(Status::new(412, "PreconditionFailed", "the node's folder belongs to another cluster"))
+            }
             JoinRole::Node => {
                 identity::names::check_node_name(&self.name).map_err(refused)?;
                 Ok(json!({
