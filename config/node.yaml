@@ -6,11 +6,13 @@ name: node-1
 # Data folder: certificates, volumes, what the agent must remember.
 dir: /var/lib/barque/node
 
-# API addresses of masters, in any order, any of them down. The list is refreshed from the cluster while the agent runs.
+# API addresses of masters, in any order, any of them down. The list is refreshed from the cluster while the agent runs;
+# these stay on it.
 masters: ["10.0.0.1:6443", "10.0.0.2:6443", "10.0.0.3:6443"]
 
-# A token of `barque token create --role node` (with `--uses N` for N nodes); read at the first start only. Joining gives up
-# after a minute, or what the flag --join-seconds says, and names what it found at each address.
+# A token of `barque token create --role node` (with `--uses N` for N nodes); read at the first start, and when masters no
+# longer accept the node's certificate. The first join gives up after a minute, or what the flag --join-seconds says,
+# and names what it found at each address.
 tokenFile: /etc/barque/token
 
 # Address under which masters and other nodes reach this one, and the agent's port (mutual TLS).

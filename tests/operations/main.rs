@@ -1,6 +1,8 @@
 //! The commands of `docs/operations.md`, one after the other on one cluster: each finds what the others have left.
 
 #[cfg(test)]
+mod agents;
+#[cfg(test)]
 mod backup;
 #[cfg(test)]
 mod backup_disks;
