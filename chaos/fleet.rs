@@ -2,6 +2,7 @@
 
 mod members;
 mod recovery;
+mod snapshots;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -44,6 +44,9 @@ enum What {
         /// Only the faults whose name contains this, such as `rebuilt`
         #[arg(long, default_value = "")]
         only: String,
+        /// Leave out snapshots and clones of disks, which take long
+        #[arg(long)]
+        no_snapshots: bool,
         /// Average pause of each client between two operations; longer ones let several campaigns share a machine
         #[arg(long, default_value_t = campaign::PAUSE_MS, value_parser = clap::value_parser!(u64).range(1..=1_000))]
         pause_ms: u64,
@@ -222,11 +225,12 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
-        What::Campaign { minutes, seed, masters, other, only, pause_ms } => {
+        What::Campaign { minutes, seed, masters, other, only, no_snapshots, pause_ms } => {
             let mut plan = Plan::new(minutes_long(*minutes), drawn(*seed))?;
             (plan.masters, plan.pause) = (usize::from(*masters), Duration::from_millis(*pause_ms));
             plan.other = other.clone().map(Program::barque);
             plan.faults.retain(|fault| fault.to_string().contains(only) && !(other.is_some() && fault.begins_epoch()));
+            plan.faults.retain(|fault| !fault.uses_snapshots() || (other.is_none() && !no_snapshots));
             if plan.faults.is_empty() {
                 return Err(Error::Answer(format!("no fault of this campaign has {only:?} in its name")));
             }

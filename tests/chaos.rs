@@ -20,7 +20,7 @@ fn chaos(arguments: &[&str]) {
 
 #[test]
 fn two_minutes_of_faults_break_nothing() {
-    chaos(&["campaign", "--minutes", "2"]);
+    chaos(&["campaign", "--minutes", "2", "--no-snapshots"]);
 }
 
 #[test]
@@ -116,4 +116,9 @@ fn the_planted_lost_agent_is_found() {
 #[test]
 fn the_planted_stopped_pod_is_found() {
     chaos(&["planted", "stopped-pod"]);
+}
+
+#[test]
+fn the_planted_accepted_clone_is_found() {
+    chaos(&["planted", "accepted-clone"]);
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::recovery::{self, Remains};
 use super::traffic::Traffic;
-use super::{Flaw, backups, promises};
+use super::{Flaw, backups, promises, snapshots};
 use crate::figures::Samples;
 use crate::{Error, Fleet, Trouble};
 
@@ -91,11 +91,19 @@ pub enum Fault {
     Rebuild,
     /// All disks are lost, and a backup is restored.
     Restore,
+    /// The disk of one master goes back to a snapshot.
+    RollBackOne,
+    /// The disks of a majority go back to snapshots, while the others run.
+    RollBackMost,
+    /// The disks of all masters go back to snapshots.
+    RollBackAll,
+    /// A second process is started from a snapshot of a running master.
+    CloneMaster,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 35] = [
         Self::KillLeader,
         Self::LoseLeader,
         Self::LoseFollower,
@@ -127,6 +135,10 @@ impl Fault {
         Self::MoveAll,
         Self::Rebuild,
         Self::Restore,
+        Self::RollBackOne,
+        Self::RollBackMost,
+        Self::RollBackAll,
+        Self::CloneMaster,
     ];
 
     /// Whether masters need clocks of their own.
@@ -142,6 +154,11 @@ impl Fault {
     /// Whether the cluster begins another epoch, from which there is no way back to an earlier release.
     pub fn begins_epoch(self) -> bool {
         matches!(self, Self::Rebuild | Self::Restore)
+    }
+
+    /// Whether it begins with a snapshot of disks. Masters of earlier releases do not notice what follows.
+    pub fn uses_snapshots(self) -> bool {
+        matches!(self, Self::RollBackOne | Self::RollBackMost | Self::RollBackAll | Self::CloneMaster)
     }
 
     /// Whether all masters must run this release.
@@ -184,6 +201,10 @@ impl fmt::Display for Fault {
             Self::MoveAll => "all masters at new addresses",
             Self::Rebuild => "rebuilt from one master",
             Self::Restore => "restored from a backup",
+            Self::RollBackOne => "snapshot: one master rolled back",
+            Self::RollBackMost => "snapshot: most masters rolled back",
+            Self::RollBackAll => "snapshot: all masters rolled back",
+            Self::CloneMaster => "snapshot: running master cloned",
         })
     }
 }
@@ -331,6 +352,10 @@ pub async fn inflict(
         }
         Fault::Rebuild => remains = Some(recovery::save_disk(fleet, any, traffic, flaw).await?),
         Fault::Restore => remains = Some(recovery::save_backup(fleet, any, traffic, flaw).await?),
+        Fault::RollBackOne => snapshots::roll_back_one(fleet, any, traffic, flaw).await?,
+        Fault::RollBackMost => snapshots::roll_back_most(fleet, any, traffic, flaw).await?,
+        Fault::RollBackAll => remains = Some(recovery::save_snapshots(fleet, traffic).await?),
+        Fault::CloneMaster => snapshots::clone_master(fleet, any, flaw).await?,
         Fault::Restart => {
             let some = random.random_range(1..=fleet.len());
             for host in others.into_iter().chain([leader]).take(some) {

@@ -8,6 +8,7 @@ mod planted;
 mod promises;
 mod recovery;
 mod rollout;
+mod snapshots;
 mod subject;
 mod sweep;
 mod traffic;

@@ -53,11 +53,19 @@ pub enum Flaw {
     LostAgent,
     /// A pod that is younger than a restored backup is stopped.
     StoppedPod,
+    /// A master that was rolled back does not get the entries that it has lost.
+    NoCatchUp,
+    /// A majority that was rolled back replaces the log of the master that has kept everything.
+    OutvotedSurvivor,
+    /// No agent reports that all masters were rolled back.
+    SilentRollback,
+    /// A clone takes the place of its original.
+    AcceptedClone,
 }
 
 impl Flaw {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 22] = [
         Self::StaleRead,
         Self::EarlyAcknowledgement,
         Self::TrustedClock,
@@ -76,6 +84,10 @@ impl Flaw {
         Self::ChangedSecret,
         Self::LostAgent,
         Self::StoppedPod,
+        Self::NoCatchUp,
+        Self::OutvotedSurvivor,
+        Self::SilentRollback,
+        Self::AcceptedClone,
     ];
 
     /// As the command line names it.
@@ -99,6 +111,10 @@ impl Flaw {
             Self::ChangedSecret => "changed-secret",
             Self::LostAgent => "lost-agent",
             Self::StoppedPod => "stopped-pod",
+            Self::NoCatchUp => "no-catch-up",
+            Self::OutvotedSurvivor => "outvoted-survivor",
+            Self::SilentRollback => "silent-rollback",
+            Self::AcceptedClone => "accepted-clone",
         }
     }
 
@@ -150,6 +166,10 @@ pub async fn prove(flaw: Flaw, seed: u64) -> Result<bool, Error> {
         Flaw::ChangedSecret => (vec![Fault::Restore], Some("secrets")),
         Flaw::LostAgent => (vec![Fault::Restore], Some("agents")),
         Flaw::StoppedPod => (vec![Fault::Restore], Some("younger pods")),
+        Flaw::NoCatchUp => (vec![Fault::RollBackOne], Some("rollback")),
+        Flaw::OutvotedSurvivor => (vec![Fault::RollBackMost], Some("majority rollback")),
+        Flaw::SilentRollback => (vec![Fault::RollBackAll], Some("went back")),
+        Flaw::AcceptedClone => (vec![Fault::CloneMaster], Some("clones")),
     };
     let verdict = if faults.is_empty() {
         rollout::run(plan.program, if flaw.is_a_flaw() { ROUNDS_MAX } else { 1 }).await?

@@ -1,4 +1,4 @@
-//! Rebuilds and restores in a campaign. What the cluster will go on from is taken under traffic. The traffic then goes on
+//! Rebuilds, restores and rollbacks of all masters. What the cluster will go on from is taken under traffic. The traffic then goes on
 //! and is judged, so that the cluster really goes back; the next epoch has traffic of its own.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use http::Method;
 use super::promises::{self, PATIENCE, QUESTION, ask};
 use super::subject::{CONFIG_MAPS, Items, revision_of};
 use super::traffic::Traffic;
-use super::{Flaw, backups};
+use super::{Flaw, backups, snapshots};
 use crate::check::{self, Verdict};
 use crate::fleet::wait;
 use crate::history::History;
@@ -23,8 +23,16 @@ const BACKUP: &str = "restored.backup";
 /// Writes by which a planted fault leaves the data behind.
 pub const WRITES_BEHIND: usize = 50;
 
-/// What a cluster will go on from, and on which master's machine.
-pub struct Remains {
+/// What a cluster will go on from.
+pub enum Remains {
+    /// The data of one master, with which a new epoch begins.
+    Saved(Saved),
+    /// Snapshots of all disks, and the name of a pod that was started after them.
+    Snapshots(String),
+}
+
+/// The data of one master, and on which master's machine they are.
+pub struct Saved {
     host: usize,
     /// A revision that it has reached.
     revision: u64,
@@ -60,7 +68,7 @@ pub async fn save_disk(
     if !is_short {
         fleet.save_disk(host)?;
     }
-    Ok(Remains { host, revision, source })
+    Ok(Remains::Saved(Saved { host, revision, source }))
 }
 
 /// Has `host` make a backup, and takes it off that machine.
@@ -75,7 +83,12 @@ pub async fn save_backup(fleet: &Fleet, host: usize, traffic: &Traffic, flaw: Op
     if flaw == Some(Flaw::StoppedPod) {
         promises::end_pod(fleet, &younger).await?;
     }
-    Ok(Remains { host, revision: backup.revision, source: Source::Backup(backup.items, younger) })
+    Ok(Remains::Saved(Saved { host, revision: backup.revision, source: Source::Backup(backup.items, younger) }))
+}
+
+/// Takes a snapshot of all disks.
+pub async fn save_snapshots(fleet: &mut Fleet, traffic: &Traffic) -> Result<Remains, Error> {
+    snapshots::snapshot_all(fleet, traffic).await.map(Remains::Snapshots)
 }
 
 /// Ends all masters, and brings the cluster back from the remains. `history` is that of the epoch that ends.
@@ -85,6 +98,14 @@ pub async fn recover(
     history: &History,
     flaw: Option<Flaw>,
 ) -> Result<Verdict, Error> {
+    let remains = match remains {
+        Remains::Saved(saved) => saved,
+        Remains::Snapshots(younger) => {
+            snapshots::roll_back_all(fleet, younger, flaw).await?;
+            ask(&fleet.client(0)?, Method::DELETE, &CONFIG_MAPS.listed()).await?;
+            return Ok(Verdict::Holds);
+        }
+    };
     let host = remains.host;
     (0..fleet.len()).try_for_each(|host| fleet.kill(host))?;
     match remains.source {
@@ -138,7 +159,7 @@ pub async fn recover(
 }
 
 /// No revision is given twice, and watches from before are told to list again.
-async fn revisions_jump(fleet: &Fleet, remains: &Remains, history: &History, now: u64) -> Result<(), Error> {
+async fn revisions_jump(fleet: &Fleet, remains: &Saved, history: &History, now: u64) -> Result<(), Error> {
     let last = history.watches.iter().map(|watching| watching.until).max().unwrap_or(0);
     // A planted fault may have left the state behind: another rule is to find that.
     let first = history.watches.iter().map(|watching| watching.from).min().unwrap_or(0);

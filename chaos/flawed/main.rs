@@ -96,6 +96,10 @@ async fn run(cli: &Cli) -> Result<(), String> {
         | Flaw::StaleBackup
         | Flaw::ChangedSecret
         | Flaw::LostAgent
+        | Flaw::NoCatchUp
+        | Flaw::OutvotedSurvivor
+        | Flaw::SilentRollback
+        | Flaw::AcceptedClone
         | Flaw::StoppedPod => master::Overrides::default(),
         Flaw::EarlyLevel => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::EarlyLevel)), ..Default::default() }

@@ -109,7 +109,7 @@ impl Fleet {
 }
 
 /// Makes the folder `to` a synced copy of `from`.
-fn mirror(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     empty(to)?;
     for entry in fs::read_dir(from)? {
