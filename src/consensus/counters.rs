@@ -2,7 +2,10 @@
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::recent_syncs::RecentSyncs;
 
 /// Upper bounds of the fsync histogram, in microseconds.
 const BOUNDS_US: [u64; 16] = [
@@ -29,6 +32,7 @@ const BOUNDS_US: [u64; 16] = [
 pub struct Counters {
     fsyncs: [AtomicU64; 16],
     fsync_us: AtomicU64,
+    recent_syncs: Mutex<RecentSyncs>,
     /// Entries written to the log.
     pub entries: AtomicU64,
     /// Transactions that this master proposed as the leader.
@@ -61,6 +65,13 @@ impl Counters {
         let bucket = BOUNDS_US.iter().position(|bound| us <= *bound).unwrap_or(BOUNDS_US.len() - 1);
         count(&self.fsyncs[bucket]);
         self.fsync_us.fetch_add(us, Ordering::Relaxed);
+        self.recent_syncs.lock().unwrap_or_else(PoisonError::into_inner).record(Instant::now(), took);
+    }
+
+    /// The 90th percentile of the recent fsyncs, in microseconds; zero with too few.
+    pub fn fsync_recent_us(&self) -> u64 {
+        let p90 = self.recent_syncs.lock().unwrap_or_else(PoisonError::into_inner).p90(Instant::now());
+        u64::try_from(p90.as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Upper bound of the fsync time that a share of all fsyncs stayed below, in microseconds; zero before the first.

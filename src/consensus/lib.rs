@@ -35,6 +35,7 @@ mod options;
 mod proposer;
 mod quorum;
 mod raft_storage;
+mod recent_syncs;
 mod recovery;
 mod removal;
 mod replacement;

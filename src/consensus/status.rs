@@ -87,6 +87,10 @@ pub struct Status {
     pub rolled_back: bool,
     /// Whether there is a leader with a quorum, as far as this master can tell.
     pub quorum: bool,
+    /// Ids of the other members that last reported a nearly full disk.
+    pub members_with_disk_pressure: Vec<u64>,
+    /// The 90th percentile of the recent fsyncs of the log, in microseconds; zero with too few.
+    pub fsync_recent_us: u64,
     /// Upper bound of the median fsync of the log, in microseconds.
     pub fsync_p50_us: u64,
     /// Upper bound of 99 of 100 fsyncs of the log, in microseconds.
@@ -159,6 +163,12 @@ pub fn status(inner: &Inner) -> Status {
         outdated_address: inner.outdated_address.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         rolled_back: false,
         quorum: leader.is_some(),
+        members_with_disk_pressure: membership
+            .nodes()
+            .map(|(id, _)| *id)
+            .filter(|id| inner.peers.has_disk_pressure(*id))
+            .collect(),
+        fsync_recent_us: inner.counters.fsync_recent_us(),
         fsync_p50_us: inner.counters.fsync_quantile_us(0.5),
         fsync_p99_us: inner.counters.fsync_quantile_us(0.99),
     }

@@ -1,6 +1,7 @@
 //! Certificates of trusted authorities: one, or several while one replaces another.
 
 use crate::Error;
+use jiff::Timestamp;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -75,6 +76,14 @@ impl CaBundle {
         newest.is_some() && newest == issuer
     }
 
+    /// The first and the last moment at which the last of the authorities, which is the newest, is valid.
+    ///
+    /// # Errors
+    /// [`Error::Certificate`] as [`from_pem`](Self::from_pem).
+    pub fn newest_validity(&self) -> Result<(Timestamp, Timestamp), Error> {
+        validity_of(self.certificates()?.last().ok_or_else(|| Error::certificate("there is none"))?)
+    }
+
     /// The certificates themselves.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
         parse_chain(&self.pem)
@@ -104,6 +113,14 @@ pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, Err
         return Err(Error::certificate("it holds no PEM section CERTIFICATE"));
     }
     Ok(certificates)
+}
+
+/// The first and the last moment at which a certificate is valid.
+pub(crate) fn validity_of(certificate: &CertificateDer<'_>) -> Result<(Timestamp, Timestamp), Error> {
+    let (_, parsed) =
+        x509_parser::parse_x509_certificate(certificate).map_err(|error| Error::Certificate(error.to_string()))?;
+    let moment = |seconds| Timestamp::from_second(seconds).map_err(Error::certificate);
+    Ok((moment(parsed.validity().not_before.timestamp())?, moment(parsed.validity().not_after.timestamp())?))
 }
 
 /// The identifier of an authority's key.

@@ -1,6 +1,6 @@
 //! Certificates with their private keys, and certificate signing requests for keys that never leave their machine.
 
-use crate::ca_bundle::parse_chain;
+use crate::ca_bundle::{parse_chain, validity_of};
 use crate::cryptography::provider;
 use crate::{Error, files, names};
 use jiff::Timestamp;
@@ -50,6 +50,11 @@ impl Credential {
     /// The private key as PEM (PKCS #8). Secret: never log it.
     pub fn key_pem(&self) -> &str {
         &self.key
+    }
+
+    /// When the certificate becomes valid.
+    pub fn not_before(&self) -> Timestamp {
+        self.not_before
     }
 
     /// When the certificate ceases to be valid.
@@ -229,9 +234,5 @@ fn split_key(pem: &str) -> Option<(&str, &str)> {
 /// The first and the last moment at which the leaf of a chain is valid.
 fn validity(certificate: &str) -> Result<(Timestamp, Timestamp), Error> {
     let chain = parse_chain(certificate)?;
-    let leaf = chain.first().ok_or_else(|| Error::certificate("there is none"))?;
-    let (_, parsed) =
-        x509_parser::parse_x509_certificate(leaf).map_err(|error| Error::Certificate(error.to_string()))?;
-    let moment = |seconds| Timestamp::from_second(seconds).map_err(Error::certificate);
-    Ok((moment(parsed.validity().not_before.timestamp())?, moment(parsed.validity().not_after.timestamp())?))
+    validity_of(chain.first().ok_or_else(|| Error::certificate("there is none"))?)
 }

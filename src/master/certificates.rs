@@ -5,15 +5,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::Stopping;
-use identity::{Authority, ReloadableCert, ReloadableTrust, tls};
+use identity::{Authority, Credential, ReloadableCert, ReloadableTrust, tls};
+use jiff::Timestamp;
 use rustls::ClientConfig;
 use store::Store;
 use tracing::{error, info};
 
 use crate::{Error, Options, Record};
 
-/// Interval between checks of their age; they are valid for a year.
-const CHECK_EVERY: Duration = Duration::from_secs(3_600);
+/// Interval between checks of their dates. They are valid for a year, but a correction of the clock can end that at once.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// The certificates in use, and the TLS configurations that read them.
 #[derive(Clone)]
@@ -111,17 +112,29 @@ impl Certificates {
         }
     }
 
-    /// Issues each certificate again when two thirds of its life are over; new connections use the new one.
+    /// Start and end of the validity of the certificate that expires first.
+    pub fn first_to_expire(&self) -> Option<(Timestamp, Timestamp)> {
+        self.credentials().iter().map(|own| (own.not_before(), own.not_after())).min_by_key(|(_, end)| *end)
+    }
+
+    fn credentials(&self) -> [Credential; 4] {
+        [&self.peer, &self.api, &self.agents, &self.front_proxy].map(|certificate| certificate.credential())
+    }
+
+    /// Whether two thirds of a certificate's life are over, or it was issued while the clock was ahead.
+    fn need_renewal(&self, now: Timestamp) -> bool {
+        self.credentials().iter().any(|own| own.needs_renewal(now) || now < own.not_before())
+    }
+
+    /// Issues the certificates again when they need it; new connections use the new ones.
     pub async fn keep_fresh(self, authority: Arc<Authority>, stopping: Stopping) {
         while stopping.sleep(CHECK_EVERY).await {
-            let now = base::clock::now();
-            let all = [&self.peer, &self.api, &self.agents, &self.front_proxy];
-            if !all.iter().any(|certificate| certificate.needs_renewal(now)) {
+            if !self.need_renewal(base::clock::now()) {
                 continue;
             }
             match self.renew(&authority) {
                 Ok(()) => info!("certificates renewed"),
-                Err(error) => error!(%error, "certificates could not be renewed; next try in an hour"),
+                Err(error) => error!(%error, "failed to renew the certificates, retrying"),
             }
         }
     }
@@ -192,6 +205,9 @@ mod tests {
             removed: false,
         };
         let certificates = Certificates::issue(&authority, &record, &options()).unwrap();
+        let (now, month) = (base::clock::now(), Duration::from_hours(24 * 30));
+        let due = [now - month, now, now + 9 * month].map(|at| certificates.need_renewal(at));
+        assert_eq!(due, [true, false, true], "after the clock was set back, and after two thirds of a year");
         assert!(serves(&authority, &certificates, "10.0.0.1").await);
         assert!(!serves(&authority, &certificates, "10.70.0.1").await);
         let (store, direct) = DirectProposer::start();

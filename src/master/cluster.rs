@@ -20,6 +20,7 @@ use crate::authorities::{self, Authorities};
 use crate::backups::Backups;
 use crate::certificates::Certificates;
 use crate::disk::Disk;
+use crate::health::{self, Monitor};
 use crate::key_replacement::Replacement;
 use crate::{join, level, removal, state_size};
 
@@ -38,22 +39,24 @@ pub struct Serving {
     seal: Arc<Seal>,
     disk: Arc<Disk>,
     backups: Arc<Backups>,
+    monitor: Arc<Monitor>,
     /// Held while the use of a join token is counted.
     pub(crate) joining: tokio::sync::Mutex<()>,
     draining: AtomicBool,
 }
 
 impl Serving {
-    /// Wires the parts together. `home` is the id of the cluster, the disk of the data folder, and the backups.
+    /// Wires the parts together. `home` is the id of the cluster, the disk of the data folder, the backups, and the
+    /// monitor.
     pub fn new(
         consensus: Arc<Consensus>,
         store: Store,
         authorities: Arc<Authorities>,
         observed: Arc<controllers::ControllerStatus>,
         certificates: &Certificates,
-        home: (&str, Arc<Disk>, Arc<Backups>),
+        home: (&str, Arc<Disk>, Arc<Backups>, Arc<Monitor>),
     ) -> Arc<Self> {
-        let (id, disk, backups) = home;
+        let (id, disk, backups, monitor) = home;
         let (agent_client, front_proxy) =
             (Arc::clone(&certificates.agent_client), Arc::clone(&certificates.front_proxy));
         Arc::new(Self {
@@ -72,6 +75,7 @@ impl Serving {
             front_proxy,
             disk,
             backups,
+            monitor,
             joining: tokio::sync::Mutex::default(),
             draining: AtomicBool::new(false),
         })
@@ -133,6 +137,9 @@ impl Cluster for Serving {
                 if let Some(unknown) = conditions::find(&status, "UnknownPods") {
                     shown["unknown_pods"] = unknown["message"].clone();
                 }
+                if let Some(pressure) = conditions::find(&status, "DiskPressure").filter(|it| it["status"] == "True") {
+                    shown["disk_pressure"] = json!(pressure["message"].as_str().unwrap_or_default());
+                }
                 shown
             })
             .collect();
@@ -151,6 +158,8 @@ impl Cluster for Serving {
         shown["size"] = json!({"bytes": state.bytes(), "bytes_max": self.store.bytes_max()});
         let (free, size) = self.disk.seen();
         shown["disk"] = json!({"free": free, "size": size, "holds_state": self.store.has_disk_pressure()});
+        shown["disk"]["compaction"] = json!(self.disk.compaction());
+        shown["health"] = json!(self.monitor.health());
         shown["history"] = json!({"events": events, "bytes": bytes, "compacted": state.compacted().0});
         shown["evictions_held"] = json!(self.observed.evictions_held());
         shown["backups"] = self.backups.status();
@@ -220,6 +229,8 @@ impl Cluster for Serving {
     }
 
     fn extra_metrics(&self) -> String {
-        self.consensus.metrics() + &state_size::metrics(&self.store) + &self.disk.metrics()
+        let facts = serde_json::from_value::<health::Facts>(self.status());
+        let health = facts.map(|facts| health::exposition(&facts, &self.id, base::clock::now())).unwrap_or_default();
+        self.consensus.metrics() + &state_size::metrics(&self.store) + &self.disk.metrics() + &health
     }
 }

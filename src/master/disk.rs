@@ -62,6 +62,11 @@ fn level(free: u64, reserve: u64, before: Level) -> Level {
     }
 }
 
+/// The reserve on a disk of `size` bytes, if the next compaction needs `compaction` bytes. Pure.
+pub fn reserve(size: u64, compaction: u64) -> u64 {
+    (size / RESERVE_PART).min(RESERVE_MAX).max(RESERVE_MIN.saturating_add(compaction)).min(size / 2)
+}
+
 impl Disk {
     /// The disk that holds a folder.
     pub fn of(dir: &Path) -> Arc<Self> {
@@ -77,9 +82,12 @@ impl Disk {
 
     /// The reserve for the log and its compactions.
     pub fn reserve(&self) -> u64 {
-        let size = self.seen().1;
-        let least = RESERVE_MIN + self.compaction.load(Ordering::Relaxed);
-        (size / RESERVE_PART).min(RESERVE_MAX).max(least).min(size / 2)
+        reserve(self.seen().1, self.compaction())
+    }
+
+    /// What the next compaction needs, in bytes.
+    pub fn compaction(&self) -> u64 {
+        self.compaction.load(Ordering::Relaxed)
     }
 
     /// Measures the disk; `false` when that fails.

@@ -11,6 +11,7 @@ mod cluster_identity;
 mod disk;
 mod error;
 mod folder;
+pub mod health;
 mod join;
 mod key_replacement;
 mod level;
@@ -230,13 +231,21 @@ pub async fn run_with(
         Arc::clone(&disk),
         (&record, Arc::clone(&authority)),
     );
+    let monitor = health::Monitor::new(
+        &options.dir,
+        &options.name,
+        options.backups.clone(),
+        store.clone(),
+        Arc::clone(&authority),
+        certificates.clone(),
+    );
     let serving = cluster::Serving::new(
         Arc::clone(&consensus),
         store.clone(),
         Arc::clone(&authorities),
         Arc::clone(&observed),
         &certificates,
-        (&record.cluster, Arc::clone(&disk), Arc::clone(&backups)),
+        (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&monitor)),
     );
 
     // The API server stops after scheduler and controllers: while leadership is transferred, requests in flight still
@@ -275,6 +284,7 @@ pub async fn run_with(
     let comparison = base::task::spawn("network", network::compare(options.network, store.clone(), stopping.clone()));
     let saving = base::task::spawn("backups", backups.keep(record.id, stopping.clone()));
     let losses = base::task::spawn("quorum", quorum::watch(Arc::clone(&consensus), stopping.clone()));
+    let monitoring = base::task::spawn("health", monitor.run(Arc::clone(&consensus), stopping.clone()));
     let state_size = base::task::spawn("state-size", state_size::watch(store.clone(), stopping.clone()));
     let room = base::task::spawn(
         "disk",
@@ -316,6 +326,7 @@ pub async fn run_with(
     comparison.abort_and_join().await;
     losses.abort_and_join().await;
     saving.abort_and_join().await;
+    monitoring.abort_and_join().await;
     state_size.abort_and_join().await;
     room.abort_and_join().await;
     consensus.shutdown().await;

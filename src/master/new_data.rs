@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use state::{State, Stored};
 use storage::{Owner, Storage};
 
+use crate::health::FormerMasters;
 use crate::record::{DATA, NEW_DATA, Record};
 use crate::survivors::Hearsay;
 use crate::{Error, Options, folder, record};
@@ -101,12 +102,15 @@ impl NewData {
             peer: options.peers.advertise.clone(),
             api: format!("https://{}", options.api.advertise),
         };
+        let former = remains.members.values().map(|member| member.api.clone()).collect();
         remains.install(&self.storage, &Owner { cluster: cluster.clone(), id: record.id }, member, seen.revision)?;
         let Self { storage, mut folder, _original, _turn } = self;
         drop(storage);
         folder.kept = true;
         (record.cluster, record.begun, record.replaced, record.removed) = (cluster, true, true, false);
         record::write(&options.dir, record)?;
+        // Only a hint for `barque status`: the recovery is complete without it.
+        let _ = FormerMasters::record(&options.dir, former, base::clock::now());
         record::complete_replacement(&options.dir, record)
     }
 }

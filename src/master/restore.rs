@@ -58,6 +58,8 @@ pub async fn restore(
         let now = base::clock::now();
         let taken = head.made.parse().map_or(now, |made| now.min(made));
         new.take_over(options, (remains, taken), &hearsay, &mut record)?;
+        // Without the marker `barque status` only asks to save the keys again.
+        let _ = crate::health::record_saved_keys(dir, keys);
     }
     Ok(head)
 }

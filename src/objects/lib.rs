@@ -30,6 +30,7 @@ pub mod quantity;
 pub mod re2;
 pub mod references;
 pub mod removed_masters;
+pub mod saved_keys;
 pub mod schedule;
 pub mod sealing;
 pub mod selector;

@@ -1,0 +1,176 @@
+//! A typed view of a master's answer to `/barque/v1/status`. `barque status` derives its findings from it, and the master its
+//! metrics, so both show the same facts.
+//!
+//! Older releases report fewer facts: every field has a default, and is optional where absence has a meaning.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A member that has not answered for this long counts as unreachable; masters ping each other twice a second.
+const CONTACT_MS_MAX: u64 = 2_000;
+
+/// What one master reports about itself and the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct Facts {
+    /// Its Raft id.
+    pub id: u64,
+    /// The id that the cluster was founded with.
+    pub cluster: Option<String>,
+    /// Its Raft term.
+    pub term: u64,
+    /// leader, follower, candidate, learner or stopped.
+    pub role: String,
+    /// Raft id of the leader that it knows.
+    pub leader: Option<u64>,
+    /// Whether it knows a leader with a quorum.
+    pub quorum: bool,
+    /// Index of the last entry that it has applied.
+    pub last_applied: u64,
+    /// The members of the cluster, itself included.
+    pub members: Vec<MemberFacts>,
+    /// Why the log has an old address of this master, while it does.
+    #[serde(rename = "astray")]
+    pub outdated_address: Option<String>,
+    /// The time that nine of ten recent syncs of its log stayed below, in microseconds; 0 with too few syncs.
+    pub fsync_recent_us: u64,
+    /// Raft ids of the other members that last reported a nearly full disk.
+    pub members_with_disk_pressure: Vec<u64>,
+    /// The nodes.
+    pub nodes: Vec<NodeFacts>,
+    /// Whether evictions are paused because most nodes are away.
+    pub evictions_held: bool,
+    /// Whether a replacement of the cluster's keys was begun and not finished.
+    pub replaces_keys: bool,
+    /// Size of the state.
+    pub size: SizeFacts,
+    /// The disk of its data folder.
+    pub disk: DiskFacts,
+    /// Its backups; the first release makes none.
+    pub backups: Option<BackupFacts>,
+    /// Facts that releases before `barque status --check` do not report.
+    pub health: Option<Health>,
+}
+
+/// One member, as the reporting master knows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct MemberFacts {
+    /// Its Raft id.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// `host:port` of its port for other masters.
+    pub peer: String,
+    /// URL of its API.
+    pub api: String,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Log entries that it lacks; only the leader knows.
+    pub lag: Option<u64>,
+    /// Milliseconds since it last answered the reporting master.
+    pub last_contact_ms: Option<u64>,
+    /// The address that it has announced, while the log has another one.
+    pub moved_to: Option<String>,
+}
+
+impl MemberFacts {
+    /// Whether it answers the reporting master, or is that master.
+    pub fn is_connected(&self) -> bool {
+        self.last_contact_ms.is_some_and(|ms| ms < CONTACT_MS_MAX)
+    }
+}
+
+/// One node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct NodeFacts {
+    /// Its name.
+    pub name: String,
+    /// Whether it is Ready.
+    pub ready: bool,
+    /// The message of its condition `UnknownPods`.
+    pub unknown_pods: Option<String>,
+    /// The message of its condition `DiskPressure`, while that is True.
+    pub disk_pressure: Option<String>,
+}
+
+/// Size of the state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct SizeFacts {
+    /// Bytes of all objects.
+    pub bytes: u64,
+    /// Their limit; 0 if it is not reported.
+    pub bytes_max: u64,
+}
+
+/// The disk of a data folder.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct DiskFacts {
+    /// Free bytes.
+    pub free: u64,
+    /// Size in bytes; 0 if it is not reported.
+    pub size: u64,
+    /// What the next compaction needs, in bytes.
+    pub compaction: u64,
+    /// Whether writes that make the state grow are refused because the disks of most masters are nearly full.
+    pub holds_state: bool,
+}
+
+impl DiskFacts {
+    /// The bytes that the master reserves for its log.
+    pub fn reserve(&self) -> u64 {
+        crate::disk::reserve(self.size, self.compaction)
+    }
+}
+
+/// The backups of one master.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct BackupFacts {
+    /// When the newest one was made.
+    pub newest: Option<Timestamp>,
+    /// When one was last copied off the master's disk.
+    pub elsewhere: Option<Timestamp>,
+    /// Why the last backup or its copy failed.
+    pub failure: Option<String>,
+}
+
+/// Facts that the master collects for monitoring only.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// Seconds between its scheduled backups; 0 if there are none.
+    pub backup_interval_seconds: u64,
+    /// Whether its configuration names a place for copies of backups.
+    pub copies_backups: bool,
+    /// Whether the present keys of the cluster were saved to a file.
+    pub keys_saved: bool,
+    /// Validity of the cluster's present certificate authorities, which are created together.
+    pub authority: Option<Validity>,
+    /// Validity of the master's own certificate that expires first.
+    pub certificate: Option<Validity>,
+    /// On the leader: for how many seconds each member has lacked an entry, by Raft id.
+    pub lag_seconds: BTreeMap<u64, u64>,
+    /// API URLs of the masters from before a recent restore or rebuild.
+    pub former_masters: Vec<String>,
+}
+
+/// The period in which a certificate is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Validity {
+    /// Its start.
+    pub not_before: Timestamp,
+    /// Its end.
+    pub not_after: Timestamp,
+}
+
+impl From<(Timestamp, Timestamp)> for Validity {
+    fn from((not_before, not_after): (Timestamp, Timestamp)) -> Self {
+        Self { not_before, not_after }
+    }
+}

@@ -1,0 +1,153 @@
+//! The facts of `barque status` as metrics; `config/alerts.yaml` has the alerting rules for them. Pure.
+
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use identity::Epoch;
+use identity::epoch::founded_as;
+use jiff::Timestamp;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+
+use super::facts::{Facts, Health, MemberFacts, NodeFacts};
+
+type Labels = Vec<(&'static str, String)>;
+
+/// The metric families in the OpenMetrics text format, without its end marker. `cluster` is the id with the epoch.
+pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
+    let mut gauges = Gauges(Registry::with_prefix("barque"));
+    let health = facts.health.clone().unwrap_or_default();
+    let identity =
+        vec![("cluster_id", founded_as(cluster).to_owned()), ("epoch", Epoch::of_cluster(cluster).to_string())];
+    gauges.family("cluster_epoch", "Always 1; the labels name this master's cluster and epoch", [(identity, 1)]);
+    gauges.seconds("clock_seconds", "This master's wall clock, in Unix time", now.as_duration().unsigned_abs());
+    gauges.replication(facts, &health);
+    gauges.certificates(&health);
+    gauges.backups(facts, &health);
+    gauges.one("disk_reserve_bytes", "Disk space that is reserved for the log", facts.disk.reserve());
+    let recent = Duration::from_micros(facts.fsync_recent_us);
+    gauges.seconds("log_fsync_recent_seconds", "90th percentile of the recent syncs of the log", recent);
+    let nodes = |counts: fn(&NodeFacts) -> bool| facts.nodes.iter().filter(|node| counts(node)).count() as u64;
+    gauges.one("nodes_not_ready", "Nodes that are not Ready", nodes(|node| !node.ready));
+    gauges.one("nodes_disk_pressure", "Nodes with disk pressure", nodes(|node| node.disk_pressure.is_some()));
+    let unknown = nodes(|node| node.unknown_pods.is_some());
+    gauges.one("nodes_unknown_pods", "Nodes that run pods which the cluster does not know", unknown);
+    gauges.one("evictions_paused", "Whether evictions are paused because most nodes are away", facts.evictions_held);
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = encode_registry(&mut text, &gauges.0);
+    text
+}
+
+struct Gauges(Registry);
+
+impl Gauges {
+    fn replication(&mut self, facts: &Facts, health: &Health) {
+        let count = |counts: fn(&MemberFacts) -> bool| facts.members.iter().filter(|it| counts(it)).count() as u64;
+        self.one("raft_has_leader", "Whether this master knows a leader with a quorum", facts.quorum);
+        self.one("raft_voters", "Masters with a vote", count(|member| member.voter));
+        let reachable = count(|member| member.voter && member.is_connected());
+        self.one("raft_voters_reachable", "Voters that this master reaches, itself included", reachable);
+        self.one("raft_learners", "Masters without a vote", count(|member| !member.voter));
+        let by_member = |value: &dyn Fn(&MemberFacts) -> Option<u64>| -> Vec<(Labels, u64)> {
+            let labels = |member: &MemberFacts| vec![("member", member.name.clone()), ("id", member.id.to_string())];
+            facts.members.iter().filter_map(|member| Some((labels(member), value(member)?))).collect()
+        };
+        let connected = by_member(&|member| Some(u64::from(member.is_connected())));
+        self.family("raft_member_reachable", "Whether this master reaches a member", connected);
+        self.family("raft_member_lag_entries", "On the leader: entries that a member lacks", by_member(&|it| it.lag));
+        let seconds = by_member(&|it| it.lag.map(|_| health.lag_seconds.get(&it.id).copied().unwrap_or(0)));
+        self.family("raft_member_lag_seconds", "On the leader: for how long a member has lacked an entry", seconds);
+    }
+
+    fn certificates(&mut self, health: &Health) {
+        let (mut starts, mut ends) = (Vec::new(), Vec::new());
+        for (name, validity) in [("authority", health.authority), ("master", health.certificate)] {
+            let Some(validity) = validity else { continue };
+            let labels: Labels = vec![("certificate", name.to_owned())];
+            starts.push((labels.clone(), unix(Some(validity.not_before))));
+            ends.push((labels, unix(Some(validity.not_after))));
+        }
+        self.family("certificate_not_before_seconds", "Start of a certificate's validity, in Unix time", starts);
+        self.family("certificate_not_after_seconds", "End of a certificate's validity, in Unix time", ends);
+    }
+
+    fn backups(&mut self, facts: &Facts, health: &Health) {
+        let backups = facts.backups.clone().unwrap_or_default();
+        let interval = health.backup_interval_seconds;
+        self.one("backup_interval_seconds", "Time between this master's scheduled backups, or 0", interval);
+        self.one("backup_last_seconds", "Unix time of this master's newest backup, or 0", unix(backups.newest));
+        let copied = unix(backups.elsewhere);
+        self.one("backup_last_copy_seconds", "Unix time of the last copy off this master's disk, or 0", copied);
+        self.one("backup_failed", "Whether this master's last backup or its copy failed", backups.failure.is_some());
+        self.one("keys_saved", "Whether the present keys were saved with barque backup keys", health.keys_saved);
+        self.one("keys_replacing", "Whether a replacement of the keys is unfinished", facts.replaces_keys);
+    }
+
+    fn one(&mut self, name: &str, help: &str, value: impl Into<u64>) {
+        self.0.register(name, help, ConstGauge::<u64>::new(value.into()));
+    }
+
+    fn seconds(&mut self, name: &str, help: &str, value: Duration) {
+        self.0.register(name, help, ConstGauge::new(value.as_secs_f64()));
+    }
+
+    fn family(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (Labels, u64)>) {
+        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
+        for (labels, value) in series {
+            family.get_or_create(&labels).set(value);
+        }
+        self.0.register(name, help, family);
+    }
+}
+
+fn unix(time: Option<Timestamp>) -> u64 {
+    time.map_or(0, |time| u64::try_from(time.as_second()).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn facts_become_gauges() {
+        let status = json!({
+            "id": 1, "quorum": true, "fsync_recent_us": 250_000,
+            "members": [
+                {"id": 1, "name": "a", "voter": true, "lag": 0, "last_contact_ms": 0},
+                {"id": 2, "name": "b", "voter": true, "lag": 7, "last_contact_ms": 9_000},
+                {"id": 3, "name": "c", "voter": false, "lag": 0, "last_contact_ms": 10},
+            ],
+            "nodes": [{"name": "n1", "ready": false}, {"name": "n2", "ready": true}],
+            "backups": {"newest": "1970-01-01T00:01:40Z", "elsewhere": null, "failure": "no space"},
+            "health": {
+                "lag_seconds": {"2": 9},
+                "authority": {"not_before": "1970-01-01T00:00:05Z", "not_after": "1970-01-01T00:00:50Z"},
+            },
+        });
+        let text = exposition(&serde_json::from_value(status).unwrap(), "c1.9-x-1", Timestamp::UNIX_EPOCH);
+        for line in [
+            r#"barque_cluster_epoch{cluster_id="c1",epoch="9-x-1"} 1"#,
+            "barque_raft_voters 2",
+            "barque_raft_voters_reachable 1",
+            "barque_raft_learners 1",
+            r#"barque_raft_member_reachable{member="b",id="2"} 0"#,
+            r#"barque_raft_member_lag_entries{member="b",id="2"} 7"#,
+            r#"barque_raft_member_lag_seconds{member="b",id="2"} 9"#,
+            r#"barque_certificate_not_after_seconds{certificate="authority"} 50"#,
+            "barque_log_fsync_recent_seconds 0.25",
+            "barque_backup_last_seconds 100",
+            "barque_backup_last_copy_seconds 0",
+            "barque_backup_failed 1",
+            "barque_keys_saved 0",
+            "barque_nodes_not_ready 1",
+        ] {
+            assert!(text.lines().any(|shown| shown == line), "{line} is missing: {text}");
+        }
+        assert!(!text.contains("# EOF"), "{text}");
+    }
+}

@@ -1,0 +1,14 @@
+//! The facts that `barque status` and monitoring judge a cluster by: their typed view, their collection, and their metrics.
+
+mod facts;
+mod former_masters;
+mod lag;
+mod metrics;
+mod monitor;
+mod saved_keys;
+
+pub use facts::{BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, SizeFacts, Validity};
+pub(crate) use former_masters::FormerMasters;
+pub(crate) use metrics::exposition;
+pub(crate) use monitor::Monitor;
+pub use saved_keys::record_saved_keys;

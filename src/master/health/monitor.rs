@@ -1,0 +1,88 @@
+//! Collects the facts of [`Health`] on a running master.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use base::Stopping;
+use consensus::Consensus;
+use identity::Authority;
+use store::Store;
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::facts::{Health, Validity};
+use super::former_masters::FormerMasters;
+use super::lag::LagTracker;
+use super::saved_keys;
+use crate::backups;
+use crate::certificates::Certificates;
+
+/// Interval between samples of the members' lag, and between checks for saved keys.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The source of a master's [`Health`].
+pub struct Monitor {
+    dir: PathBuf,
+    name: String,
+    backups: backups::Options,
+    store: Store,
+    authority: Arc<Authority>,
+    certificates: Certificates,
+    former_masters: FormerMasters,
+    lag: Mutex<LagTracker>,
+}
+
+impl Monitor {
+    /// The monitor of the master `name`, whose folder is `dir`.
+    pub fn new(
+        dir: &Path,
+        name: &str,
+        backups: backups::Options,
+        store: Store,
+        authority: Arc<Authority>,
+        certificates: Certificates,
+    ) -> Arc<Self> {
+        let (former_masters, lag) = (FormerMasters::load(dir), Mutex::default());
+        let (dir, name) = (dir.to_owned(), name.to_owned());
+        Arc::new(Self { dir, name, backups, store, authority, certificates, former_masters, lag })
+    }
+
+    /// The present facts.
+    pub fn health(&self) -> Health {
+        let are_saved = |keys: String| saved_keys::are_saved(&self.dir, &self.store.current(), &keys);
+        Health {
+            backup_interval_seconds: self.backups.every.as_secs(),
+            copies_backups: !self.backups.elsewhere.is_nowhere(),
+            keys_saved: self.authority.fingerprint().is_ok_and(are_saved),
+            authority: self.authority.serving().and_then(|bundle| bundle.newest_validity()).ok().map(Validity::from),
+            certificate: self.certificates.first_to_expire().map(Validity::from),
+            lag_seconds: self.lag().seconds(Instant::now()),
+            former_masters: self.former_masters.urls(base::clock::now()),
+        }
+    }
+
+    /// Samples the lag of members and replicates the marker of saved keys, until `stopping`.
+    pub async fn run(self: Arc<Self>, consensus: Arc<Consensus>, stopping: Stopping) {
+        let sampling = async {
+            while stopping.sleep(CHECK_EVERY).await {
+                let status = consensus.status();
+                let matched = status.members.iter().filter_map(|member| Some((member.id, member.matched?)));
+                self.lag().observe(status.last_log, matched, Instant::now());
+            }
+        };
+        let replicating = async {
+            while stopping.sleep(CHECK_EVERY).await {
+                let Ok(keys) = self.authority.fingerprint() else { continue };
+                if let Err(error) = saved_keys::replicate(&self.dir, &self.name, &self.store, &keys).await {
+                    debug!(error, "failed to record that the keys were saved, retrying");
+                }
+            }
+        };
+        tokio::join!(sampling, replicating);
+    }
+
+    fn lag(&self) -> MutexGuard<'_, LagTracker> {
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
