@@ -23,7 +23,7 @@ pub enum Command {
     Up(UpArgs),
     /// Stop a local cluster and remove its containers
     Down(DownArgs),
-    /// Show the leader, the masters and the nodes; works without a quorum
+    /// Show the leader, the masters, the nodes, and everything that needs attention; works without a quorum
     Status(StatusArgs),
     /// Run a master, or remove one from the cluster
     Master(MasterArgs),
@@ -147,9 +147,21 @@ pub struct StatusArgs {
     /// Kubeconfig of a cluster elsewhere, instead of --dir [default: that of kubectl, where no local cluster is]
     #[arg(long, conflicts_with = "dir")]
     pub kubeconfig: Option<PathBuf>,
+    /// Exit with 1 if there is a finding of this severity or above [default: warning]
+    #[arg(long, value_enum, value_name = "SEVERITY", num_args = 0..=1, default_missing_value = "warning")]
+    pub check: Option<CheckLevel>,
     /// Form of output
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
+}
+
+/// The lowest severity that fails `barque status --check`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum CheckLevel {
+    /// The cluster works, but survives or recovers from less than it should
+    Warning,
+    /// The cluster does not work, or is about to stop or to lose data
+    Critical,
 }
 
 /// `barque master`.
@@ -525,6 +537,8 @@ mod tests {
             "barque up --masters 3 --nodes 3 --dir x --runtime sim --detach",
             "barque down --dir x --purge",
             "barque status --dir x -o json",
+            "barque status --check -o json",
+            "barque status --check=critical",
             "barque gateway --masters https://a:1,https://b:2",
             "barque kubeconfig --update config",
             "barque master --config f",

@@ -121,6 +121,15 @@ pub enum Error {
     /// Faults in the network of pods, which were shown already.
     #[error("{0}")]
     Network(String),
+    /// Findings of `barque status --check`, by their codes.
+    #[error("the check failed: {0}")]
+    Check(String),
+    /// Too few masters are in contact, with their numbers.
+    #[error(
+        "no quorum: {0}. Bring the missing masters back (`barque status` says how), then run the command again; a request that \
+         was already sent may take effect then"
+    )]
+    NoQuorum(String),
     /// An upgrade that cannot go on.
     #[error("{0}")]
     Upgrade(String),

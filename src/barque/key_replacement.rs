@@ -70,6 +70,7 @@ pub async fn begin(client: &Client) -> Result<Value, Error> {
                 progress.done();
                 return Ok(answer);
             }
+            Err(error @ Error::NoQuorum(_)) => return Err(error),
             // The reason is what is left to do.
             Err(error) if Instant::now() > end => return Err(error),
             Err(error) => progress.news(&error.to_string()),

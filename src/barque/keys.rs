@@ -10,11 +10,9 @@ use tokio::time::Instant;
 
 use crate::cli::{KeysArgs, KeysCommand, Output};
 use crate::progress::Progress;
-use crate::{Error, key_replacement, kubeconfig};
+use crate::{Error, key_replacement, kubeconfig, quorum};
 
 const PATH: &str = "/barque/v1/keys";
-/// How long one question may take: an election may be under way.
-const DEADLINE: Duration = Duration::from_secs(15);
 /// How long sealing everything anew may take; it goes on without this command.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the progress is asked for.
@@ -113,7 +111,7 @@ async fn rotate(client: &Client) -> Result<Key, Error> {
 }
 
 async fn ask(client: &Client, call: Call) -> Result<Keys, Error> {
-    let answer = client.json(call.deadline(DEADLINE)).await?;
+    let answer = quorum::guard(client, client.json(call.deadline(quorum::DEADLINE))).await?;
     serde_json::from_value(answer)
         .map_err(|error| Error::Parse { path: "the cluster's answer".into(), reason: error.to_string() })
 }

@@ -27,6 +27,7 @@ mod notify;
 mod process;
 mod progress;
 mod purge;
+mod quorum;
 mod rebuild;
 mod relocation;
 mod removal;

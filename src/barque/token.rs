@@ -7,17 +7,15 @@ use http::Method;
 use identity::{CaBundle, JoinRole, JoinToken};
 
 use crate::cli::{TokenArgs, TokenCommand};
+use crate::quorum::{self, DEADLINE};
 use crate::{Error, kubeconfig};
-
-/// How long making a token may take: an election may be under way.
-const DEADLINE: Duration = Duration::from_secs(15);
 
 /// Makes a token and prints it.
 pub async fn run(args: TokenArgs) -> Result<(), Error> {
     let TokenCommand::Create(args) = args.command;
     let role: JoinRole = args.role.parse()?;
     let (client, trust) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let token = create(&client, &trust, role, args.hours, args.uses).await?;
+    let token = quorum::guard(&client, create(&client, &trust, role, args.hours, args.uses)).await?;
     println!("{}", token.expose());
     let machines = if args.uses == 1 { "one machine".to_owned() } else { format!("{} machines", args.uses) };
     eprintln!(

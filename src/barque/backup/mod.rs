@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::cli::{BackupArgs, BackupCommand, BackupCreateArgs, BackupVerifyArgs, Output};
 use crate::progress::Progress;
-use crate::{Error, kubeconfig, status};
+use crate::{Error, kubeconfig, quorum, status};
 
 const PATH: &str = "/barque/v1/backups";
 /// How long a master may take to make or to send one.
@@ -49,6 +49,11 @@ pub async fn run(args: BackupArgs) -> Result<(), Error> {
         BackupCommand::Verify(args) => verify(&args),
         BackupCommand::Keys(args) => {
             backups::export_keys(&args.dir, &args.to)?;
+            if let Err(error) = master::health::record_saved_keys(&args.dir, &args.to) {
+                eprintln!(
+                    "barque: failed to record that the keys were saved, so `barque status` still asks for it: {error}"
+                );
+            }
             println!(
                 "The keys of the cluster are in {}. With them and a backup anybody can read every Secret: keep them apart.",
                 args.to.display()
@@ -67,7 +72,8 @@ async fn create(args: BackupCreateArgs) -> Result<(), Error> {
     let mut progress = Progress::new();
     progress.begin("making a backup");
     // Two of them do no harm.
-    let made = client.request(Call::new(Method::POST, PATH).deadline(DEADLINE).repeatable()).await?;
+    let call = Call::new(Method::POST, PATH).deadline(DEADLINE).repeatable();
+    let made = quorum::guard(&client, client.request(call)).await?;
     let name = made.json("the backup")?["name"].as_str().unwrap_or_default().to_owned();
     if let Some(to) = &to {
         progress.begin("fetching it");

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use super::findings;
 use super::report::{Node, Report};
 use crate::cli::{AdministratorOptions, Output};
-use crate::{Error, kubeconfig};
+use crate::{Error, kubeconfig, quorum};
 
 /// How many nodes are asked at a time.
 const PARALLEL: usize = 16;
@@ -18,7 +18,7 @@ const PARALLEL: usize = 16;
 /// Checks the network and shows what was found.
 pub async fn run(args: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let nodes = client.list("/api/v1/nodes").await?;
+    let nodes = quorum::guard(&client, client.list("/api/v1/nodes")).await?;
     let report = Report::new(&ask(&client, nodes["items"].as_array().map_or(&[][..], Vec::as_slice)).await);
     match args.output {
         Output::Json => println!("{}", json!(report)),

@@ -8,7 +8,7 @@ use super::explanation::{Facts, explain};
 use super::findings;
 use super::target::{Target, is_label, similar};
 use crate::cli::{NetWhyArgs, Output};
-use crate::{Error, kubeconfig};
+use crate::{Error, kubeconfig, quorum};
 
 /// Follows the way from a pod to a Service and shows what fails first.
 pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
@@ -20,7 +20,7 @@ pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
         return Err(Error::Usage(format!("{namespace}/{pod} is no pod: write its name, and its namespace with -n")));
     }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let explanation = explain(&gather(&client, namespace, pod, target).await?);
+    let explanation = explain(&quorum::guard(&client, gather(&client, namespace, pod, target)).await?);
     match args.output {
         Output::Json => println!("{}", json!(explanation)),
         Output::Text => print!("{}", explanation.render()),

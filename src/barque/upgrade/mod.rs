@@ -10,13 +10,11 @@ use client::{Address, Call, Client};
 use serde_json::{Value, json};
 
 use crate::cli::{AdministratorOptions, Output, UpgradeArgs, UpgradeCommand};
-use crate::{Error, kubeconfig, leader, status, version};
+use crate::{Error, kubeconfig, leader, quorum, status, version};
 use plan::{Cluster, Master, Node, Release};
 
 /// How long one master may take to name its release.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(1_500);
-/// How long raising the level may take: an election may be under way.
-const FINISH_DEADLINE: Duration = Duration::from_secs(15);
 /// What stands before Barque's version in the version of the API.
 const VERSION_MARK: &str = "+barque.";
 
@@ -45,12 +43,16 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
     }
     match obstacles.len() {
         0 => Ok(()),
-        _ => Err(Error::Upgrade("no master may be restarted now: see above".to_owned())),
+        _ => Err(match status::missing_quorum(status::masters(&client).await) {
+            Some(reason) => Error::Upgrade(format!("no master may be restarted now; no quorum: {reason}")),
+            None => Error::Upgrade("no master may be restarted now: see above".to_owned()),
+        }),
     }
 }
 
 async fn finish(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
+    quorum::require(&client).await?;
     let (cluster, own) = (look(&client).await?, own());
     if cluster.level > own.level {
         return Err(Error::Upgrade(cluster.obstacles(&own).join(" ")));
@@ -66,7 +68,7 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
     let mut answer = if cluster.level == own.level {
         json!({"level": own.level, "before": own.level})
     } else {
-        leader::ask(&client, "/barque/v1/level", &json!({"level": own.level}), FINISH_DEADLINE).await?
+        leader::ask(&client, "/barque/v1/level", &json!({"level": own.level}), quorum::DEADLINE).await?
     };
     answer["downgradeLimits"] = json!(cluster.downgrade_limits);
     let (level, before) = (&answer["level"], &answer["before"]);
@@ -107,9 +109,10 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         });
     }
     masters.sort_by(|one, other| one.name.cmp(&other.name));
-    let quorum = best["quorum"] == true;
+    // With long timers a leader reports a quorum for many seconds after losing it.
+    let quorum = best["quorum"] == true && status::missing_quorum(views.clone()).is_none();
     // Without one nodes cannot be listed, and only the masters matter.
-    let nodes = if quorum { client.list("/api/v1/nodes").await? } else { Value::Null };
+    let nodes = if quorum { quorum::guard(client, client.list("/api/v1/nodes")).await? } else { Value::Null };
     let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice).iter().map(|node| Node {
         name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
         version: barque_version(&node["status"]["nodeInfo"]["kubeletVersion"]).unwrap_or_default(),

@@ -1,0 +1,26 @@
+//! Derives the findings from an observation. Pure.
+//!
+//! A new finding needs its fact in [`master::health::Facts`], a few lines in the file of its subject, a case in `tests.rs`, a row
+//! in `docs/operations.md`, and, if a master knows the fact, a metric and a rule in `config/alerts.yaml`.
+
+mod backups;
+mod certificates;
+mod masters;
+mod nodes;
+mod quorum;
+mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use super::finding::Finding;
+use super::observation::Observation;
+
+/// All findings, the most urgent first.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let subjects = [quorum::find, masters::find, storage::find, certificates::find, backups::find, nodes::find];
+    let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
+    findings.sort_by_key(|finding| Reverse(finding.severity));
+    findings
+}

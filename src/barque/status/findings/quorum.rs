@@ -1,0 +1,68 @@
+//! Findings about the quorum, and about how many failures it tolerates.
+
+use crate::status::finding::Finding;
+use crate::status::finding::Severity::{Critical, Info, Warning};
+use crate::status::observation::Observation;
+
+/// At most one finding: the worst.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    worst(seen).into_iter().collect()
+}
+
+fn worst(seen: &Observation) -> Option<Finding> {
+    let (voters, reachable, needed) = (seen.voters().count(), seen.reachable(), seen.needed());
+    let (start, participating) = (seen.start_command(), seen.participating());
+    let join = "`barque token create --role master`";
+    Some(if seen.answering().next().is_none() {
+        Critical.finding(
+            "no-master-answers",
+            format!("No master answers: the cluster is stopped, or this machine cannot reach it ({}).", seen.reasons()),
+            format!("Check the addresses, and start the masters with {start}."),
+        )
+    } else if voters > 0 && reachable < needed && (seen.lacks_quorum() || !seen.cluster.quorum) {
+        Critical.finding(
+            "no-quorum",
+            format!(
+                "No quorum: {reachable} of {voters} masters answer, {needed} are needed. Nothing can be changed; running \
+                 containers continue."
+            ),
+            format!("Start the missing masters with {start}; if they are lost for good, see `barque master rebuild --help`."),
+        )
+    } else if seen.lacks_quorum() {
+        Critical.finding(
+            "no-quorum",
+            format!("No quorum: {reachable} of {voters} masters answer, but fewer than {needed} reach each other."),
+            "Check the network between their `peers` ports; `journalctl -u barque-master` shows why connections fail.",
+        )
+    } else if voters > 0 && reachable < needed {
+        Warning.finding(
+            "partial-view",
+            format!(
+                "Only {reachable} of {voters} masters can be reached from here. The cluster works; how many failures it \
+                 tolerates is unknown."
+            ),
+            "Run `barque status` on a machine that reaches the API of every master.",
+        )
+    } else if seen.leader().is_none() {
+        Critical.finding(
+            "no-leader",
+            "No leader at the moment: an election is under way.",
+            "If `barque status` still shows this in a minute, see `journalctl -u barque-master` on the masters.",
+        )
+    } else if voters == 1 {
+        let severity = if seen.local.is_some() { Info } else { Warning };
+        severity.finding("single-master", "One master alone tolerates no failure.", format!("Join two more: {join}."))
+    } else if participating <= needed {
+        Warning.finding(
+            "no-fault-tolerance",
+            format!("{participating} of {voters} masters answer: one more failure stops all changes."),
+            if participating < voters {
+                format!("Start the missing masters with {start}, or replace them: {join}.")
+            } else {
+                format!("Join a third master: {join}.")
+            },
+        )
+    } else {
+        return None;
+    })
+}

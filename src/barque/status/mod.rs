@@ -1,0 +1,168 @@
+//! `barque status`: one screen about the cluster, and whether all is well. Works without a quorum.
+//!
+//! `survey` asks the masters, `observation` decodes their answers, `findings` judges them, and `report` is the output.
+
+mod finding;
+mod findings;
+mod observation;
+mod report;
+#[cfg(test)]
+mod samples;
+mod survey;
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use client::{Address, Client, Endpoints, Kubeconfig};
+use identity::{ReloadableCert, tls};
+
+use crate::cli::{CheckLevel, Output, RuntimeChoice, StatusArgs};
+use crate::layout::{self, Layout};
+use crate::location::{self, Origin};
+use crate::{Error, kubeconfig, process};
+use finding::{Finding, Severity};
+use observation::{Local, Observation};
+use report::Report;
+use survey::Survey;
+pub use survey::{View, best, masters};
+
+/// The folder of a local cluster, if none is named.
+const DIR: &str = ".barque";
+/// Interval between updates of the live status.
+const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+
+/// Shows the status once.
+pub async fn run(args: StatusArgs) -> Result<(), Error> {
+    let dir = layout::absolute(&args.dir)?;
+    let places = kubeconfig::places(args.kubeconfig.clone());
+    // If no local cluster is named or found, it is that of kubectl.
+    let nothing_here = args.dir == Path::new(DIR) && Layout::load(&dir)?.is_none();
+    let is_named = args.kubeconfig.is_some() || nothing_here && places.iter().any(|path| path.exists());
+    let report = if is_named {
+        let (client, _) = kubeconfig::administrator(&places)?;
+        Report::new(&observe(survey::survey(&client).await, &places), |_| None)
+    } else {
+        local(&dir).await?
+    };
+    match args.output {
+        Output::Json => {
+            let text = serde_json::to_string_pretty(&report)
+                .map_err(|error| Error::Parse { path: "the status".into(), reason: error.to_string() })?;
+            println!("{text}");
+        }
+        Output::Text => print!("{}", report.render()),
+    }
+    args.check.map_or(Ok(()), |level| check(&report.findings, level))
+}
+
+/// Fails if there are findings of this level or above.
+fn check(findings: &[Finding], level: CheckLevel) -> Result<(), Error> {
+    let least = match level {
+        CheckLevel::Warning => Severity::Warning,
+        CheckLevel::Critical => Severity::Critical,
+    };
+    let mut codes: Vec<&str> = findings.iter().filter(|it| it.severity >= least).map(|it| it.code).collect();
+    codes.dedup();
+    if codes.is_empty() { Ok(()) } else { Err(Error::Check(codes.join(", "))) }
+}
+
+/// How many masters answer, if the views show that the quorum is missing; `None` during an election.
+pub fn missing_quorum(masters: Vec<View>) -> Option<String> {
+    let seen = Observation::new(Survey { masters, others: Vec::new() }, base::clock::now());
+    let (reachable, voters, needed) = (seen.reachable(), seen.voters().count(), seen.needed());
+    seen.lacks_quorum().then(|| {
+        if reachable >= needed {
+            return format!("{reachable} of {voters} masters answer, but fewer than {needed} reach each other");
+        }
+        let verb = if reachable == 1 { "answers" } else { "answer" };
+        format!("{reachable} of {voters} masters {verb}, {needed} are needed ({})", seen.reasons())
+    })
+}
+
+/// Shows the status of a local cluster until a signal comes; elsewhere than on a terminal, only when it changes.
+pub async fn live(dir: &Path) -> Result<(), Error> {
+    let mut signals = base::shutdown::signals()?;
+    let terminal = std::io::stdout().is_terminal();
+    let mut shown = String::new();
+    loop {
+        let text = local(dir).await?.render();
+        if terminal {
+            print!("\x1b[2J\x1b[H{text}\nCtrl-C leaves; the cluster goes on. `barque down` stops it.\n");
+        } else if text != shown {
+            println!("{text}");
+        }
+        shown = text;
+        tokio::select! {
+            _ = signals.next() => return Ok(()),
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+async fn local(dir: &Path) -> Result<Report, Error> {
+    let layout = Layout::load(dir)?.ok_or_else(|| Error::NoCluster(dir.to_owned()))?;
+    if let Origin::Copied(original) = location::origin(dir, &layout)? {
+        return Err(Error::Copy { dir: dir.to_owned(), original });
+    }
+    let client = administrator(dir, &layout)?;
+    let is_member = |name: &str| !master::was_removed(&layout::process_dir(dir, name));
+    let masters = layout
+        .masters
+        .iter()
+        .filter(|master| is_member(&master.name))
+        .map(|master| Ok((Some(master.name.clone()), Address::new("127.0.0.1", master.api)?)))
+        .collect::<Result<_, Error>>()?;
+    let pid = |name: &str| process::running(dir, name).map(|process| process.pid);
+    let mut seen = observe(survey::named(&client, masters).await, &[layout::kubeconfig_path(dir)]);
+    let is_simulated = layout.runtime == RuntimeChoice::Sim;
+    seen.local = Some(Local { is_simulated, has_gateway: pid(layout::GATEWAY).is_some() });
+    let mut report = Report::new(&seen, pid);
+    if report.cluster.is_none() {
+        report.cluster = master::cluster_id(&founder(dir, &layout));
+    }
+    Ok(report)
+}
+
+/// Adds this machine's time and the dates in the kubeconfig to the answers of the masters.
+fn observe(survey: Survey, kubeconfigs: &[PathBuf]) -> Observation {
+    let mut seen = Observation::new(survey, base::clock::now());
+    if let Ok(file) = Kubeconfig::load_merged(kubeconfigs) {
+        seen.client_certificate = file.credential.map(|own| (own.not_before(), own.not_after()).into());
+        seen.trusted_authority = file.trust.newest_validity().ok().map(Into::into);
+    }
+    seen
+}
+
+fn founder(dir: &Path, layout: &Layout) -> PathBuf {
+    let folders = layout.masters.iter().map(|master| layout::process_dir(dir, &master.name));
+    folders.into_iter().find(|folder| folder.join("master.json").exists()).unwrap_or_default()
+}
+
+/// A client as of the folder's kubeconfig. When that is too old, the founder's authority, which lies in the folder too,
+/// is asked.
+fn administrator(dir: &Path, layout: &Layout) -> Result<Client, Error> {
+    match kubeconfig::administrator(&[layout::kubeconfig_path(dir)]) {
+        Err(Error::Dates { .. }) => {
+            let (authority, credential) = master::administrator(&founder(dir, layout))?;
+            let tls = tls::api_client(&authority.serving()?, Some(ReloadableCert::new(credential)?))?;
+            Ok(Client::new(Endpoints::parse(&layout.api_addresses().join(","))?, tls))
+        }
+        outcome => Ok(outcome?.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_fails_from_its_level_on() {
+        let fails = |severity: Severity| {
+            let findings = [severity.finding("code", "", "")];
+            [CheckLevel::Warning, CheckLevel::Critical].map(|level| check(&findings, level).is_err())
+        };
+        let outcomes = [Severity::Info, Severity::Warning, Severity::Critical].map(fails);
+        assert_eq!(outcomes, [[false, false], [true, false], [true, true]]);
+    }
+}

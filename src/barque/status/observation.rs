@@ -1,0 +1,140 @@
+//! All facts that the status is derived from, typed: the views of the masters, and what this machine knows. Pure.
+
+use client::Address;
+use jiff::Timestamp;
+use master::health::{Facts, MemberFacts, Validity};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::survey::{self, Survey};
+
+/// The cluster as it was observed at one moment.
+#[derive(Debug)]
+pub struct Observation {
+    /// This machine's time.
+    pub now: Timestamp,
+    /// The masters.
+    pub masters: Vec<ObservedMaster>,
+    /// The most reliable view ([`survey::best`]); empty if no master answers.
+    pub cluster: Facts,
+    /// Addresses of no master that gave no usable answer, with the reason.
+    pub others: Vec<(Address, String)>,
+    /// Set for a cluster of `barque up`.
+    pub local: Option<Local>,
+    /// Validity of the kubeconfig's client certificate.
+    pub client_certificate: Option<Validity>,
+    /// Validity of the newest authority that the kubeconfig trusts.
+    pub trusted_authority: Option<Validity>,
+}
+
+/// One master.
+#[derive(Debug)]
+pub struct ObservedMaster {
+    /// Its name, or else its address.
+    pub name: String,
+    /// Its API address.
+    pub address: Address,
+    /// Its entry in the most reliable list of members.
+    pub member: Option<MemberFacts>,
+    /// What it reports, or why it is unreachable.
+    pub facts: Result<Facts, String>,
+    /// The seconds by which its clock is ahead of this machine's.
+    pub clock_offset: Option<i64>,
+}
+
+/// Facts of a cluster of `barque up`.
+#[derive(Debug, Clone, Copy)]
+pub struct Local {
+    /// Whether its containers are simulated.
+    pub is_simulated: bool,
+    /// Whether its gateway runs.
+    pub has_gateway: bool,
+}
+
+impl Observation {
+    /// Decodes the views of a survey.
+    pub fn new(survey: Survey, now: Timestamp) -> Self {
+        let decode = |view: &Value| Facts::deserialize(view);
+        let cluster = survey::best(&survey.masters).and_then(|view| decode(view).ok()).unwrap_or_default();
+        let observe = |(name, address, view): survey::View| {
+            let clock_offset = view.as_ref().ok().and_then(|view| view[survey::CLOCK_OFFSET].as_i64());
+            let facts = view.and_then(|view| {
+                decode(&view).map_err(|error| format!("{address}: failed to decode its status: {error}"))
+            });
+            let is_own = |member: &&MemberFacts| match &facts {
+                Ok(facts) => member.id == facts.id,
+                // A dead master and its replacement can have one address.
+                Err(_) => member.api == address.to_string() && name.as_ref().is_none_or(|name| *name == member.name),
+            };
+            let member = cluster.members.iter().find(is_own).cloned();
+            let known = member.as_ref().map(|member| member.name.clone());
+            let name = name.or(known).unwrap_or_else(|| address.authority());
+            ObservedMaster { name, address, member, facts, clock_offset }
+        };
+        let masters = survey.masters.into_iter().map(observe).collect();
+        let others = survey.others;
+        Self { now, masters, cluster, others, local: None, client_certificate: None, trusted_authority: None }
+    }
+
+    /// The masters that answer, with their facts.
+    pub fn answering(&self) -> impl Iterator<Item = (&ObservedMaster, &Facts)> {
+        self.masters.iter().filter_map(|master| Some((master, master.facts.as_ref().ok()?)))
+    }
+
+    /// The members with a vote.
+    pub fn voters(&self) -> impl Iterator<Item = &MemberFacts> {
+        self.cluster.members.iter().filter(|member| member.voter)
+    }
+
+    /// How many voters are a quorum.
+    pub fn needed(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// How many voters answer this machine.
+    pub fn reachable(&self) -> usize {
+        self.voters().filter(|voter| self.answering().any(|(_, facts)| facts.id == voter.id)).count()
+    }
+
+    /// How many voters answer this machine and are not cut off from the leader.
+    pub fn participating(&self) -> usize {
+        let takes_part = |id: u64| self.answering().any(|(master, facts)| facts.id == id && !self.is_cut_off(master));
+        self.voters().filter(|voter| takes_part(voter.id)).count()
+    }
+
+    /// Whether a master answers this machine, but has no contact with a leader that the others have.
+    pub fn is_cut_off(&self, master: &ObservedMaster) -> bool {
+        self.cluster.quorum
+            && master.facts.as_ref().is_ok_and(|facts| !facts.quorum)
+            && master.member.as_ref().is_some_and(|member| !member.is_connected())
+    }
+
+    /// The leader.
+    pub fn leader(&self) -> Option<&MemberFacts> {
+        self.cluster.members.iter().find(|member| Some(member.id) == self.cluster.leader)
+    }
+
+    /// Whether too few voters are in contact to elect or keep a leader. During an election they are in contact, however long it
+    /// takes. With long timers a leader reports a quorum for many seconds after losing it.
+    pub fn lacks_quorum(&self) -> bool {
+        let needed = self.needed();
+        let reaches_majority = |facts: &Facts| {
+            let is_reached = |id: u64| facts.members.iter().any(|member| member.id == id && member.is_connected());
+            self.voters().filter(|voter| is_reached(voter.id)).count() >= needed
+        };
+        let has_majority = self.cluster.quorum && self.reachable() >= needed
+            || self.answering().any(|(_, facts)| reaches_majority(facts));
+        self.voters().count() > 0 && !has_majority
+    }
+
+    /// Why the masters that do not answer are unreachable.
+    pub fn reasons(&self) -> String {
+        let reasons = self.masters.iter().filter_map(|master| master.facts.as_ref().err().map(String::as_str));
+        reasons.collect::<Vec<_>>().join("; ")
+    }
+
+    /// The command that starts a master.
+    pub fn start_command(&self) -> &'static str {
+        if self.local.is_some() { "`barque up`" } else { "`systemctl start barque-master`" }
+    }
+}
