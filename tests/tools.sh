@@ -207,7 +207,10 @@ download_postgres() {
 }
 
 # From Debian 13, whatever runs here: older ones are built without the discovery of Kubernetes.
-download_prometheus() {
+download_prometheus() { unpack_from_debian_13 prometheus; }
+download_promtool() { unpack_from_debian_13 promtool; }
+
+unpack_from_debian_13() { # PACKAGE
   local keys=/usr/share/keyrings/debian-archive-keyring.gpg options
   mkdir -p apt/lists/partial
   echo "deb [signed-by=$keys] http://deb.debian.org/debian trixie main" >apt/sources
@@ -216,8 +219,8 @@ download_prometheus() {
     -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= -o APT::Sandbox::User=root
     -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
   )
-  apt-get "${options[@]}" update -qq && apt-get "${options[@]}" download -qq prometheus &&
-    dpkg-deb -x prometheus_*.deb . && rm -r apt prometheus_*.deb
+  apt-get "${options[@]}" update -qq && apt-get "${options[@]}" download -qq "$1" &&
+    dpkg-deb -x "$1"_*.deb . && rm -r apt "$1"_*.deb
 }
 
 download() { # PACKAGE...
@@ -262,6 +265,7 @@ test_tools() {
   ( fetch_clients ) || lacking "kubectl 1.32 and 1.37 and Helm could not be fetched; tests with them will say so"
   ( fetch_python ) || lacking "the Python client and kopf could not be fetched; tests with them will say so"
   ( fetch_packages prometheus download_prometheus ) || lacking "Prometheus could not be fetched; tests with it will say so"
+  ( fetch_packages promtool download_promtool ) || lacking "promtool could not be fetched; tests with it will say so"
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
 }
 

@@ -33,7 +33,7 @@ lay() { # ROOT PREFIX ZSH
   "$PROGRAM" completion bash >"$base/share/bash-completion/completions/barque"
   "$PROGRAM" completion zsh >"$base/share/zsh/$3/_barque"
   "$PROGRAM" completion fish >"$base/share/fish/vendor_completions.d/barque.fish"
-  install -D -m 644 -t "$base/share/doc/barque/examples" "$HERE"/config/{master,node,audit-policy,web}.yaml
+  install -D -m 644 -t "$base/share/doc/barque/examples" "$HERE"/config/{master,node,audit-policy,alerts,web}.yaml
 }
 
 debian_package() {

@@ -1,0 +1,151 @@
+# Prometheus alerting rules for Barque's masters. They expect one scrape job for each cluster, whose name begins with "barque" and
+# whose targets are all its masters: see "Monitoring" in docs/operations.md.
+#
+# The label `finding` is the code under which `barque status` shows the same problem, with its remedy.
+groups:
+- name: barque-quorum
+  rules:
+  - alert: BarqueNoMasterAnswers
+    expr: max by (job) (up{job=~"barque.*"}) == 0
+    for: 1m
+    labels: {severity: critical, finding: no-master-answers}
+    annotations: {summary: "No master of {{ $labels.job }} can be scraped. Run `barque status`."}
+  - alert: BarqueNoLeader
+    expr: max by (job) (barque_raft_has_leader) == 0
+    for: 1m
+    labels: {severity: critical, finding: no-quorum}
+    annotations: {summary: "{{ $labels.job }} has no leader with a quorum: nothing can be changed. Run `barque status`."}
+  - alert: BarqueNoFaultTolerance
+    expr: barque_raft_voters_reachable <= floor(barque_raft_voters / 2) + 1 and barque_raft_leader == 1
+    for: 5m
+    labels: {severity: warning, finding: no-fault-tolerance}
+    annotations: {summary: "One more failed master stops all changes in {{ $labels.job }}. Run `barque status`."}
+  - alert: BarqueMasterDown
+    expr: up{job=~"barque.*"} == 0
+    for: 5m
+    labels: {severity: warning, finding: master-unreachable}
+    annotations: {summary: "{{ $labels.instance }} cannot be scraped. `barque status` shows why."}
+  - alert: BarqueMasterCutOff
+    expr: barque_raft_member_reachable == 0 and on (job, instance) barque_raft_leader == 1
+    for: 5m
+    labels: {severity: warning, finding: master-cut-off}
+    annotations: {summary: "The leader does not reach master {{ $labels.member }}. Run `barque status`."}
+  - alert: BarqueMasterLags
+    expr: barque_raft_member_lag_seconds > 10 or barque_raft_member_lag_entries > 5000
+    for: 5m
+    labels: {severity: warning, finding: master-lags}
+    annotations: {summary: "Master {{ $labels.member }} is behind the leader. Check its disk and network."}
+  - alert: BarqueLearner
+    expr: max by (job) (barque_raft_learners) > 0
+    for: 15m
+    labels: {severity: warning, finding: learner}
+    annotations: {summary: "A master of {{ $labels.job }} has no vote. Run `barque status`."}
+  - alert: BarqueSplitCluster
+    expr: count by (job) (count by (job, cluster_id, epoch) (barque_cluster_epoch)) > 1
+    for: 1m
+    labels: {severity: critical, finding: split-cluster}
+    annotations: {summary: "The masters of {{ $labels.job }} belong to different clusters or restores. Run `barque status`."}
+
+- name: barque-storage
+  rules:
+  - alert: BarqueDiskFull
+    expr: barque_disk_free_bytes < barque_disk_reserve_bytes
+    for: 1m
+    labels: {severity: critical, finding: disk-full}
+    annotations: {summary: "The disk of {{ $labels.instance }} is full or nearly so. Free space there."}
+  - alert: BarqueDiskFilling
+    expr: barque_disk_free_bytes < 2 * barque_disk_reserve_bytes and barque_disk_free_bytes >= barque_disk_reserve_bytes
+    for: 5m
+    labels: {severity: warning, finding: disk-filling}
+    annotations: {summary: "The disk of {{ $labels.instance }} is filling up. Free space there."}
+  - alert: BarqueSlowSync
+    expr: barque_log_fsync_recent_seconds > 0.1
+    for: 10m
+    labels: {severity: warning, finding: slow-sync}
+    annotations: {summary: "{{ $labels.instance }} syncs its log slowly. Find the load on its disk, or use a faster one."}
+  - alert: BarqueStateSize
+    expr: max by (job) (apiserver_storage_size_bytes / barque_storage_limit_bytes) >= 0.8
+    for: 5m
+    labels: {severity: warning, finding: state-size}
+    annotations: {summary: "{{ $labels.job }} is near its size limit. Delete objects, or raise stateMibMax."}
+
+- name: barque-certificates
+  rules:
+  - alert: BarqueClockOffset
+    expr: abs(barque_clock_seconds - timestamp(barque_clock_seconds)) > 10
+    for: 5m
+    labels: {severity: warning, finding: clock-offset}
+    annotations: {summary: "The clocks of {{ $labels.instance }} and Prometheus differ. Run `timedatectl set-ntp true`."}
+  - alert: BarqueAuthorityInvalid
+    expr: >-
+      barque_certificate_not_before_seconds{certificate="authority"} > time()
+      or barque_certificate_not_after_seconds{certificate="authority"} < time()
+    for: 1m
+    labels: {severity: critical, finding: authority-invalid}
+    annotations: {summary: "The certificate authority of {{ $labels.job }} is not valid now. Run `barque keys replace`."}
+  - alert: BarqueAuthorityExpiring
+    expr: min by (job) (barque_certificate_not_after_seconds{certificate="authority"}) - time() < 180 * 86400
+    for: 5m
+    labels: {severity: warning, finding: authority-expiring}
+    annotations: {summary: "The certificate authority of {{ $labels.job }} expires soon. Run `barque keys replace`."}
+  - alert: BarqueCertificateExpiring
+    expr: barque_certificate_not_after_seconds{certificate="master"} - time() < 30 * 86400
+    for: 5m
+    labels: {severity: warning, finding: certificate-expiring}
+    annotations: {summary: "{{ $labels.instance }} has not renewed its certificates. Check its clock, and restart it."}
+  - alert: BarqueKeysBeingReplaced
+    expr: max by (job) (barque_keys_replacing) == 1
+    for: 1h
+    labels: {severity: warning, finding: keys-being-replaced}
+    annotations: {summary: "The former keys of {{ $labels.job }} are still valid. Run `barque keys replace --finish`."}
+
+- name: barque-backups
+  rules:
+  # The limit is two intervals and ten minutes, or 25 hours if no master schedules backups.
+  - alert: BarqueBackupStale
+    expr: >-
+      time() - max by (job) (barque_backup_last_seconds)
+      > (2 * min by (job) (barque_backup_interval_seconds > 0) + 600 or max by (job) (barque_backup_interval_seconds) + 90000)
+    for: 1h
+    labels: {severity: warning, finding: backup-stale}
+    annotations: {summary: "{{ $labels.job }} has no recent backup. Run `barque backup create`."}
+  - alert: BarqueBackupCopyStale
+    expr: >-
+      time() - max by (job) (barque_backup_last_copy_seconds)
+      > (2 * min by (job) (barque_backup_interval_seconds > 0) + 600 or max by (job) (barque_backup_interval_seconds) + 90000)
+    for: 1h
+    labels: {severity: warning, finding: backup-copy-stale}
+    annotations: {summary: "{{ $labels.job }} has no recent backup outside its masters. Check backups.copyTo and backups.hook."}
+  - alert: BarqueBackupFailed
+    expr: barque_backup_failed == 1
+    for: 5m
+    labels: {severity: warning, finding: backup-failed}
+    annotations: {summary: "The last backup of {{ $labels.instance }} failed. `barque status` shows why."}
+  - alert: BarqueKeysNotSaved
+    expr: max by (job) (barque_keys_saved) == 0
+    for: 1h
+    labels: {severity: warning, finding: keys-not-saved}
+    annotations: {summary: "No backup of {{ $labels.job }} can be restored without its keys. Run `barque backup keys --to FILE`."}
+
+- name: barque-nodes
+  rules:
+  - alert: BarqueEvictionsPaused
+    expr: max by (job) (barque_evictions_paused) == 1
+    for: 1m
+    labels: {severity: critical, finding: evictions-paused}
+    annotations: {summary: "Most nodes of {{ $labels.job }} are unreachable, and no pod is moved. Check the network."}
+  - alert: BarqueNodeNotReady
+    expr: max by (job) (barque_nodes_not_ready) > 0
+    for: 5m
+    labels: {severity: warning, finding: node-not-ready}
+    annotations: {summary: "Nodes of {{ $labels.job }} are not Ready. `barque status` names them."}
+  - alert: BarqueNodeDiskPressure
+    expr: max by (job) (barque_nodes_disk_pressure) > 0
+    for: 5m
+    labels: {severity: warning, finding: node-disk-pressure}
+    annotations: {summary: "Nodes of {{ $labels.job }} have disk pressure. `barque status` names them."}
+  - alert: BarqueUnknownPods
+    expr: max by (job) (barque_nodes_unknown_pods) > 0
+    for: 5m
+    labels: {severity: warning, finding: unknown-pods}
+    annotations: {summary: "Nodes of {{ $labels.job }} run pods that the cluster does not know. Run `barque status`."}
