@@ -61,6 +61,7 @@ async fn backups_come_by_themselves_and_bad_disks_stop_no_write() {
         free.and_then(|free| free.parse::<u64>().ok()).is_some_and(|free| free <= 110 << 20)
     };
     wait(&client, "/metrics", "it has measured its disk", is_noticed).await;
+    testkit::until("the full disk in the status", || shown().contains("[critical: disk-full]"));
     let refused = make_backup(&client).await.unwrap_err().to_string();
     assert!(refused.contains("which the log needs"), "{refused}");
     writes("while-it-is-short");

@@ -1,0 +1,121 @@
+# Unit tests of the alerting rules, for `promtool test rules`. Each series has a sample a minute, from Unix time 0 on.
+rule_files: [../../config/alerts.yaml]
+tests:
+- name: a healthy cluster
+  input_series:
+  - {series: 'up{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_has_leader{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_leader{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_voters{job="barque"}', values: 3x120}
+  - {series: 'barque_raft_voters_reachable{job="barque"}', values: 3x120}
+  - {series: 'barque_raft_member_reachable{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_member_lag_seconds{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_member_lag_entries{job="barque"}', values: 9x120}
+  - {series: 'barque_raft_learners{job="barque"}', values: 0x120}
+  - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
+  - {series: 'barque_disk_free_bytes{job="barque"}', values: 900x120}
+  - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
+  - {series: 'barque_log_fsync_recent_seconds{job="barque"}', values: 0.005x120}
+  - {series: 'apiserver_storage_size_bytes{job="barque"}', values: 10x120}
+  - {series: 'barque_storage_limit_bytes{job="barque"}', values: 100x120}
+  - {series: 'barque_clock_seconds{job="barque"}', values: 0+60x120}
+  - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 0x120}
+  - {series: 'barque_certificate_not_after_seconds{job="barque", certificate="authority"}', values: 259200000x120}
+  - {series: 'barque_certificate_not_after_seconds{job="barque", certificate="master"}', values: 25920000x120}
+  - {series: 'barque_keys_replacing{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_interval_seconds{job="barque"}', values: 600x120}
+  - {series: 'barque_backup_last_seconds{job="barque"}', values: 0+60x120}
+  - {series: 'barque_backup_last_copy_seconds{job="barque"}', values: 0+60x120}
+  - {series: 'barque_backup_failed{job="barque"}', values: 0x120}
+  - {series: 'barque_keys_saved{job="barque"}', values: 1x120}
+  - {series: 'barque_evictions_paused{job="barque"}', values: 0x120}
+  - {series: 'barque_nodes_not_ready{job="barque"}', values: 0x120}
+  - {series: 'barque_nodes_disk_pressure{job="barque"}', values: 0x120}
+  - {series: 'barque_nodes_unknown_pods{job="barque"}', values: 0x120}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 2h
+    exp_samples: []
+- name: a degraded cluster
+  input_series:
+  - {series: 'up{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_has_leader{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_leader{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_voters{job="barque"}', values: 3x120}
+  - {series: 'barque_raft_voters_reachable{job="barque"}', values: 2x120}
+  - {series: 'barque_raft_member_reachable{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_member_lag_seconds{job="barque"}', values: 60x120}
+  - {series: 'barque_raft_member_lag_entries{job="barque"}', values: 9x120}
+  - {series: 'barque_raft_learners{job="barque"}', values: 1x120}
+  - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
+  - {series: 'barque_disk_free_bytes{job="barque"}', values: 150x120}
+  - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
+  - {series: 'barque_log_fsync_recent_seconds{job="barque"}', values: 0.3x120}
+  - {series: 'apiserver_storage_size_bytes{job="barque"}', values: 80x120}
+  - {series: 'barque_storage_limit_bytes{job="barque"}', values: 100x120}
+  - {series: 'barque_clock_seconds{job="barque"}', values: 30+60x120}
+  - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 0x120}
+  - {series: 'barque_certificate_not_after_seconds{job="barque", certificate="authority"}', values: 8640000x120}
+  - {series: 'barque_certificate_not_after_seconds{job="barque", certificate="master"}', values: 864000x120}
+  - {series: 'barque_keys_replacing{job="barque"}', values: 1x120}
+  - {series: 'barque_backup_interval_seconds{job="barque"}', values: 600x120}
+  - {series: 'barque_backup_last_seconds{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_last_copy_seconds{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_failed{job="barque"}', values: 1x120}
+  - {series: 'barque_keys_saved{job="barque"}', values: 0x120}
+  - {series: 'barque_evictions_paused{job="barque"}', values: 0x120}
+  - {series: 'barque_nodes_not_ready{job="barque"}', values: 1x120}
+  - {series: 'barque_nodes_disk_pressure{job="barque"}', values: 1x120}
+  - {series: 'barque_nodes_unknown_pods{job="barque"}', values: 1x120}
+  - {series: 'up{job="barque", instance="b"}', values: 0x120}
+  - {series: 'barque_cluster_epoch{job="barque", epoch="9-a-1"}', values: 1x120}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 2h
+    exp_samples:
+    - {labels: '{alertname="BarqueNoFaultTolerance"}', value: 1}
+    - {labels: '{alertname="BarqueMasterDown"}', value: 1}
+    - {labels: '{alertname="BarqueMasterCutOff"}', value: 1}
+    - {labels: '{alertname="BarqueMasterLags"}', value: 1}
+    - {labels: '{alertname="BarqueLearner"}', value: 1}
+    - {labels: '{alertname="BarqueSplitCluster"}', value: 1}
+    - {labels: '{alertname="BarqueDiskFilling"}', value: 1}
+    - {labels: '{alertname="BarqueSlowSync"}', value: 1}
+    - {labels: '{alertname="BarqueStateSize"}', value: 1}
+    - {labels: '{alertname="BarqueClockOffset"}', value: 1}
+    - {labels: '{alertname="BarqueAuthorityExpiring"}', value: 1}
+    - {labels: '{alertname="BarqueCertificateExpiring"}', value: 1}
+    - {labels: '{alertname="BarqueKeysBeingReplaced"}', value: 1}
+    - {labels: '{alertname="BarqueBackupStale"}', value: 1}
+    - {labels: '{alertname="BarqueBackupCopyStale"}', value: 1}
+    - {labels: '{alertname="BarqueBackupFailed"}', value: 1}
+    - {labels: '{alertname="BarqueKeysNotSaved"}', value: 1}
+    - {labels: '{alertname="BarqueNodeNotReady"}', value: 1}
+    - {labels: '{alertname="BarqueNodeDiskPressure"}', value: 1}
+    - {labels: '{alertname="BarqueUnknownPods"}', value: 1}
+- name: a broken cluster
+  input_series:
+  - {series: 'up{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_has_leader{job="barque"}', values: 0x120}
+  - {series: 'barque_disk_free_bytes{job="barque"}', values: 50x120}
+  - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
+  - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 2592000x120}
+  - {series: 'barque_evictions_paused{job="barque"}', values: 1x120}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 2h
+    exp_samples:
+    - {labels: '{alertname="BarqueNoMasterAnswers"}', value: 1}
+    - {labels: '{alertname="BarqueNoLeader"}', value: 1}
+    - {labels: '{alertname="BarqueDiskFull"}', value: 1}
+    - {labels: '{alertname="BarqueAuthorityInvalid"}', value: 1}
+    - {labels: '{alertname="BarqueEvictionsPaused"}', value: 1}
+    - {labels: '{alertname="BarqueMasterDown"}', value: 1}
+- name: backups by a daily job
+  input_series:
+  - {series: 'barque_backup_interval_seconds{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_last_seconds{job="barque"}', values: 0x120}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 2h
+    exp_samples: []

@@ -1,0 +1,8 @@
+//! `barque status` on clusters with faults, commands without a quorum, and the alerting rules.
+
+#[cfg(test)]
+mod alerts;
+#[path = "../deployed/mod.rs"]
+mod deployed;
+#[cfg(test)]
+mod faults;
