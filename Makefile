@@ -14,6 +14,8 @@ RUFF := $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients)/ruff/bin/ruff
 DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
+# The programs of earlier releases are not part of a checkout. Without them their tests are reported as skipped, not as passed.
+RUNNABLE := $(if $(BARQUE_RELEASED),all(),not (binary(releases) & test(/^a_cluster_of_release_/)))
 
 .PHONY: up down env images test lint check fuzz chaos bench build tools-build tools-up tools-images tools-lint tools-test tools-bench
 
@@ -39,7 +41,8 @@ images: build tools-images
 
 test: tools-build tools-test lint
 	cargo build --locked --workspace --all-targets
-	cargo nextest run --locked --workspace --config-file config/nextest.toml
+	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
+	cargo nextest run --locked --workspace --config-file config/nextest.toml -E '$(RUNNABLE)'
 
 # What is said about the code without running it.
 lint: tools-build tools-lint

@@ -11,6 +11,7 @@ use identity::{ReloadableCert, tls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use testkit::precondition;
 
 use crate::Error;
 use crate::shared::Shared;
@@ -431,43 +432,12 @@ pub fn kubectl_binary() -> PathBuf {
     if let Some(named) = std::env::var_os("KUBECTL") {
         return named.into();
     }
-    let on_path = std::env::var_os("PATH")
-        .and_then(|path| std::env::split_paths(&path).map(|folder| folder.join("kubectl")).find(|file| file.is_file()));
-    on_path.unwrap_or_else(|| clients_folder().join("kubectl-1.37"))
+    precondition::kubectl().unwrap_or_else(|| "kubectl".into())
 }
 
-/// Where `make test` keeps the clients that it fetches.
-pub(crate) fn clients_folder() -> PathBuf {
-    std::env::var_os("BARQUE_CLIENTS")
-        .map(PathBuf::from)
-        .unwrap_or_else(|| PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".cache/barque/clients"))
-}
-
-/// A client that `make test` has fetched, as `kubectl-1.32`; without it the test that wants it does not run, and says so.
-///
-/// # Panics
-/// Without it on CI, where that is a failure.
-pub fn fetched_client(name: &str) -> Option<PathBuf> {
-    let client = clients_folder().join(name);
-    if client.is_file() {
-        return Some(client);
-    }
-    assert!(std::env::var_os("CI").is_none(), "{} is missing: make test fetches it", client.display());
-    eprintln!("NOT RUN: {} is missing; `make test` fetches it", client.display());
-    None
-}
-
-/// Whether a Docker engine answers; without one the test that wants it does not run, and says so.
-///
-/// # Panics
-/// Without one on CI, where that is a failure.
+/// Whether a Docker engine answers.
 pub fn engine_answers() -> bool {
-    let answers = run(Command::new("docker").arg("version")).is_ok();
-    assert!(answers || std::env::var_os("CI").is_none(), "no Docker engine answers: start one (make test does)");
-    if !answers {
-        eprintln!("NOT RUN: no Docker engine answers");
-    }
-    answers
+    run(Command::new("docker").arg("version")).is_ok()
 }
 
 /// Runs a command to its end and returns what it printed on stdout.

@@ -4,8 +4,10 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use testkit::precondition::clients_folder;
+
 use crate::Error;
-use crate::cluster::{clients_folder, run};
+use crate::cluster::run;
 
 /// A static busybox: a shell and the small programs that tests run.
 pub const IMAGE: &str = "barque-test/busybox:2";

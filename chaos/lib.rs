@@ -25,10 +25,11 @@ mod shared;
 pub mod world;
 
 pub use campaign::Flaw;
-pub use cluster::{Cluster, Master, Node, Shape, engine_answers, fetched_client, kubectl_binary, program_beside};
+pub use cluster::{Cluster, Master, Node, Shape, engine_answers, kubectl_binary, program_beside};
 pub use disk::{Disk, Trouble};
 pub use error::Error;
 pub use fleet::Fleet;
 pub use image::{IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, ensure_image, ensure_nginx_image, ensure_postgres_image};
 pub use probe::{Probe, Written};
+pub use testkit::precondition::fetched_client;
 pub use world::World;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use deployed::{BARQUE, Caller, PATIENCE, Place, Running, barque, free_ports, kubectl, until};
+use testkit::require;
 
 /// Size of a small disk, and what lies on it from the start, which is removed to make space: enough for the recovery, and for what was
 /// missed meanwhile.
@@ -24,7 +25,7 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts it over `dir`. `None` where mounting is not allowed, which is a failure on CI.
+    /// Mounts it over `dir`. `None` where mounting is not allowed.
     fn mount(dir: &Path, [mib, ballast_mib]: [usize; 2]) -> Option<Self> {
         std::fs::create_dir_all(dir).expect("a folder");
         // `cat` lives as long as the pipe to it, and the mount as long as `cat`.
@@ -39,8 +40,6 @@ impl SmallDisk {
             std::fs::write(disk.inside("ballast"), vec![0; ballast_mib << 20]).expect("a file");
             return Some(disk);
         }
-        assert!(std::env::var_os("CI").is_none(), "a small disk cannot be mounted: run as root");
-        eprintln!("NOT RUN: a small disk cannot be mounted; run as root");
         None
     }
 
@@ -108,7 +107,7 @@ fn missing(caller: &Caller, names: &[String]) -> Vec<String> {
 fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
-    let Some(disk) = SmallDisk::mount(&place.dir.join("data"), MODEST) else { return };
+    require!(let Some(disk) = SmallDisk::mount(&place.dir.join("data"), MODEST), "root");
     let mut running = disk.start(&place);
     place.ready(&mut running);
     let caller = place.caller();
@@ -182,7 +181,7 @@ fn an_agent_goes_on_while_its_disk_is_full() {
     place.kubeconfig(&kubeconfig, &[&place.api]);
     let token = barque(&["token", "create", "--role", "node", "--kubeconfig", kubeconfig.to_str().unwrap()]);
     let dir = here.join("node");
-    let Some(disk) = SmallDisk::mount(&dir, SMALL) else { return };
+    require!(let Some(disk) = SmallDisk::mount(&dir, SMALL), "root");
     let (log, config) = (here.join("node.log"), here.join("node.json"));
     let [port] = free_ports();
     std::fs::write(&config, format!("{{\"port\": {port}}}")).unwrap();
@@ -243,7 +242,7 @@ fn one_full_disk_of_three_stops_one_master_of_three() {
     let second = Place::make(here, "second", "127.0.0.1", Some((&first.api, &token("second"))));
     let mut second_running = second.start_ready();
     let small = Place::make(here, "small", "127.0.0.1", Some((&first.api, &token("small"))));
-    let Some(disk) = SmallDisk::mount(&small.dir.join("data"), SMALL) else { return };
+    require!(let Some(disk) = SmallDisk::mount(&small.dir.join("data"), SMALL), "root");
     let mut running = disk.start(&small);
     small.ready(&mut running);
     let caller = first.caller();

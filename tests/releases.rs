@@ -94,12 +94,9 @@ fn the_folder_of_release_8ca99da_opens_whole() {
     chain(&cluster);
 }
 
-/// The program of an earlier release; without it the test does not run, and says so.
+/// The program of an earlier release; `None` without `BARQUE_RELEASED`.
 fn program(release: &str, folder: &Path) -> Option<PathBuf> {
-    let Some(released) = std::env::var_os("BARQUE_RELEASED") else {
-        eprintln!("NOT RUN: BARQUE_RELEASED names no folder with the programs of earlier releases");
-        return None;
-    };
+    let released = std::env::var_os("BARQUE_RELEASED")?;
     let packed = Path::new(&released).join(release).join("barque.xz");
     let program = folder.join("barque");
     let file = std::fs::File::create(&program).expect("a file");
@@ -209,7 +206,7 @@ fn follower(cluster: &Cluster) -> Master {
 #[test]
 fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(old) = program("8ca99da", folder.path()) else { return };
+    testkit::require!(let Some(old) = program("8ca99da", folder.path()), "BARQUE_RELEASED");
     let cluster = Cluster::start(&old, SHAPE).expect("a cluster of that release");
     write(&cluster, "old");
     let load = Load::start(&cluster);

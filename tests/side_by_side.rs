@@ -239,13 +239,8 @@ fn a_name_is_one_machines_until_it_falls_silent() {
 
 #[test]
 fn a_cloned_disk_is_no_second_node() {
+    testkit::require!(testkit::precondition::is_root(), "root");
     let site = Site::start();
-    let mounts = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success());
-    assert!(mounts || std::env::var_os("CI").is_none(), "another machine cannot be played: run as root");
-    if !mounts {
-        eprintln!("NOT RUN: another machine cannot be played; run as root");
-        return;
-    }
     let token = site.token();
     let mut first = site.node("first", "127.0.0.73", &token, "60", Some("boot-a"));
     site.ready("127.0.0.73");

@@ -11,6 +11,7 @@ use chaos::serving::{Promise, Report, Round, Serving};
 use chaos::{Cluster, Error, Shape};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use testkit::require;
 
 /// How long anything may take on a slow, loaded machine before it counts as not happening.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -127,9 +128,7 @@ fn containers(cluster_id: &str) -> Result<Vec<String>, Error> {
 
 #[test]
 fn nginx_serves_while_the_leader_and_a_node_die() {
-    if !chaos::engine_answers() {
-        return;
-    }
+    require!(chaos::engine_answers(), "a Docker engine");
     chaos::ensure_image().expect("the neighbour's image");
     chaos::ensure_nginx_image().expect("the image with nginx");
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };

@@ -6,6 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use testkit::precondition::clients_folder;
+
 use super::inside;
 use super::machines::{MACHINES, Machines, Role};
 use super::pod::{DEADLINE, content};
@@ -13,7 +15,7 @@ use super::site::{CALM, Doors, NAMESPACE, POD_PORT, Site, visit};
 use super::steady::{Log, Steady, Tally, Visit, Way};
 use super::summary::{Allowed, Summary};
 use crate::Error;
-use crate::cluster::{clients_folder, run};
+use crate::cluster::run;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/chart");
 /// Requests a second for the front's own page, by all doors; and for a page that goes through all parts.

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use testkit::require;
+
 use super::{Harbour, Program, Way, beside, json};
 
 /// Runs Helm on both ways at the same time; both must succeed. Returns what they printed.
@@ -27,9 +29,7 @@ fn has(said: &[String; 2], fragments: &[&str]) {
 
 #[test]
 fn helm_manages_a_chart_through_the_leaders_death() {
-    if chaos::fetched_client("helm-of-1.37").is_none() {
-        return;
-    }
+    require!(chaos::fetched_client("helm-of-1.37").is_some(), "helm, which `make test` fetches");
     let harbour = Harbour::open();
     let greeting = |way: &Way, expected: &str| {
         harbour.shows(way, "get configmap harbour -o jsonpath={.data.greeting}", expected);

@@ -3,12 +3,13 @@
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use testkit::require;
 
 use super::{Harbour, Program, Way, beside};
 
 #[test]
 fn a_kopf_operator_works_through_the_leaders_death() {
-    let Some(python) = chaos::fetched_client("python/bin/python") else { return };
+    require!(let Some(python) = chaos::fetched_client("python/bin/python"), "python, which `make test` fetches");
     let harbour = Harbour::open();
     harbour.define_ships();
     let sail = |way: &Way, voyage: &str| {

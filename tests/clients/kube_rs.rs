@@ -3,12 +3,13 @@
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use testkit::require;
 
 use super::Harbour;
 
 #[test]
 fn a_kube_rs_controller_works_through_the_leaders_death() {
-    let Some(controller) = chaos::fetched_client("ship-controller") else { return };
+    require!(let Some(controller) = chaos::fetched_client("ship-controller"), "ship-controller, which `make test` fetches");
     let harbour = Harbour::open();
     harbour.define_ships();
     let mut controllers = harbour

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use testkit::require;
 
 use super::{Harbour, Program, Way};
 
@@ -72,7 +73,7 @@ impl Hand<'_> {
 fn kubectl_works_through_the_leaders_death() {
     let clients = [("old", "kubectl-1.32"), ("new", "kubectl-1.37")];
     let found = clients.map(|(name, client)| Some((name, chaos::fetched_client(client)?)));
-    let [Some(old), Some(new)] = found else { return };
+    require!(let [Some(old), Some(new)] = found, "kubectl 1.32 and 1.37, which `make test` fetches");
     let harbour = Harbour::open();
     let hands = harbour.ways.each_ref().map(|way| {
         [&old, &new].map(|client| Hand { harbour: &harbour, way, name: client.0, kubectl: client.1.clone() })

@@ -2,11 +2,13 @@
 
 use std::process::Command;
 
+use testkit::require;
+
 use super::{Harbour, beside};
 
 #[test]
 fn the_python_client_works_through_the_leaders_death() {
-    let Some(python) = chaos::fetched_client("python/bin/python") else { return };
+    require!(let Some(python) = chaos::fetched_client("python/bin/python"), "python, which `make test` fetches");
     let harbour = Harbour::open();
     let mut programs = harbour
         .ways

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use chaos::{Cluster, Error, IMAGE};
 use serde_json::json;
+use testkit::require;
 
 use super::{PATIENCE, apply, cluster, ok, pod, text, until, wait};
 
@@ -66,7 +67,7 @@ fn files_and_connections_pass(cluster: &Cluster, context: &str, websockets: &str
 
 #[test]
 fn files_ports_and_a_programs_own_terminal_pass_through() {
-    let Some(mut cluster) = cluster() else { return };
+    require!(let Some(mut cluster) = cluster(), "a Docker engine");
     // `kubectl cp` runs tar, which this image has under its other name only.
     let script = "busybox ln -s busybox /bin/tar; echo served > /tmp/page; exec httpd -f -p 8080 -h /tmp";
     apply(&cluster, &pod("served", &["sh", "-c", script]));
@@ -85,7 +86,7 @@ fn files_ports_and_a_programs_own_terminal_pass_through() {
     let masters = cluster.masters().expect("the masters");
     let follower = masters.into_iter().find(|master| master.role != "leader").expect("a follower").name;
     for client in ["kubectl-1.32", "kubectl-1.37"] {
-        let Some(client) = chaos::fetched_client(client) else { continue };
+        require!(let Some(client) = chaos::fetched_client(client), "{client}, which `make test` fetches");
         cluster = cluster.with_kubectl(client);
         for context in ["barque", follower.as_str()] {
             for websockets in ["true", "false"] {
@@ -103,7 +104,7 @@ fn files_ports_and_a_programs_own_terminal_pass_through() {
 
 #[test]
 fn a_pod_that_runs_is_debugged_and_resized() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let mut served = pod("served", &["sleep", "1000001"]);
     served["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "100m", "memory": "32Mi"}});
     apply(&cluster, &served);
@@ -140,7 +141,7 @@ fn a_pod_that_runs_is_debugged_and_resized() {
 
 #[test]
 fn a_terminal_and_a_followed_log_pass_through_the_gateway() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &pod("steady", &["sleep", "1000000"]));
     // Each line waits to be asked for: whoever reads it before the end was following.
     let script = "echo one; until [ -e /tmp/two ]; do sleep 0.1; done; echo two; \

@@ -15,10 +15,11 @@ use std::time::Duration;
 
 use chaos::{Cluster, Error, IMAGE, Shape};
 use serde_json::{Value, json};
+use testkit::require;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A cluster on Docker; `None` where no engine answers, which is a failure on CI.
+/// A cluster on Docker; `None` where no engine answers.
 fn cluster() -> Option<Cluster> {
     if !chaos::engine_answers() {
         return None;
@@ -129,7 +130,7 @@ fn containers(cluster_id: &str) -> Vec<String> {
 
 #[test]
 fn pods_are_real_containers() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let id = cluster.id().unwrap();
 
     // Logs, exit codes and phases.
@@ -231,7 +232,7 @@ fn pods_are_real_containers() {
 
 #[test]
 fn the_leader_may_die_and_nothing_is_lost() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
     let fingerprint = || {
@@ -269,7 +270,7 @@ fn the_leader_may_die_and_nothing_is_lost() {
 
 #[test]
 fn a_dead_node_is_replaced_and_taken_back() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
     let nodes = cluster.nodes().unwrap();
@@ -299,7 +300,7 @@ fn a_dead_node_is_replaced_and_taken_back() {
 
 #[test]
 fn an_agent_that_restarts_and_masters_that_vanish_leave_containers_alone() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &deployment(3));
     rolled_out(&cluster);
     let id = cluster.id().unwrap();
@@ -321,7 +322,7 @@ fn an_agent_that_restarts_and_masters_that_vanish_leave_containers_alone() {
 /// One engine has one set of ports: nodes that share it bind theirs each on its own address.
 #[test]
 fn nodes_of_one_engine_have_host_ports_of_their_own() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let [port] = base::ports::for_process().expect("a free port");
     let mut ports = deployment(3);
     let container = &mut ports["spec"]["template"]["spec"]["containers"][0];
@@ -359,7 +360,7 @@ fn nodes_of_one_engine_have_host_ports_of_their_own() {
 
 #[test]
 fn down_removes_every_container() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &deployment(3));
     rolled_out(&cluster);
     let id = cluster.id().unwrap();

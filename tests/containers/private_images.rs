@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use chaos::registry::Repository;
 use chaos::{Cluster, IMAGE};
 use serde_json::{Value, json};
+use testkit::require;
 
 use super::{apply, cluster, ok, until, wait};
 
@@ -86,7 +87,7 @@ fn told(cluster: &Cluster, pod: &str, words: &[&str]) {
 
 #[test]
 fn a_private_image_needs_its_secret() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let registry = Registry::start();
     let running = |pod: &str| until(&cluster, pod, "{.status.phase}", "Running");
 

@@ -7,6 +7,7 @@ mod writers;
 
 use chaos::{Cluster, IMAGE};
 use serde_json::{Value, json};
+use testkit::require;
 
 use super::{apply, cluster, ok, until, wait};
 
@@ -49,7 +50,7 @@ fn told(cluster: &Cluster, kind: &str, name: &str, words: &str) {
 
 #[test]
 fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     until(&cluster, "db-0", "{.status.phase}", "Running");
     starts(&cluster, 1);
@@ -91,9 +92,7 @@ fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
 
 #[test]
 fn committed_rows_survive() {
-    if !chaos::engine_answers() {
-        return;
-    }
+    require!(chaos::engine_answers(), "a Docker engine");
     let program = chaos::program_beside("chaos").unwrap_or_else(|error| panic!("{error}"));
     let output = std::process::Command::new(program).args(["database", "--runs", "1"]).output().expect("it starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -102,7 +101,7 @@ fn committed_rows_survive() {
 
 #[test]
 fn a_claim_that_cannot_be_had_says_why() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let using = |name: &str| {
         let main = json!({"name": "main", "image": IMAGE, "command": ["sleep", "1000"]});
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [main],

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use chaos::{Cluster, Error, Master, Node, Shape};
 use nix::sys::signal::Signal;
+use testkit::require;
 
 use super::pod::{DEADLINE, page};
 use super::{Api, PATIENCE, Site, cluster};
@@ -90,7 +91,7 @@ fn signal_all(cluster: &Cluster, masters: &[Master], signal: Signal) {
 
 #[test]
 fn pods_do_without_masters_and_open_connections_without_agents() {
-    let Some(site) = Site::own() else { return };
+    require!(let Some(site) = Site::own(), "root and a Docker engine");
     let cluster = &site.cluster;
     let traffic = Traffic::start(&site);
     traffic.flows_by_name("with everybody there");
@@ -152,7 +153,7 @@ fn kill(cluster: &Cluster, agents: &[Node]) {
 
 #[test]
 fn other_nodes_answer_for_an_agent_that_is_away() {
-    let Some(site) = Site::own() else { return };
+    require!(let Some(site) = Site::own(), "root and a Docker engine");
     let (cluster, agents) = (&site.cluster, site.cluster.nodes().expect("a status"));
     let [away, others @ ..] = &agents[..] else { panic!("{agents:?}") };
     let pod = site.web.iter().find(|pod| pod.node == away.name).expect("one on each node");
@@ -206,7 +207,7 @@ fn remains(cluster: &str, nodes: u8) -> Vec<String> {
 fn nothing_of_the_network_is_left_on_the_machine_after_down() {
     const NODES: u8 = 2;
     let shape = Shape { masters: 1, nodes: NODES, runtime: "docker" };
-    let Some(cluster) = cluster(shape, Cluster::start) else { return };
+    require!(let Some(cluster) = cluster(shape, Cluster::start), "root and a Docker engine");
     let id = cluster.id().expect("an id");
     let there = cluster.wait("namespace, link and table of each node", PATIENCE, || {
         let found = remains(&id, NODES);

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use chaos::Error;
 use serde_json::{Value, json};
+use testkit::require;
 
 use super::pod::page;
 use super::{Api, BARQUE, Site, service};
@@ -28,7 +29,7 @@ fn port(value: &Value) -> u16 {
 
 #[test]
 fn load_balancers_hear_which_nodes_have_endpoints() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [with, others @ ..] = &site.web[..] else { panic!("{:?}", site.web) };
     site.kubectl(&format!("label pod {} weighed=yes", with.name));
     site.apply(&service(
@@ -54,7 +55,7 @@ fn load_balancers_hear_which_nodes_have_endpoints() {
 
 #[test]
 fn a_node_port_that_a_program_has_is_reported() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let node = &site.web[0].node;
     let address = site.address(node);
     // Other Services may have a port that is free on the machine.

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use testkit::require;
+
 use super::{BARQUE, is_possible};
 
 #[test]
 fn planted_faults_of_the_network_are_found() {
-    if is_possible() {
-        assert!(chaos::network::planted(Path::new(BARQUE), None).expect("a cluster"));
-    }
+    require!(is_possible(), "root and a Docker engine");
+    assert!(chaos::network::planted(Path::new(BARQUE), None).expect("a cluster"));
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use chaos::Error;
 use serde_json::{Value, json};
+use testkit::require;
 
 use super::deaths::id_on_machine;
 use super::pod::{DEADLINE, LOST, Pod, inside, page, visit};
@@ -254,7 +255,7 @@ impl Drop for Machines {
 
 #[test]
 fn pods_services_and_names_join_three_machines() {
-    let Some(machines) = Machines::start() else { return };
+    require!(let Some(machines) = Machines::start(), "root and a Docker engine");
     let web = machines.service("web", 80);
     for pod in &machines.web {
         machines.eventually(&format!("a name from {}", pod.node), || pod.asks("web"));
@@ -293,7 +294,7 @@ fn pods_services_and_names_join_three_machines() {
 
 #[test]
 fn a_service_with_both_families_is_reached_by_both_from_every_machine() {
-    let Some(machines) = Machines::start() else { return };
+    require!(let Some(machines) = Machines::start(), "root and a Docker engine");
     let ports = json!([{"port": 80, "targetPort": 8080}]);
     let spec =
         json!({"type": "NodePort", "ipFamilyPolicy": "RequireDualStack", "selector": {"app": "web"}, "ports": ports});
@@ -339,7 +340,7 @@ fn a_service_with_both_families_is_reached_by_both_from_every_machine() {
 
 #[test]
 fn a_node_is_reached_by_its_external_address() {
-    let Some(machines) = Machines::start() else { return };
+    require!(let Some(machines) = Machines::start(), "root and a Docker engine");
     machines.apply(&service(
         "entrance",
         json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8080}]}),
@@ -374,7 +375,7 @@ fn a_node_is_reached_by_its_external_address() {
 
 #[test]
 fn a_dead_machine_is_avoided_and_its_connections_end() {
-    let Some(mut machines) = Machines::start() else { return };
+    require!(let Some(mut machines) = Machines::start(), "root and a Docker engine");
     let web = machines.service("web", 80);
     for pod in &machines.web {
         machines.eventually(&format!("an answer for {}", pod.node), || pod.visits(web));

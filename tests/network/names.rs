@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use chaos::{Error, IMAGE};
 use serde_json::json;
+use testkit::require;
 
 use super::{Api, NAMESPACE, Site, servers, service};
 
 #[test]
 fn a_headless_service_names_its_ready_pods() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     // It belongs to the Service, runs, and never becomes ready.
     site.apply(&json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "unready", "namespace": NAMESPACE, "labels": {"site": "web"}},
@@ -30,7 +31,7 @@ fn a_headless_service_names_its_ready_pods() {
 
 #[test]
 fn pods_of_a_stateful_set_find_each_other_by_host_name() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     site.apply(&service("db", json!({"clusterIP": "None", "selector": {"app": "db"}, "ports": [{"port": 8080}]})));
     site.apply(&servers("StatefulSet", "db", json!({"replicas": 2, "serviceName": "db"})));
     site.kubectl("rollout status statefulset/db --timeout=60s");
@@ -45,7 +46,7 @@ fn pods_of_a_stateful_set_find_each_other_by_host_name() {
 
 #[test]
 fn an_external_name_leads_to_its_target() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for pod in &site.web {
         site.eventually(&format!("an answer for {}", pod.node), || pod.asks("alias"));
     }
@@ -53,7 +54,7 @@ fn an_external_name_leads_to_its_target() {
 
 #[test]
 fn the_api_answers_pods_without_configuration() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for pod in &site.web {
         site.eventually(&format!("the API from {}", pod.node), || pod.asks_api(None));
         let address = pod.says("echo $KUBERNETES_SERVICE_HOST").expect("it has an environment");

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 
 use chaos::{Error, IMAGE};
 use serde_json::json;
+use testkit::require;
 
 use super::pod::{DEADLINE, LOST, Pod, visit};
 use super::{Api, NAMESPACE, SERVER, Site, service};
@@ -15,7 +16,7 @@ const MANY: usize = 60;
 
 #[test]
 fn a_service_is_reached_from_every_node_by_name_address_and_environment() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let address = site.service("web", 80).to_string();
     let hosts =
         ["web", "web.net", "web.net.svc.cluster.local", "$WEB_SERVICE_HOST:$WEB_SERVICE_PORT", address.as_str()];
@@ -30,7 +31,7 @@ fn a_service_is_reached_from_every_node_by_name_address_and_environment() {
 
 #[test]
 fn connections_go_to_all_endpoints_also_to_the_client_itself() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let web = site.service("web", 80);
     let all: BTreeSet<String> = site.web.iter().map(|pod| pod.name.clone()).collect();
     for pod in &site.web {
@@ -45,7 +46,7 @@ fn connections_go_to_all_endpoints_also_to_the_client_itself() {
 
 #[test]
 fn session_affinity_keeps_a_clients_endpoint() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let sticky = site.service("sticky", 80);
     for pod in &site.web {
         let first = site.eventually("an answer", || pod.visits(sticky)).server;
@@ -74,7 +75,7 @@ fn refuses(pod: &Pod, address: SocketAddr) -> Result<Option<()>, Error> {
 
 #[test]
 fn a_service_without_endpoints_and_a_port_that_a_service_lacks_refuse() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for address in [site.service("empty", 80), site.service("web", 81)] {
         for pod in &site.web {
             site.eventually(&format!("{address} refuses {}", pod.node), || refuses(pod, address));
@@ -84,7 +85,7 @@ fn a_service_without_endpoints_and_a_port_that_a_service_lacks_refuse() {
 
 #[test]
 fn the_address_of_a_deleted_service_leads_nowhere() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     site.apply(&service("brief", json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]})));
     let (brief, pod) = (site.service("brief", 80), &site.web[0]);
     site.eventually("an answer", || pod.visits(brief));
@@ -97,7 +98,7 @@ fn the_address_of_a_deleted_service_leads_nowhere() {
 
 #[test]
 fn udp_and_tcp_share_a_port_and_datagrams_follow_the_endpoint() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [first, second, client] = &site.web[..] else { panic!("{:?}", site.web) };
     let chosen = site.service("chosen", 80);
     // One socket, one connection in the kernel's eyes, whoever answers.
@@ -131,7 +132,7 @@ fn udp_and_tcp_share_a_port_and_datagrams_follow_the_endpoint() {
 
 #[test]
 fn the_machine_reaches_node_ports_host_ports_and_cluster_ips() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let port =
         site.get("service web")["spec"]["ports"][0]["nodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
     let port = port.expect("a node port");

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use testkit::require;
 
 use super::pod::{page, visit};
 use super::{Api, NAMESPACE, Site, servers, service};
@@ -31,7 +32,7 @@ fn load(server: SocketAddr, done: &AtomicBool) -> (usize, Vec<String>) {
 
 #[test]
 fn a_rolling_update_loses_no_connection() {
-    let Some(site) = Site::shared() else { return };
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let ports = json!([{"port": 80, "targetPort": 8080}]);
     site.apply(&service("rolling", json!({"selector": {"app": "rolling"}, "ports": ports})));
     site.apply(&servers("Deployment", "rolling", json!({"replicas": 3})));

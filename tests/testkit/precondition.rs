@@ -2,10 +2,12 @@
 //! fails it in CI.
 
 use std::fmt::Arguments;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 /// Returns from the test unless a precondition holds; with `CI=true` the test fails instead.
 ///
-/// `require!(is_root(), "root")`, or `require!(let Some(kubectl) = find_kubectl(), "kubectl on the PATH")`.
+/// `require!(is_root(), "root")`, or `require!(let Some(kubectl) = kubectl(), "kubectl")`.
 #[macro_export]
 macro_rules! require {
     (let $pattern:pat = $value:expr, $($what:tt)+) => {
@@ -32,6 +34,50 @@ pub fn missing(what: Arguments<'_>) {
 fn report(in_ci: bool, what: Arguments<'_>) {
     assert!(!in_ci, "this test requires {what}; CI must provide it");
     eprintln!("SKIPPED: this test requires {what}");
+}
+
+/// Whether this process runs as root.
+#[must_use]
+pub fn is_root() -> bool {
+    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
+}
+
+/// Whether this process may attach loop devices.
+#[must_use]
+pub fn has_loop_devices() -> bool {
+    is_root() && Path::new("/dev/loop-control").exists() && program("losetup").is_some()
+}
+
+/// Whether the kernel has IPv6, and it is enabled.
+#[must_use]
+pub fn has_ipv6() -> bool {
+    std::fs::read_to_string("/proc/sys/net/ipv6/conf/all/disable_ipv6").is_ok_and(|disabled| disabled.trim() == "0")
+}
+
+/// A program on the PATH.
+#[must_use]
+pub fn program(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|folder| folder.join(name)).find(|file| file.is_file())
+}
+
+/// Where `make test` keeps the clients that it fetches.
+#[must_use]
+pub fn clients_folder() -> PathBuf {
+    std::env::var_os("BARQUE_CLIENTS")
+        .map(PathBuf::from)
+        .unwrap_or_else(|| PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".cache/barque/clients"))
+}
+
+/// A client that `make test` has fetched, such as `kubectl-1.32`.
+#[must_use]
+pub fn fetched_client(name: &str) -> Option<PathBuf> {
+    Some(clients_folder().join(name)).filter(|client| client.is_file())
+}
+
+/// kubectl on the PATH, or as `make test` has fetched it.
+#[must_use]
+pub fn kubectl() -> Option<PathBuf> {
+    program("kubectl").or_else(|| fetched_client("kubectl-1.37"))
 }
 
 #[cfg(test)]

@@ -467,12 +467,9 @@ mod tests {
         assert!(matches!(DataFolder::open(&options(dir.path(), "c"), false), Err(Error::Disk { .. })));
     }
 
-    /// Needs root to mount; does nothing otherwise.
     #[test]
     fn an_agent_has_its_own_tmpfs_and_keeps_volumes_of_older_releases() {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        testkit::require!(testkit::precondition::is_root(), "root");
         let dir = tempfile::tempdir().unwrap();
         let folders = MemoryFolders { own: dir.path().join("own"), shared: dir.path().join("shared") };
         fs::create_dir(&folders.shared).unwrap();

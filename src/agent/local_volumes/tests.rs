@@ -1,10 +1,12 @@
-//! Volumes on real loop devices. These tests need root; they do nothing otherwise.
+//! Volumes on real loop devices.
 
 mod faults;
 
 use super::*;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
+use testkit::precondition::has_loop_devices;
+use testkit::{require, until_async};
 
 fn volume(name: &str, mib: u64, reserved: bool) -> LocalVolume {
     LocalVolume {
@@ -30,11 +32,11 @@ struct World {
 }
 
 impl World {
-    async fn new(shares_mounts: bool) -> Option<Self> {
+    async fn new(shares_mounts: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let volumes = LocalVolumes::open(Place::own(dir.path()), None, 1, shares_mounts).await;
-        (nix::unistd::geteuid().is_root() && volumes.plain.is_none() == shares_mounts)
-            .then_some(Self { _dir: dir, volumes })
+        assert_eq!(volumes.plain.is_none(), shares_mounts, "plain folders: {:?}", volumes.plain);
+        Self { _dir: dir, volumes }
     }
 }
 
@@ -56,7 +58,8 @@ impl Drop for World {
 
 #[tokio::test]
 async fn a_volume_is_as_large_as_it_says_and_is_made_once() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, one) = (&world.volumes, volume("one", 32, true));
     volumes.make(&one).await.unwrap();
     let room = fs::metadata(volumes.image("one")).unwrap();
@@ -84,7 +87,8 @@ async fn a_volume_is_as_large_as_it_says_and_is_made_once() {
 
 #[tokio::test]
 async fn a_volume_grows_before_a_pod_starts_with_it_and_keeps_its_data() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, small) = (&world.volumes, volume("one", 32, true));
     volumes.make(&small).await.unwrap();
     fs::write(volumes.mount(&small).await.unwrap().path.join("row"), "1").unwrap();
@@ -111,7 +115,8 @@ async fn a_volume_grows_before_a_pod_starts_with_it_and_keeps_its_data() {
 
 #[tokio::test]
 async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let volumes = &world.volumes;
     volumes.make(&volume("one", 32, true)).await.unwrap();
     volumes.mount(&volume("one", 32, true)).await.unwrap();
@@ -129,7 +134,8 @@ async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
 
 #[tokio::test]
 async fn a_device_that_frees_itself_is_not_detached_by_its_number() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, folder) = (&world.volumes, world.volumes.place.path());
     for volume in [volume("mounted", 32, true), LocalVolume { is_block: true, ..volume("block", 32, true) }] {
         volumes.make(&volume).await.unwrap();
@@ -142,7 +148,8 @@ async fn a_device_that_frees_itself_is_not_detached_by_its_number() {
 
 #[tokio::test]
 async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, disk) = (&world.volumes, LocalVolume { is_block: true, ..volume("disk", 32, true) });
     volumes.make(&disk).await.unwrap();
     let device = volumes.mount(&disk).await.unwrap().path;
@@ -161,8 +168,9 @@ async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
 
 #[tokio::test]
 async fn a_deleted_volume_can_be_had_back() {
+    require!(has_loop_devices(), "root and loop devices");
     for shares_mounts in [true, false] {
-        let Some(world) = World::new(shares_mounts).await else { return };
+        let world = World::new(shares_mounts).await;
         let (volumes, one) = (&world.volumes, volume("one", 16, false));
         volumes.make(&one).await.unwrap();
         fs::write(volumes.mount(&one).await.unwrap().path.join("row"), "1").unwrap();
@@ -188,7 +196,8 @@ async fn a_deleted_volume_can_be_had_back() {
 
 #[tokio::test]
 async fn what_cannot_be_made_says_why_and_leaves_nothing() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     for (wanted, words) in [
         (volume("huge", 1 << 23, true), "MiB left, and the volume needs"),
         (LocalVolume { file_system: "ntfs".to_owned(), ..volume("odd", 16, false) }, "use ext4 or xfs"),
@@ -228,8 +237,9 @@ impl Drop for Xfs {
 #[tokio::test]
 async fn a_snapshot_is_of_one_moment_and_volumes_are_made_from_it() {
     let used = || Ok(["one".to_owned()].into());
-    let Some(world) = World::new(true).await else { return };
-    let Some(disk) = Xfs::new() else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
+    require!(let Some(disk) = Xfs::new(), "root, loop devices and XFS");
     let place = Place::own(&disk.point);
     let xfs = World { _dir: tempfile::tempdir().unwrap(), volumes: LocalVolumes::open(place, None, 1, true).await };
     for (world, shares) in [(world, false), (xfs, true)] {
@@ -270,8 +280,9 @@ async fn a_snapshot_is_of_one_moment_and_volumes_are_made_from_it() {
 
 #[tokio::test]
 async fn a_volume_gets_to_another_node_whole_with_what_changed_meanwhile() {
-    let (Some(plain), Some(target)) = (World::new(true).await, World::new(true).await) else { return };
-    let Some(disk) = Xfs::new() else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let (plain, target) = (World::new(true).await, World::new(true).await);
+    require!(let Some(disk) = Xfs::new(), "root, loop devices and XFS");
     let place = Place::own(&disk.point);
     let xfs = World { _dir: tempfile::tempdir().unwrap(), volumes: LocalVolumes::open(place, None, 1, true).await };
     let one = volume("one", 64, true);

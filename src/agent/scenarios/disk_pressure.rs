@@ -21,10 +21,7 @@ fn fill(file: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_that_fills_the_disk_is_evicted_and_the_agent_goes_on() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("NOT RUN: only root may mount a small disk");
-        return;
-    }
+    testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     tmpfs::mount_at(dir.path(), "size=3m").unwrap();
     let _disk = SmallDisk(dir.path().to_owned());

@@ -1,5 +1,5 @@
 //! A test of a whole agent with real containers, in a cluster of its own that is removed at the end, also after a
-//! failure. Without a Docker engine it is skipped with a message; with `CI=true` it fails.
+//! failure.
 
 use super::*;
 use futures::FutureExt;
@@ -32,11 +32,7 @@ fn image(reference: &str) -> Vec<u8> {
 async fn a_pod_really_runs() {
     let id = format!("agent-{}", base::random::suffix(8));
     let docker = Docker::new(Scope::new(&*id, "n").unwrap(), None).unwrap();
-    if let Err(error) = docker.ping().await {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "no Docker engine: {error}");
-        eprintln!("left out, there is no Docker engine: {error}");
-        return;
-    }
+    testkit::require!(docker.ping().await.is_ok(), "a Docker engine");
     let reference = format!("barque-test/agent:{id}");
     docker.load_image(image(&reference)).await.unwrap();
     let docker = Arc::new(docker);

@@ -370,7 +370,7 @@ async fn w22_a_dead_server_behind_a_driver_stops_only_the_pods_that_need_it() {
     let waiting = Waiting::start(|_| {}).await;
     let driver = waiting.install_driver().await;
     let staging = driver.0.lock().unwrap().staged.first().unwrap().clone();
-    let Some(_staging) = super::nfs::mount_dead(Path::new(&staging)) else { return };
+    testkit::require!(let Some(_staging) = super::nfs::mount_dead(Path::new(&staging)), "root and FUSE");
     let target = waiting.dir.path().join("kubelet/pods/uid-b/volumes/kubernetes.io~csi/pv/mount");
     let _target = super::nfs::mount_dead(&target);
     waiting.cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));

@@ -1,9 +1,10 @@
-//! A file system that never answers stands for a dead NFS server. Needs root and FUSE; does nothing otherwise.
+//! A file system that never answers stands for a dead NFS server.
 
 use super::drivers::{VOLUME, delete, phase, prepare, told, using_claim};
 use super::*;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::os::fd::AsRawFd;
+use testkit::require;
 
 fn on_nfs(name: &str) -> Value {
     let mut spec = server();
@@ -40,7 +41,7 @@ impl Drop for DeadMount {
 async fn a_dead_server_stops_only_the_pod_that_needs_it() {
     let dir = tempfile::tempdir().unwrap();
     let point = dir.path().join("mounts/uid-dead/files");
-    let Some(_dead) = mount_dead(&point) else { return };
+    require!(let Some(_dead) = mount_dead(&point), "root and FUSE");
     let (sim, cluster) = (sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -74,9 +75,8 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
     // Stands for the folder of a server that answers.
     let point = dir.path().join("mounts/uid-a/data");
     std::fs::create_dir_all(&point).unwrap();
-    if mount(Some("nas"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>).is_err() {
-        return;
-    }
+    require!(testkit::precondition::is_root(), "root");
+    mount(Some("nas"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     prepare(&cluster);
@@ -116,7 +116,7 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_server_behind_a_folder_of_the_machine_is_named_and_its_pod_can_go() {
     let (dir, share) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let Some(_dead) = mount_dead(share.path()) else { return };
+    require!(let Some(_dead) = mount_dead(share.path()), "root and FUSE");
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     prepare(&cluster);

@@ -18,6 +18,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use store::testing::DirectProposer;
+use testkit::{precondition, require};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -89,15 +90,7 @@ struct World {
 }
 
 impl World {
-    /// `None` without kubectl, which is a failure on CI.
-    async fn start() -> Option<Self> {
-        let paths = std::env::var_os("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&paths).map(|folder| folder.join("kubectl")).find(|file| file.is_file());
-        let Some(kubectl) = found else {
-            assert!(std::env::var_os("CI").is_none(), "there is no kubectl on the PATH");
-            eprintln!("NOT RUN: there is no kubectl here");
-            return None;
-        };
+    async fn start(kubectl: PathBuf) -> Self {
         let (dir, ending) = (tempfile::tempdir().expect("a part of the world"), Shutdown::new());
         let authority = Authority::generate("streams").expect("a part of the world");
         let seal = Arc::new(authority.signing_seal().expect("a part of the world"));
@@ -148,7 +141,7 @@ impl World {
             credential: Some(authority.administrator("admin").expect("a part of the world")),
         };
         config.save(&dir.path().join("config")).expect("a part of the world");
-        Some(Self { kubectl, dir, _ending: ending.trigger_on_drop() })
+        Self { kubectl, dir, _ending: ending.trigger_on_drop() }
     }
 
     fn command(&self, way: Way, arguments: &[&str]) -> Command {
@@ -212,7 +205,8 @@ fn text(bytes: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_execs_and_attaches_either_way() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     world.pod().await;
     for way in [Way::WebSocket, Way::Spdy] {
         let input = "hello ".repeat(20_000);
@@ -254,7 +248,8 @@ async fn kubectl_execs_and_attaches_either_way() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_forwards_ports_either_way() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     world.pod().await;
     for way in [Way::WebSocket, Way::Spdy] {
         // Two local ports: one leads to an open port, one to nothing.
@@ -306,7 +301,8 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_debugs_a_pod_and_a_copy_of_it() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     world.pod().await;
     for profile in PROFILES {
         let (named, profile_) = (format!("--container=with-{profile}"), format!("--profile={profile}"));
@@ -335,7 +331,8 @@ async fn kubectl_debugs_a_pod_and_a_copy_of_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_debugs_a_node() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     world.pod().await;
     for profile in PROFILES {
         let profile_ = format!("--profile={profile}");
@@ -352,7 +349,8 @@ async fn kubectl_debugs_a_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_reads_version_2_where_it_finds_no_version_3() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     world.pod().await;
     let mut proxy = world.command(Way::Spdy, &["proxy", "--port=0", "--reject-paths=^/openapi/v3"]).spawn().unwrap();
     let mut lines = BufReader::new(proxy.stdout.take().unwrap()).lines();
@@ -404,7 +402,8 @@ async fn echo(address: SocketAddr, sent: Vec<u8>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubectl_says_that_there_are_no_metrics_yet() {
-    let Some(world) = World::start().await else { return };
+    require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
+    let world = World::start(kubectl).await;
     let output = world.run(Way::WebSocket, &["top", "node"], b"").await;
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(text(&output.stderr).trim(), "error: metrics not available yet");

@@ -183,12 +183,9 @@ fn sub_paths_stay_inside() {
     assert_eq!(fs::read_to_string(path).unwrap(), "v");
 }
 
-/// Needs root to mount; does nothing otherwise.
 #[test]
 fn what_was_checked_is_what_is_mounted() {
-    if !nix::unistd::geteuid().is_root() {
-        return;
-    }
+    testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     let folder = data_folder(&dir.path().join("agent"));
     let outside = dir.path().join("outside");
@@ -224,12 +221,9 @@ fn what_was_checked_is_what_is_mounted() {
     assert!(root.join("sub/own").exists(), "nor does the next agent");
 }
 
-/// Needs root to mount; does nothing otherwise.
 #[test]
 fn a_pod_that_fills_its_volume_in_memory_leaves_others_their_room() {
-    if !nix::unistd::geteuid().is_root() {
-        return;
-    }
+    testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     let folders = crate::MemoryFolders { own: dir.path().join("own"), shared: dir.path().join("shared") };
     let mut options = crate::Options::new("n", "c", dir.path(), ([127, 0, 0, 1], 0).into(), [127, 0, 0, 1].into());

@@ -125,10 +125,7 @@ mod tests {
 
     #[test]
     fn a_connection_ends_and_the_listener_stays() {
-        if !nix::unistd::Uid::effective().is_root() {
-            eprintln!("skipped: only root may end connections");
-            return;
-        }
+        testkit::require!(testkit::precondition::is_root(), "root");
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut server, _) = listener.accept().unwrap();

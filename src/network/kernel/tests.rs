@@ -19,6 +19,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use testkit::precondition::{is_root, program};
 
 /// Far above what a connection takes: it only ends a test that has failed.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -156,14 +157,13 @@ fn here<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// Whether this machine can have routers.
-fn able() -> bool {
-    let missing = Router::missing();
-    assert!(missing.is_empty() || std::env::var("CI").as_deref() != Ok("true"), "{missing:?}");
-    if !missing.is_empty() {
-        eprintln!("skipped: {}", missing.join("; "));
+/// Whether this machine has what routers are made with. If so, [`Router::missing`] must agree.
+fn can_route() -> bool {
+    let can = is_root() && program("ip").is_some() && program("nft").is_some();
+    if can {
+        assert_eq!(Router::missing(), Vec::<String>::new());
     }
-    missing.is_empty()
+    can
 }
 
 /// Removes routers also when a test fails.
@@ -188,9 +188,7 @@ fn pod_ipv6(third: u8) -> Ipv6Addr {
 
 #[test]
 fn pods_reach_each_other_on_one_host_and_between_hosts() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let (east, west) = (Place::new("east"), Place::new("west"));
     let _cleanup = (Cleanup(&east, &["a", "b"]), Cleanup(&west, &["c"]));
     let (there, yonder) = (Ipv4Addr::new(192, 0, 2, 11), Ipv4Addr::new(192, 0, 2, 12));
@@ -230,9 +228,7 @@ fn pods_reach_each_other_on_one_host_and_between_hosts() {
 
 #[test]
 fn only_a_file_without_a_namespace_is_replaced() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let setup = setup("a", 2, Ipv4Addr::LOCALHOST);
     assert!(!here(super::fits(Path::new("/proc/self/status"), &setup)).unwrap());
     // What cannot be looked at may be a router with running pods.
@@ -241,9 +237,7 @@ fn only_a_file_without_a_namespace_is_replaced() {
 
 #[test]
 fn a_router_that_is_opened_again_stays_as_it_is() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let (host, pod_place) = (Place::new("again"), Place::new("pod-again"));
     let _cleanup = Cleanup(&host, &["again"]);
     let address = Ipv4Addr::new(192, 0, 2, 11);
@@ -291,9 +285,7 @@ fn a_router_that_is_opened_again_stays_as_it_is() {
 
 #[test]
 fn what_a_firewall_wipes_comes_back_and_nothing_stays_after_removal() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let host = Place::new("wiped");
     let _cleanup = Cleanup(&host, &["wiped"]);
     let address = Ipv4Addr::new(192, 0, 2, 11);

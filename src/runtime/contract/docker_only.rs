@@ -313,16 +313,14 @@ pub async fn processor_limits_may_be_any(fixture: &Fixture) {
 }
 
 pub async fn packets_are_as_long_as_the_machine_sends_them(fixture: &Fixture) {
-    let Some(mtu) = crate::docker::link_mtu() else { return };
+    // Without a default route, the engine's default.
+    let mtu = crate::docker::link_mtu().unwrap_or(1500);
     let id = fixture.run("sleep 1000").await;
     assert_eq!(output(fixture, &id, "cat /sys/class/net/eth0/mtu").await.0, format!("{mtu}\n"));
 }
 
 pub async fn a_port_forward_reaches_the_pods_own_loopback_address(fixture: &Fixture) {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("NOT RUN: only root may enter a pod's network");
-        return;
-    }
+    testkit::require!(testkit::precondition::is_root(), "root");
     let script = "hostname > /tmp/index.html; exec httpd -f -p 127.0.0.1:80 -h /tmp";
     for (name, address) in [("web", None), ("unlinked", Some(CHOSEN))] {
         let spec = SandboxSpec { address, ..sandbox_spec(name) };

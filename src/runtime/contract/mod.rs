@@ -1,8 +1,7 @@
 //! Contract tests: one set of cases that every runtime must pass.
 //!
 //! On Docker each case works in a cluster of its own, whose containers, networks and images are removed when the case
-//! ends, also when it fails. Where no engine answers, the Docker cases are skipped with a message, except with
-//! `CI=true`: there that is a failure.
+//! ends, also when it fails.
 
 mod cases;
 mod docker_only;
@@ -25,7 +24,7 @@ macro_rules! contract {
             use super::*;
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $case() {
-                let Some(fixture) = Fixture::open(Kind::Docker).await else { return };
+                testkit::require!(let Some(fixture) = Fixture::open(Kind::Docker).await, "a Docker engine");
                 cases::$case(&fixture).await;
             })+
         }
@@ -67,7 +66,7 @@ mod real {
         ($($case:ident),+ $(,)?) => {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $case() {
-                let Some(fixture) = Fixture::open(Kind::Docker).await else { return };
+                testkit::require!(let Some(fixture) = Fixture::open(Kind::Docker).await, "a Docker engine");
                 docker_only::$case(&fixture).await;
             })+
         };

@@ -16,9 +16,10 @@ use spdy::portforward::{self, Options};
 use spdy::remotecommand::{self, StreamOptions, Version};
 use spdy::upgrade::{self, RequestedUpgrade};
 use spdy::{Incoming, Limits, Tunnel};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
+use testkit::require;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -165,22 +166,10 @@ async fn server(tunnel: bool) -> String {
     format!("http://{address}")
 }
 
-/// kubectl on the PATH, or as `make test` has fetched it, with nothing of this machine's configuration. `None` where
-/// there is none, which CI does not put up with.
+/// kubectl with nothing of this machine's configuration; `None` where there is none.
 fn kubectl(server: &str, home: &Path, environment: (&str, &str), arguments: &[&str]) -> Option<Command> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
-    let fetched = std::env::var_os("BARQUE_CLIENTS")
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache/barque/clients")));
-    let mut places = std::env::split_paths(&paths).map(|folder| folder.join("kubectl"));
-    let program = places
-        .find(|file| file.is_file())
-        .or_else(|| fetched.map(|folder| folder.join("kubectl-1.37")).filter(|file| file.is_file()));
-    let Some(program) = program else {
-        assert!(std::env::var_os("CI").is_none(), "there is no kubectl: `make test` fetches one");
-        eprintln!("NOT RUN: there is no kubectl here");
-        return None;
-    };
+    let program = testkit::precondition::kubectl()?;
     let mut command = Command::new(program);
     command
         .env_clear()
@@ -198,9 +187,7 @@ async fn kubectl_execs_over_spdy() {
     let (server, home) = (server(false).await, tempfile::tempdir().unwrap());
     let spdy = ("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
     let arguments = ["exec", "-i", "web", "--", "shout"];
-    let Some(mut command) = kubectl(&server, home.path(), spdy, &arguments) else {
-        return;
-    };
+    require!(let Some(mut command) = kubectl(&server, home.path(), spdy, &arguments), "kubectl");
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all("hello ".repeat(20_000).as_bytes()).await.unwrap();
@@ -218,9 +205,7 @@ async fn forwards(tunnel: bool) {
     let (server, home) = (server(tunnel).await, tempfile::tempdir().expect("a folder"));
     let environment = ("KUBECTL_PORT_FORWARD_WEBSOCKETS", if tunnel { "true" } else { "false" });
     let arguments = ["port-forward", "--address", "127.0.0.1", "pod/web", ":7"];
-    let Some(mut command) = kubectl(&server, home.path(), environment, &arguments) else {
-        return;
-    };
+    require!(let Some(mut command) = kubectl(&server, home.path(), environment, &arguments), "kubectl");
     let mut child = command.spawn().expect("kubectl");
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let first = timeout(TIMEOUT, lines.next_line()).await.expect("a line in time").expect("text");

@@ -1,5 +1,7 @@
 //! Snapshots, claims made from them, and volumes that follow their pods to other nodes.
 
+use testkit::require;
+
 use super::*;
 use crate::fail;
 
@@ -61,7 +63,7 @@ fn restore(cluster: &Cluster, snapshot: &str, size: &str) {
 
 #[test]
 fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     starts(&cluster, 1);
     let volume = ok(&cluster, &["get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}"]);
@@ -89,7 +91,7 @@ fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
 
 #[test]
 fn a_volume_moves_with_its_rows_and_lives_on_in_snapshots() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     until(&cluster, "db-0", "{.status.phase}", "Running");
     starts(&cluster, 1);

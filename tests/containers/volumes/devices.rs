@@ -4,12 +4,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use chaos::Shape;
+use testkit::require;
 
 use super::*;
 
 #[test]
 fn w8_a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let mut wanted = claim("disk", "32Mi");
     wanted["spec"]["volumeMode"] = json!("Block");
     apply(&cluster, &wanted);
@@ -27,9 +28,7 @@ fn w8_a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
 
 #[test]
 fn without_a_free_loop_device_a_pod_says_so_and_starts_later() {
-    if !chaos::engine_answers() {
-        return;
-    }
+    require!(chaos::engine_answers(), "a Docker engine");
     chaos::ensure_image().unwrap();
     // The devices of the machine belong to others, too. So `losetup` gives its answer for that case while a file is there.
     let folder = tempfile::tempdir().unwrap();

@@ -1,10 +1,12 @@
 //! Files that are taken away by hand, and namespaces that are deleted at a bad moment.
 
+use testkit::require;
+
 use super::*;
 
 #[test]
 fn a_volume_is_never_made_twice() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     starts(&cluster, 1);
     let node = ok(&cluster, &["get", "pod", "db-0", "-o", "jsonpath={.spec.nodeName}"]);
@@ -31,7 +33,7 @@ fn a_volume_is_never_made_twice() {
 
 #[test]
 fn a_namespace_goes_while_its_claims_are_filled_and_copied() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     ok(&cluster, &["create", "namespace", "doomed"]);
     let mut filling = database();

@@ -1,6 +1,7 @@
 //! A volume that several nodes reach has one writer, also when the node of that writer is lost from sight.
 
 use nix::sys::signal::Signal;
+use testkit::require;
 
 use super::*;
 
@@ -12,7 +13,7 @@ while :; do sleep 1 & wait $!; done";
 
 #[test]
 fn one_writer_at_a_time() {
-    let Some(cluster) = cluster() else { return };
+    require!(let Some(cluster) = cluster(), "a Docker engine");
     let shared = tempfile::tempdir().expect("a folder");
     let path = shared.path().join("data");
     apply(

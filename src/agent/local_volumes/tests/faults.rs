@@ -2,6 +2,7 @@
 
 use super::*;
 use serde_json::json;
+use testkit::precondition::is_root;
 
 /// Volumes on a disk of 1 GiB, which is unmounted after them.
 async fn on_small_disk() -> Option<(World, Xfs)> {
@@ -19,7 +20,7 @@ fn from_api(annotations: &serde_json::Value, mode: &str) -> LocalVolume {
 
 #[tokio::test]
 async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_volumes() {
-    let Some(both) = on_small_disk().await else { return };
+    require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 300, true)).await.unwrap();
     assert!(volumes.next_round("one", true).await.unwrap().is_some());
@@ -35,7 +36,7 @@ async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_vo
 
 #[tokio::test]
 async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
-    let Some(both) = on_small_disk().await else { return };
+    require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old, new) = (&both.0.volumes, volume("old", 600, true), volume("new", 600, true));
     volumes.make(&old).await.unwrap();
     put_away(volumes, &old).await;
@@ -46,7 +47,7 @@ async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
 
 #[tokio::test]
 async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
-    let Some(both) = on_small_disk().await else { return };
+    require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old) = (&both.0.volumes, volume("old", 500, true));
     volumes.make(&old).await.unwrap();
     put_away(volumes, &old).await;
@@ -59,8 +60,9 @@ async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
 
 #[tokio::test]
 async fn a_file_that_was_cut_is_not_used() {
+    require!(has_loop_devices(), "root and loop devices");
     for mode in ["Block", "Filesystem"] {
-        let Some(world) = World::new(true).await else { return };
+        let world = World::new(true).await;
         world.volumes.make(&LocalVolume { is_block: mode == "Block", ..volume("one", 32, true) }).await.unwrap();
         fs::File::options().write(true).open(world.volumes.image("one")).unwrap().set_len(8 << 20).unwrap();
         let known = from_api(&json!({claims::MADE: "then", claims::SIZE: (32 << 20).to_string()}), mode);
@@ -73,7 +75,8 @@ async fn a_file_that_was_cut_is_not_used() {
 
 #[tokio::test]
 async fn a_volume_whose_file_was_removed_stays_mounted_until_it_is_deleted() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, one) = (&world.volumes, volume("one", 32, true));
     volumes.make(&one).await.unwrap();
     let row = volumes.mount(&one).await.unwrap().path.join("row");
@@ -87,7 +90,8 @@ async fn a_volume_whose_file_was_removed_stays_mounted_until_it_is_deleted() {
 
 #[tokio::test]
 async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, rescued) = (&world.volumes, from_api(&json!({}), "Filesystem"));
     let refused = volumes.make(&rescued).await.unwrap_err();
     assert!(refused.contains("check its volumeHandle"), "{refused}");
@@ -98,7 +102,8 @@ async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
 
 #[tokio::test]
 async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, disk) = (&world.volumes, LocalVolume { is_block: true, ..volume("disk", 32, true) });
     volumes.make(&disk).await.unwrap();
     let device = volumes.mount(&disk).await.unwrap().path;
@@ -112,7 +117,7 @@ async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
 
 #[tokio::test]
 async fn a_copy_without_its_room_is_refused_at_every_attempt() {
-    let Some(both) = on_small_disk().await else { return };
+    require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 600, true)).await.unwrap();
     let copy = LocalVolume { copy_of: Some("one".into()), ..volume("two", 600, true) };
@@ -123,7 +128,8 @@ async fn a_copy_without_its_room_is_refused_at_every_attempt() {
 
 #[tokio::test]
 async fn a_volume_that_is_being_copied_delays_the_end_of_no_other_pod() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let mut paths = Vec::new();
     for one in [volume("copied", 16, false), volume("ended", 16, false)] {
         world.volumes.make(&one).await.unwrap();
@@ -138,7 +144,8 @@ async fn a_volume_that_is_being_copied_delays_the_end_of_no_other_pod() {
 
 #[tokio::test]
 async fn a_volume_that_stays_after_all_can_be_had_back() {
-    let Some(world) = World::new(true).await else { return };
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
     let (volumes, one) = (&world.volumes, volume("one", 16, false));
     volumes.make(&one).await.unwrap();
     volumes.note_moved("one", "n2").unwrap();
@@ -150,7 +157,8 @@ async fn a_volume_that_stays_after_all_can_be_had_back() {
 
 #[tokio::test]
 async fn w11_a_plain_folder_grows_at_once_and_is_measured() {
-    let Some(world) = World::new(false).await else { return };
+    require!(is_root(), "root");
+    let world = World::new(false).await;
     let (volumes, one) = (&world.volumes, volume("one", 16, true));
     volumes.make(&one).await.unwrap();
     fs::write(volumes.mount(&one).await.unwrap().path.join("rows"), vec![1; 3 << 20]).unwrap();

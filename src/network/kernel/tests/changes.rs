@@ -7,9 +7,7 @@ use super::*;
 
 #[test]
 fn the_kernel_tells_of_changes_and_of_nothing_else() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let place = Place::new("changes");
     let pod = Place::new("changes-pod");
     place.run(async {

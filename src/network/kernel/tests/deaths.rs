@@ -83,9 +83,7 @@ fn asks(client: &UdpSocket, server: &UdpSocket, word: &[u8]) {
 
 #[test]
 fn another_node_answers_while_an_agent_is_away() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("away");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));
     let [own, other] = [2, 3].map(|third| setup("a", third, Ipv4Addr::LOCALHOST).own);
@@ -118,9 +116,7 @@ fn another_node_answers_while_an_agent_is_away() {
 
 #[test]
 fn clients_that_only_wait_learn_that_a_machine_is_dead() {
-    if !able() {
-        return;
-    }
+    testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("waits");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));
     let direct = SocketAddrV4::new(pod(3), 8080);

@@ -102,11 +102,18 @@ impl Scene {
     }
 }
 
+/// As [`can_route`], for IPv6.
+fn can_route_ipv6() -> bool {
+    let can = can_route() && testkit::precondition::has_ipv6();
+    if can {
+        assert_eq!(Router::ipv6_missing(), None);
+    }
+    can
+}
+
 #[test]
 fn services_and_the_world_are_reached_or_refused_over_ipv6() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     let [one, other] = &scene.pods;
@@ -144,9 +151,7 @@ fn services_and_the_world_are_reached_or_refused_over_ipv6() {
 
 #[test]
 fn datagrams_over_ipv6_follow_their_endpoint() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     let open = |place: &Place, port| place.enter(|| UdpSocket::bind(socket("::", port))).unwrap();
@@ -166,9 +171,7 @@ fn datagrams_over_ipv6_follow_their_endpoint() {
 
 #[test]
 fn changes_of_elements_lead_to_what_nft_makes_of_the_whole() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     let table = scene.router.host_table().to_owned();
@@ -202,9 +205,7 @@ fn changes_of_elements_lead_to_what_nft_makes_of_the_whole() {
 
 #[test]
 fn a_client_that_got_no_answer_is_led_to_another_endpoint() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     let [client, silent] = &scene.pods;
@@ -233,9 +234,7 @@ fn a_client_that_got_no_answer_is_led_to_another_endpoint() {
 
 #[test]
 fn a_pod_sends_under_its_own_ipv6_address_only() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     scene.serve(&[]);
@@ -255,9 +254,7 @@ fn a_pod_sends_under_its_own_ipv6_address_only() {
 
 #[test]
 fn a_router_gains_ipv6_and_gets_it_back() {
-    if !able() || Router::ipv6_missing().is_some() {
-        return;
-    }
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
     let state = || scene.machine.run(async { State::read(Some(scene.router.namespace())).await.unwrap() });
