@@ -13,11 +13,8 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use testkit::precondition;
 
-use crate::Error;
 use crate::shared::Shared;
-
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+use crate::{Error, wait_blocking};
 
 /// How long the engine may take to kill a node's containers.
 const KILLING: Duration = Duration::from_secs(30);
@@ -371,18 +368,7 @@ impl Cluster {
         patience: Duration,
         look: impl Fn() -> Result<Option<T>, Error>,
     ) -> Result<T, Error> {
-        let began = Instant::now();
-        loop {
-            let seen = look();
-            if let Ok(Some(found)) = seen {
-                return Ok(found);
-            }
-            if began.elapsed() > patience {
-                let detail = seen.err().map(|error| format!(": {error}")).unwrap_or_default();
-                return Err(Error::Late { what: what.to_owned(), seconds: patience.as_secs(), detail });
-            }
-            std::thread::sleep(LOOK_EVERY);
-        }
+        wait_blocking(what, patience, look)
     }
 }
 

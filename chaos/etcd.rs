@@ -12,7 +12,6 @@ use http_body_util::{BodyExt, Empty, Full};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
 
 use crate::Error;
 use crate::load::{Outcome, Requests, drive};
@@ -66,18 +65,13 @@ impl Trio {
                 .map_err(Error::system("start etcd (apt-get install etcd-server)"))?;
             trio.members.push(child);
         }
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            if let Ok(mut client) = Writer::connect(trio.ports[0], "warm".into()).await
-                && client.send(0).await
-            {
-                return Ok(trio);
-            }
-            if Instant::now() > deadline {
-                return Err(Error::Late { what: "etcd".into(), seconds: 20, detail: String::new() });
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let port = trio.ports[0];
+        let writes = async || match Writer::connect(port, "warm".into()).await {
+            Ok(mut client) => client.send(0).await,
+            Err(_) => false,
+        };
+        testkit::Wait::new("etcd").every(Duration::from_millis(100)).poll_async(writes).await?;
+        Ok(trio)
     }
 
     /// How often the members have seen a leader change since their start; the most that one of them has.

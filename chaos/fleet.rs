@@ -7,7 +7,7 @@ mod snapshots;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{Credential, ReloadableCert, ReloadableTrust, tls};
@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::clock::Clock;
 use crate::cluster::run;
+pub use crate::wait::wait;
 use crate::{Disk, Error, Trouble, World};
 
 const API_PORT: u16 = 6443;
@@ -29,8 +30,6 @@ const SNAPSHOT_EVERY: u64 = 300;
 const QUESTION: Duration = Duration::from_millis(1_500);
 /// How much of a log is quoted.
 const LOG_LINES: usize = 12;
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What runs as a master: the program, and what comes before `--config FILE`.
 #[derive(Debug, Clone)]
@@ -588,27 +587,4 @@ fn name_of(host: usize) -> String {
 
 fn seat_dir(folder: &Path, host: usize) -> PathBuf {
     folder.join(format!("disk-{}", host + 1))
-}
-
-/// Waits until `look` finds something.
-///
-/// # Errors
-/// [`Error::Late`] when it does not in time, with the last error seen.
-pub async fn wait<T>(
-    what: &str,
-    patience: Duration,
-    look: impl AsyncFn() -> Result<Option<T>, Error>,
-) -> Result<T, Error> {
-    let began = Instant::now();
-    loop {
-        let seen = look().await;
-        if let Ok(Some(found)) = seen {
-            return Ok(found);
-        }
-        if began.elapsed() > patience {
-            let detail = seen.err().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(Error::Late { what: what.to_owned(), seconds: patience.as_secs(), detail });
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
 }

@@ -22,6 +22,7 @@ mod probe;
 pub mod registry;
 pub mod serving;
 mod shared;
+mod wait;
 pub mod world;
 
 pub use campaign::Flaw;
@@ -32,4 +33,5 @@ pub use fleet::Fleet;
 pub use image::{IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, ensure_image, ensure_nginx_image, ensure_postgres_image};
 pub use probe::{Probe, Written};
 pub use testkit::precondition::fetched_client;
+pub use wait::{wait, wait_blocking};
 pub use world::World;

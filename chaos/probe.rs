@@ -84,18 +84,10 @@ impl Probe {
     /// # Errors
     /// [`crate::Error::Late`] when there is none in time.
     pub async fn first_after(&self, since: Instant, patience: Duration) -> Result<Duration, crate::Error> {
-        let deadline = Instant::now() + patience;
-        loop {
-            let found = self.written.lock().await.iter().rev().take_while(|one| one.began > since).last().cloned();
-            if let Some(first) = found {
-                return Ok(first.acknowledged - since);
-            }
-            if Instant::now() > deadline {
-                let what = "a write after the fault".to_owned();
-                return Err(crate::Error::Late { what, seconds: patience.as_secs(), detail: String::new() });
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let first = async || self.written.lock().await.iter().rev().take_while(|one| one.began > since).last().cloned();
+        let first =
+            testkit::Wait::new("a write after the fault").within(patience).every(PAUSE).poll_async(first).await?;
+        Ok(first.acknowledged - since)
     }
 
     /// Stops, and returns what was acknowledged and how many attempts failed.

@@ -92,7 +92,7 @@ fn enter(folder: &Path) -> std::io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
 
@@ -110,10 +110,6 @@ mod tests {
         assert!(dir.exists(), "somebody uses it");
         let folder = second.folder.clone();
         drop(second);
-        let end = Instant::now() + Duration::from_secs(60);
-        while folder.exists() {
-            assert!(Instant::now() < end, "{} is still there", folder.display());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        testkit::until("the cluster is removed", || !folder.exists());
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use chaos::{Cluster, Shape};
 use client::{Address, Call, Client, Endpoints};
@@ -13,6 +13,7 @@ use identity::{Authority, Credential, JoinRole, JoinToken, KeyRequest, Reloadabl
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
+use testkit::{Wait, until};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
@@ -131,14 +132,7 @@ impl Running {
 
 /// Which of them ends first.
 fn first_to_end(racers: &mut [Running]) -> usize {
-    let began = Instant::now();
-    loop {
-        if let Some(first) = racers.iter_mut().position(|racer| racer.0.try_wait().expect("a child").is_some()) {
-            return first;
-        }
-        assert!(began.elapsed() < PATIENCE, "none of them ended");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("one of them ends", || racers.iter_mut().position(|racer| racer.0.try_wait().expect("a child").is_some()))
 }
 
 impl Drop for Running {
@@ -151,12 +145,8 @@ impl Drop for Running {
 /// The exit code and the standard error of a command that is to end by itself.
 fn ending(command: &mut Command) -> (Option<i32>, String) {
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
-    let began = Instant::now();
-    while child.try_wait().expect("a child").is_none() {
-        if began.elapsed() > PATIENCE {
-            child.kill().expect("it is killed");
-        }
-        std::thread::sleep(Duration::from_millis(20));
+    if Wait::new("its end").within(PATIENCE).poll(|| child.try_wait().expect("a child")).is_err() {
+        child.kill().expect("it is killed");
     }
     let output = child.wait_with_output().expect("it ended");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())

@@ -10,8 +10,6 @@ use client::{Call, Client};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-
 /// One call of one master: status code and body.
 async fn ask(client: &Client, call: Call) -> Option<(u16, String)> {
     let call = call.deadline(Duration::from_secs(20));
@@ -56,15 +54,12 @@ async fn readiness_tells_stops_and_lost_quorums() {
     let left = cluster.master_client(&masters[2].name).unwrap();
     kill(&cluster, &masters[0]);
     kill(&cluster, &masters[1]);
-    let end = tokio::time::Instant::now() + PATIENCE;
-    let reason = loop {
-        match get(&left, "/readyz").await.expect("an answer") {
-            // An election is tried first.
-            (503, reason) if reason.contains("no quorum") => break reason,
-            (code, body) => assert!(tokio::time::Instant::now() < end, "{code} {body}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    let reason = testkit::until_async("no quorum", async || match get(&left, "/readyz").await.expect("an answer") {
+        // An election is tried first.
+        (503, reason) if reason.contains("no quorum") => Ok(reason),
+        (code, body) => Err(format!("{code} {body}")),
+    })
+    .await;
     assert!(reason.contains("no quorum: 1 of 3 masters answers, 2 are needed"), "{reason}");
     let (code, refusal) = get(&left, "/api/v1/namespaces/default/configmaps/kept").await.expect("an answer");
     assert!(code == 503 && refusal.contains("reads cannot be answered") && refusal.contains("1 of 3"), "{refusal}");

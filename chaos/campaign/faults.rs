@@ -303,13 +303,9 @@ pub async fn inflict(
             fleet.trouble(leader, Trouble::FailSync);
             last().await;
             // A process that goes on after a failed sync no longer knows what is on its disk; ours has to end.
-            let deadline = Instant::now() + ENDING;
-            while !fleet.reap(leader)? {
-                if Instant::now() > deadline {
-                    return Err(Error::Answer("the leader goes on although its disk cannot sync".into()));
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            let ended = fleet.ended_within(leader, ENDING).await;
+            ended
+                .map_err(|error| Error::Answer(format!("the leader goes on although its disk cannot sync: {error}")))?;
         }
         Fault::LeaderPower => {
             fleet.cut_power(&[leader])?;

@@ -180,10 +180,8 @@ impl Traffic {
     /// Lets every operation under way end, and starts no new one.
     pub async fn quiesce(&self) {
         self.shared.stop.store(true, Ordering::SeqCst);
-        let deadline = Instant::now() + 4 * ATTEMPT;
-        while self.workers.iter().any(|worker| !worker.is_finished()) && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let wait = testkit::Wait::new("the end of all operations").within(4 * ATTEMPT);
+        let _some_go_on = wait.poll_async(async || self.workers.iter().all(JoinHandle::is_finished)).await;
     }
 
     /// Ends everything and returns what was recorded until then, which has no common end.

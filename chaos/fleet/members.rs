@@ -6,8 +6,9 @@ use std::time::Duration;
 use client::Call;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use testkit::Wait;
 
-use super::{Fleet, LOOK_EVERY, QUESTION, name_of, wait};
+use super::{Fleet, QUESTION, name_of, wait};
 use crate::Error;
 use crate::cluster::run;
 
@@ -101,14 +102,9 @@ impl Fleet {
 
     /// Repeats a command until it succeeds.
     async fn until_done(&self, arguments: &[&str]) -> Result<String, Error> {
-        let deadline = tokio::time::Instant::now() + VOTING;
-        loop {
-            match tokio::task::block_in_place(|| run(&mut self.command(arguments))) {
-                Err(error) if tokio::time::Instant::now() > deadline => return Err(error),
-                Err(_) => tokio::time::sleep(10 * LOOK_EVERY).await,
-                Ok(output) => return Ok(output),
-            }
-        }
+        let what = format!("the success of barque {}", arguments.join(" "));
+        let attempt = async || tokio::task::block_in_place(|| run(&mut self.command(arguments)));
+        Ok(Wait::new(&what).within(VOTING).every(Duration::from_millis(200)).poll_async(attempt).await?)
     }
 
     /// Ends a master in order and starts it again, with the other release if there is one.
@@ -157,14 +153,13 @@ impl Fleet {
     /// # Errors
     /// [`Error::Late`] when it goes on.
     pub async fn ended(&mut self, host: usize) -> Result<(), Error> {
-        let deadline = tokio::time::Instant::now() + ENDING;
-        while self.seats[host].child.is_some() && !self.reap(host)? {
-            if tokio::time::Instant::now() > deadline {
-                let what = format!("the end of master {}", host + 1);
-                return Err(Error::Late { what, seconds: ENDING.as_secs(), detail: String::new() });
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        Ok(())
+        self.ended_within(host, ENDING).await
+    }
+
+    /// [`Fleet::ended`] with another deadline.
+    pub(crate) async fn ended_within(&mut self, host: usize, patience: Duration) -> Result<(), Error> {
+        let what = format!("the end of master {}", host + 1);
+        let ended = async || self.reap(host).map(|_| self.seats[host].child.is_none().then_some(())).transpose();
+        Wait::new(&what).within(patience).poll_async(ended).await?
     }
 }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Address, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, tls};
@@ -26,7 +26,6 @@ pub const OUTSIDE: u8 = 0;
 const API_PORT: u16 = 6443;
 /// How long anything may take on a slow, loaded machine before it counts as not happening.
 const PATIENCE: Duration = Duration::from_secs(90);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// What runs on a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -337,18 +336,7 @@ impl Drop for Machines {
 
 /// Waits until `look` finds something.
 pub(super) fn wait<T>(what: &str, look: impl Fn() -> Result<Option<T>, Error>) -> Result<T, Error> {
-    let began = Instant::now();
-    loop {
-        let seen = look();
-        if let Ok(Some(found)) = seen {
-            return Ok(found);
-        }
-        if began.elapsed() > PATIENCE {
-            let detail = seen.err().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(Error::Late { what: what.to_owned(), seconds: PATIENCE.as_secs(), detail });
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
+    crate::wait_blocking(what, PATIENCE, look)
 }
 
 /// The name of a machine's network namespace.

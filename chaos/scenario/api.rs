@@ -143,12 +143,7 @@ async fn definitions(cluster: &Cluster) -> Result<Samples, Error> {
         clients[0].create(PATH, &definition).await?;
         for client in &clients {
             let path = format!("/apis/{group}/v1/ships");
-            while client.get(&path).await.is_err() {
-                if began.elapsed() > Duration::from_secs(30) {
-                    return Err(Error::Answer(format!("{name} is not served")));
-                }
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
+            testkit::Wait::new(&path).every(LOOK_EVERY).poll_async(async || client.get(&path).await).await?;
         }
         took.add(began.elapsed());
         clients[0].json(Call::new(Method::DELETE, format!("{PATH}/{name}"))).await?;

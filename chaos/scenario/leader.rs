@@ -148,15 +148,8 @@ fn both(
 
 /// Waits until the probe writes steadily.
 async fn warm(probe: &Probe) -> Result<(), Error> {
-    let began = Instant::now();
-    while probe.count().await < 20 {
-        if began.elapsed() > Duration::from_secs(20) {
-            let what = "twenty writes before the fault".to_owned();
-            return Err(Error::Late { what, seconds: 20, detail: format!(": {} failed", probe.failures()) });
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(())
+    let steady = async || if probe.count().await >= 20 { Ok(()) } else { Err(format!("{} failed", probe.failures())) };
+    Ok(testkit::Wait::new("twenty writes before the fault").poll_async(steady).await?)
 }
 
 /// Whether every acknowledged write is there; removes them.

@@ -1,11 +1,10 @@
 //! The failure of a node with its containers: its pods must be replaced on other nodes.
 
-use std::time::Duration;
-
 use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Node};
+use chaos::{Cluster, Error, Node, wait};
 use client::{Call, Client};
 use serde_json::Value;
+use testkit::PATIENCE;
 use tokio::time::Instant;
 
 use super::{check, workload};
@@ -21,13 +20,13 @@ pub async fn measure(cluster: &Cluster, runs: usize) -> Result<bool, Error> {
         spread(&client, node).await?;
         let fault = Instant::now();
         cluster.kill_node(node)?;
-        let deadline = fault + Duration::from_secs(60);
-        not_ready.add(until(&client, fault, deadline, "NotReady", |client| gone(client, &node.name)).await?);
-        elsewhere.add(
-            until(&client, fault, deadline, "running elsewhere", |client| all_elsewhere(client, &node.name)).await?,
-        );
+        wait("NotReady", PATIENCE, async || Ok(gone(&client, &node.name).await?.then_some(()))).await?;
+        not_ready.add(fault.elapsed());
+        wait("running elsewhere", PATIENCE, async || Ok(all_elsewhere(&client, &node.name).await?.then_some(())))
+            .await?;
+        elsewhere.add(fault.elapsed());
         cluster.up()?;
-        workload::wait_available(&client, workload::REPLICAS, Duration::from_secs(60)).await?;
+        workload::wait_available(&client, workload::REPLICAS, PATIENCE).await?;
     }
     let row = |what: &str, samples: &Samples| {
         vec![what.to_owned(), runs.to_string(), format!("{:.0} / {:.0}", samples.quantile(0.5), samples.worst())]
@@ -41,52 +40,30 @@ pub async fn measure(cluster: &Cluster, runs: usize) -> Result<bool, Error> {
 
 /// Makes sure that the node has something to lose: while it has no pod, one pod elsewhere is deleted.
 async fn spread(client: &Client, node: &Node) -> Result<(), Error> {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    wait(&format!("a pod on {}", node.name), PATIENCE, async || {
         let pods = workload::pods(client).await?;
         let on_node = pods.iter().any(|pod| pod["spec"]["nodeName"] == node.name.as_str());
         let settled = pods.len() == workload::REPLICAS && pods.iter().all(is_ready);
-        if on_node && settled {
-            return Ok(());
-        }
-        if settled && let Some(name) = pods.first().and_then(|pod| pod["metadata"]["name"].as_str()) {
+        if settled
+            && !on_node
+            && let Some(name) = pods.first().and_then(|pod| pod["metadata"]["name"].as_str())
+        {
             let path = format!("/api/v1/namespaces/default/pods/{name}?gracePeriodSeconds=0");
             client.json(Call::new(http::Method::DELETE, path)).await?;
         }
-        if Instant::now() > deadline {
-            let what = format!("a pod on {}", node.name);
-            return Err(Error::Late { what, seconds: 60, detail: String::new() });
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        Ok((settled && on_node).then_some(()))
+    })
+    .await
 }
 
-async fn until<F: Future<Output = Result<bool, Error>>>(
-    client: &Client,
-    since: Instant,
-    deadline: Instant,
-    what: &str,
-    condition: impl Fn(Client) -> F,
-) -> Result<Duration, Error> {
-    loop {
-        if condition(client.clone()).await? {
-            return Ok(since.elapsed());
-        }
-        if Instant::now() > deadline {
-            return Err(Error::Late { what: what.to_owned(), seconds: 60, detail: String::new() });
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn gone(client: Client, node: &str) -> Result<bool, Error> {
+async fn gone(client: &Client, node: &str) -> Result<bool, Error> {
     let node = client.json(Call::get(format!("/api/v1/nodes/{node}"))).await?;
     let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
     Ok(conditions.iter().any(|one| one["type"] == "Ready" && one["status"] != "True"))
 }
 
-async fn all_elsewhere(client: Client, node: &str) -> Result<bool, Error> {
-    let pods = workload::pods(&client).await?;
+async fn all_elsewhere(client: &Client, node: &str) -> Result<bool, Error> {
+    let pods = workload::pods(client).await?;
     let running = pods.iter().filter(|pod| pod["spec"]["nodeName"] != node && is_ready(pod)).count();
     Ok(running == workload::REPLICAS)
 }

@@ -34,19 +34,11 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), Error> {
 
 /// Waits until so many replicas are available.
 pub async fn wait_available(client: &Client, replicas: usize, patience: Duration) -> Result<(), Error> {
-    let deadline = Instant::now() + patience;
-    loop {
-        let seen = client.json(Call::get(format!("{DEPLOYMENTS}/steady"))).await;
-        if seen.as_ref().is_ok_and(|one| one["status"]["availableReplicas"] == replicas) {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            let detail = seen.map_or_else(|error| error.to_string(), |one| one["status"].to_string());
-            let what = format!("{replicas} available replicas");
-            return Err(Error::Late { what, seconds: patience.as_secs(), detail: format!(": {detail}") });
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    chaos::wait(&format!("{replicas} available replicas"), patience, async || {
+        let status = client.json(Call::get(format!("{DEPLOYMENTS}/steady"))).await?["status"].take();
+        if status["availableReplicas"] == replicas { Ok(Some(())) } else { Err(Error::Answer(status.to_string())) }
+    })
+    .await
 }
 
 /// The Deployment's pods.
@@ -80,32 +72,25 @@ pub async fn readiness(client: &Client) -> Result<BTreeMap<String, String>, Erro
 /// Creates a pod that any node can run, again and again until it is accepted, then waits until it has a node. Returns the
 /// time since `since`.
 pub async fn schedule_one(client: &Client, name: &str, since: Instant) -> Result<Duration, Error> {
-    let deadline = since + Duration::from_secs(30);
     let body = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": "probe"}},
         "spec": {"terminationGracePeriodSeconds": 0, "containers": [
             {"name": "main", "image": IMAGE, "command": ["sleep", "1000000"]}]},
     });
     let attempt = Duration::from_millis(1_000);
-    let late = |detail: String| Error::Late { what: format!("a node for pod {name}"), seconds: 30, detail };
-    loop {
-        match client.json(Call::new(Method::POST, PODS).json(&body).deadline(attempt)).await {
-            Ok(_) => break,
-            Err(error) if error.is_already_exists() => break,
-            Err(error) if Instant::now() > deadline => return Err(late(format!(": {error}"))),
-            Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
-        }
-    }
-    loop {
+    let what = format!("a node for pod {name}");
+    let wait = testkit::Wait::new(&what).every(Duration::from_millis(5));
+    let create = async || match client.json(Call::new(Method::POST, PODS).json(&body).deadline(attempt)).await {
+        Err(error) if !error.is_already_exists() => Err(error),
+        _ => Ok(()),
+    };
+    wait.poll_async(create).await?;
+    let is_bound = async || {
         let seen = client.json(Call::get(format!("{PODS}/{name}")).deadline(attempt)).await;
-        if seen.is_ok_and(|pod| pod["spec"]["nodeName"].is_string()) {
-            return Ok(since.elapsed());
-        }
-        if Instant::now() > deadline {
-            return Err(late(String::new()));
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+        seen.is_ok_and(|pod| pod["spec"]["nodeName"].is_string())
+    };
+    wait.poll_async(is_bound).await?;
+    Ok(since.elapsed())
 }
 
 /// Removes the pods that [`schedule_one`] made.

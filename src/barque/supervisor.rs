@@ -96,14 +96,7 @@ mod tests {
         child.wait().unwrap();
         assert!(!supervisor.all_running());
         supervisor.restart_ended().unwrap();
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        let ended = loop {
-            match supervisor.restart_ended() {
-                Err(error) => break error,
-                Ok(()) => assert!(std::time::Instant::now() < deadline, "it ends by itself"),
-            }
-            std::thread::yield_now();
-        };
+        let ended = testkit::until("it ends by itself", || supervisor.restart_ended().err());
         assert!(matches!(&ended, Error::Ended { name, .. } if name == "m"), "{ended}");
     }
 }

@@ -112,11 +112,9 @@ impl FakeMaster {
     }
 
     /// Ends it and waits until its port is free.
-    pub(crate) async fn kill(self) {
+    pub(crate) async fn kill(mut self) {
         self.task.abort();
-        while !self.task.is_finished() {
-            tokio::task::yield_now().await;
-        }
+        let _cancelled = (&mut self.task).await;
     }
 }
 
@@ -175,14 +173,9 @@ pub(crate) fn stream() -> (mpsc::UnboundedSender<Bytes>, Response<Body>) {
     (sender, Response::new(BodyExt::boxed(StreamBody::new(frames))))
 }
 
-/// Waits until `condition` holds, or fails the test after a generous while.
+/// [`testkit::until_async`] for a condition that awaits nothing.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(20), waiting).await.is_ok(), "never: {what}");
+    testkit::until_async(what, async || condition()).await;
 }
 
 struct Freezable {

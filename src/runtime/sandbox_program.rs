@@ -224,18 +224,12 @@ mod tests {
         let id = child.id().unwrap();
         // It sleeps nowhere but in its wait, and by then ignores SIGCHLD (bit 16). Before that SIGTERM would kill it.
         let status = format!("/proc/{id}/status");
-        let ready = async {
-            loop {
-                let now = std::fs::read_to_string(&status).unwrap();
-                let ignored = now.lines().find_map(|line| line.strip_prefix("SigIgn:\t")).unwrap();
-                let ignores_children = u64::from_str_radix(ignored, 16).unwrap() >> (SIGCHLD - 1) & 1 == 1;
-                if ignores_children && now.contains("State:\tS") {
-                    return;
-                }
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(std::time::Duration::from_secs(10), ready).await.unwrap();
+        testkit::until("it waits", || {
+            let now = std::fs::read_to_string(&status).unwrap();
+            let ignored = now.lines().find_map(|line| line.strip_prefix("SigIgn:\t")).unwrap();
+            let ignores_children = u64::from_str_radix(ignored, 16).unwrap() >> (SIGCHLD - 1) & 1 == 1;
+            ignores_children && now.contains("State:\tS")
+        });
         let sent = std::process::Command::new("kill").args(["-TERM", &id.to_string()]).status().unwrap();
         assert!(sent.success());
         let ended = tokio::time::timeout(std::time::Duration::from_secs(10), child.wait()).await.unwrap();

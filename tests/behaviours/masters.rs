@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chaos::{Cluster, Shape};
@@ -16,13 +15,9 @@ use identity::{ReloadableCert, handshake, names, tls};
 use nix::sys::signal::Signal;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+pub use testkit::{PATIENCE, until_async as until};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
-
-/// How long anything may take on a slow, loaded machine before it counts as not happening.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The clusters that tests share, by what may be done there to the cluster as a whole. Nobody harms a process of theirs.
 #[derive(Debug, Clone, Copy)]
@@ -133,18 +128,6 @@ fn over_http1(config: &ClientConfig) -> Arc<ClientConfig> {
     let mut config = config.clone();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Arc::new(config)
-}
-
-/// Waits until `look` finds something.
-pub async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "{what} did not come within {PATIENCE:?}");
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
 }
 
 /// One master, as one user sees it.

@@ -9,30 +9,17 @@
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, tls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+#[allow(unused_imports)]
+pub use testkit::{PATIENCE, until};
 
 /// The program under test.
 pub const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
-/// How long anything that must happen may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-/// Looks until there is something to see.
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(Instant::now() < end, "{what} did not come about within {PATIENCE:?}");
-        std::thread::sleep(LOOK_EVERY);
-    }
-}
 
 /// Ports that nobody else takes while this test runs.
 pub fn free_ports<const N: usize>() -> [u16; N] {

@@ -13,19 +13,15 @@ mod updates;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use chaos::{Cluster, Error, IMAGE, Shape};
 use serde_json::{Value, json};
 
 use pod::Pod;
+use testkit::PATIENCE;
 
-/// How long anything may take on a slow, loaded machine before it counts as not happening.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The program.
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 const SHAPE: Shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
 /// The namespace of all pods and Services here.
 const NAMESPACE: &str = "net";
@@ -85,16 +81,7 @@ trait Api {
 
     /// Waits until `look` finds something.
     fn eventually<T>(&self, what: &str, look: impl Fn() -> Result<Option<T>, Error>) -> T {
-        let began = Instant::now();
-        loop {
-            let seen = look();
-            if let Ok(Some(found)) = seen {
-                return found;
-            }
-            let last = seen.err().map(|error| format!(": {error}")).unwrap_or_default();
-            assert!(began.elapsed() < PATIENCE, "{what} did not come about{last}");
-            std::thread::sleep(LOOK_EVERY);
-        }
+        chaos::wait_blocking(what, PATIENCE, look).unwrap_or_else(|error| panic!("{error}"))
     }
 }
 

@@ -8,10 +8,10 @@ use chaos::{Cluster, Master};
 use client::{Call, Client};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use testkit::{PATIENCE, until_async};
 
 /// The program.
 pub const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The configuration of a master.
 pub fn config(cluster: &Cluster, master: &str) -> PathBuf {
@@ -36,12 +36,8 @@ impl Running {
 
     /// Waits until it has ended as one that is no member any longer.
     pub async fn ends_as_removed(&mut self) {
-        let end = tokio::time::Instant::now() + PATIENCE;
-        while self.0.try_wait().expect("its state").is_none() {
-            assert!(tokio::time::Instant::now() < end, "a master that was given up runs on");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        assert_eq!(self.0.wait().expect("it has ended").code(), Some(3));
+        let status = until_async("a removed master ends", async || self.0.try_wait().expect("its state")).await;
+        assert_eq!(status.code(), Some(3));
     }
 }
 
@@ -102,13 +98,9 @@ pub async fn ask(client: &Client, path: &str) -> Option<Value> {
 
 /// Waits until a master's answer fulfils a condition.
 pub async fn wait(client: &Client, path: &str, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    let end = tokio::time::Instant::now() + PATIENCE;
-    loop {
-        let answer = ask(client, path).await;
-        if let Some(answer) = answer.as_ref().filter(|answer| is_so(answer)) {
-            return answer.clone();
-        }
-        assert!(tokio::time::Instant::now() < end, "{what}: {answer:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until_async(what, async || match ask(client, path).await {
+        Some(answer) if is_so(&answer) => Ok(answer),
+        answer => Err(format!("{answer:?}")),
+    })
+    .await
 }

@@ -125,16 +125,13 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let trusting = client(cluster, &newest, Some(stolen.administrator("thief").unwrap()));
     assert!(ask(&trusting, SECRET).await.is_none(), "certificates made with the old keys are refused");
     assert_eq!(answers_with(&client(cluster, &newest, None), &token).await, 401, "and so are tokens");
-    let end = tokio::time::Instant::now() + Duration::from_secs(30);
-    loop {
+    let rotation = testkit::Wait::new("no Secret has a key that the thief knows").every(Duration::from_millis(500));
+    let rotated = rotation.poll_async(async || {
         let [opened, in_use] = data_keys(cluster, &stolen).await;
         assert!(opened.is_empty(), "all keys are sealed anew: {opened:?}");
-        if in_use.is_disjoint(&known) {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < end, "Secrets keep a key that the thief knows: {in_use:?}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+        if in_use.is_disjoint(&known) { Ok(()) } else { Err(format!("{in_use:?}")) }
+    });
+    rotated.await.unwrap();
 
     // Every Secret opens, on masters that start anew as well.
     for master in cluster.masters().unwrap() {

@@ -99,7 +99,7 @@ impl<'a> Wait<'a> {
     /// # Errors
     /// A poll that began after the deadline did not succeed.
     pub fn poll<O: Observation>(self, mut poll: impl FnMut() -> O) -> Result<O::Value, TimedOut> {
-        let (start, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let (start, mut pause) = (Instant::now(), FIRST_PAUSE.min(self.longest_pause));
         loop {
             if let Some(result) = self.judge(start.elapsed(), poll()) {
                 return result;
@@ -114,7 +114,7 @@ impl<'a> Wait<'a> {
     /// # Errors
     /// A poll that began after the deadline did not succeed.
     pub async fn poll_async<O: Observation>(self, mut poll: impl AsyncFnMut() -> O) -> Result<O::Value, TimedOut> {
-        let (start, mut pause) = (tokio::time::Instant::now(), FIRST_PAUSE);
+        let (start, mut pause) = (tokio::time::Instant::now(), FIRST_PAUSE.min(self.longest_pause));
         loop {
             if let Some(result) = self.judge(start.elapsed(), poll().await) {
                 return result;
@@ -137,9 +137,12 @@ impl<'a> Wait<'a> {
 /// A condition did not hold in time.
 #[derive(Debug)]
 pub struct TimedOut {
-    what: String,
-    timeout: Duration,
-    last: Option<String>,
+    /// The condition.
+    pub what: String,
+    /// How long it was polled.
+    pub timeout: Duration,
+    /// The error of the last poll.
+    pub last: Option<String>,
 }
 
 impl Display for TimedOut {

@@ -139,18 +139,9 @@ impl Eye {
 
 /// Connects until a connection succeeds, or none does; returns when.
 fn look(service: SocketAddr, is_ready: bool) -> Result<Instant, Error> {
-    let began = Instant::now();
-    loop {
+    let what = if is_ready { "a Service that answers" } else { "a Service that refuses" };
+    Ok(testkit::Wait::new(what).within(PATIENCE).every(PAUSE).poll(|| {
         let connected = TcpStream::connect_timeout(&service, PATIENCE);
-        let now = Instant::now();
-        if connected.is_ok() == is_ready {
-            return Ok(now);
-        }
-        if now - began > PATIENCE {
-            let what = format!("a Service that {}", if is_ready { "answers" } else { "refuses" });
-            let detail = connected.err().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(Error::Late { what, seconds: PATIENCE.as_secs(), detail });
-        }
-        std::thread::sleep(PAUSE);
-    }
+        if connected.is_ok() == is_ready { Ok(Instant::now()) } else { Err(format!("{connected:?}")) }
+    })?)
 }

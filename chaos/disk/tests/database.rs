@@ -38,11 +38,13 @@ fn a_database_opens_after_a_cut_at_any_moment() {
                 }
             });
             // In the middle of whatever it is doing by then; in the first round that is the first file.
-            while reached.load(Ordering::SeqCst) < found + 1 + round * ENTRIES / 8 {
+            let wait = testkit::Wait::new("enough entries").every(Duration::from_micros(100));
+            let enough = wait.poll(|| {
                 assert!(!writing.is_finished(), "round {round}: a write failed before the cut");
-                std::thread::sleep(Duration::from_micros(100));
-            }
+                reached.load(Ordering::SeqCst) >= found + 1 + round * ENTRIES / 8
+            });
             mounted.cut();
+            enough.unwrap();
         });
         written = reached.load(Ordering::SeqCst);
         let closed = storage.closed();

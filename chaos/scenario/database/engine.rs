@@ -3,12 +3,13 @@
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use chaos::Error;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
+use testkit::{TimedOut, Wait};
 
 use super::{PATIENCE, system};
 
@@ -81,14 +82,8 @@ impl Drop for Engine {
     }
 }
 
-fn wait(what: &str, mut is_so: impl FnMut() -> bool) -> Result<(), Error> {
-    let began = Instant::now();
-    while !is_so() {
-        if began.elapsed() > PATIENCE {
-            let detail = format!("; its log:\n{}", std::fs::read_to_string(LOG).unwrap_or_default());
-            return Err(Error::Late { what: what.to_owned(), seconds: PATIENCE.as_secs(), detail });
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-    Ok(())
+fn wait(what: &str, is_so: impl FnMut() -> bool) -> Result<(), Error> {
+    let log = || format!("its log:\n{}", std::fs::read_to_string(LOG).unwrap_or_default());
+    let outcome = Wait::new(what).within(PATIENCE).every(LOOK_EVERY).poll(is_so);
+    outcome.map_err(|timeout| TimedOut { last: Some(log()), ..timeout }.into())
 }

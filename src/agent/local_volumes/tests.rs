@@ -42,12 +42,7 @@ impl World {
 
 /// Puts a volume away once the kernel has let go of it.
 async fn put_away(volumes: &LocalVolumes, volume: &LocalVolume) {
-    let waiting = async {
-        while volumes.put_away(volume.clone()).await.is_err() {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(20), waiting).await.unwrap();
+    until_async("the volume is put away", async || volumes.put_away(volume.clone()).await.is_ok()).await;
 }
 
 impl Drop for World {
@@ -105,12 +100,7 @@ async fn a_volume_grows_before_a_pod_starts_with_it_and_keeps_its_data() {
     }
     assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "1");
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
-    let freed = async {
-        while !image::attached(volumes.place.path()).is_empty() {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(5), freed).await.expect("its device is freed");
+    until_async("its device is freed", async || image::attached(volumes.place.path()).is_empty()).await;
 }
 
 #[tokio::test]

@@ -198,12 +198,7 @@ mod tests {
         ]);
         let (end, mut relays) = (Shutdown::new(), Relays::default());
         relays.set(&targets, &end.stopping());
-        let mut client = loop {
-            match TcpStream::connect(listen).await {
-                Ok(client) => break client,
-                Err(_) => tokio::task::yield_now().await,
-            }
-        };
+        let mut client = testkit::until_async("the relay listens", async || TcpStream::connect(listen).await).await;
         let mut pod = tcp.accept().await.unwrap().0;
         client.write_all(b"ask").await.unwrap();
         let mut read = [0; 3];
@@ -228,9 +223,7 @@ mod tests {
         let mut second = Relays::default();
         second.set(&targets, &end.stopping());
         let both = BTreeSet::from([(Protocol::Tcp, port), (Protocol::Udp, port)]);
-        while second.taken() != both {
-            tokio::task::yield_now().await;
-        }
+        testkit::until_async("both ports are reported as taken", async || second.taken() == both).await;
         assert!(relays.taken().is_empty());
 
         relays.set(&Targets::new(), &end.stopping());

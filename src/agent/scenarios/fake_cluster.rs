@@ -306,11 +306,9 @@ impl Master {
     }
 
     /// Ends it and waits until its port is free.
-    pub async fn kill(self) {
+    pub async fn kill(mut self) {
         self.task.abort();
-        while !self.task.is_finished() {
-            tokio::task::yield_now().await;
-        }
+        let _cancelled = (&mut self.task).await;
     }
 }
 

@@ -28,6 +28,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use testkit::until_async as eventually;
 
 const POD: &str = "/api/v1/namespaces/ns/pods/p";
 
@@ -95,22 +96,6 @@ fn server() -> Value {
     let mut container = json!({"name": "a", "image": "web:1", "command": ["serve"], "imagePullPolicy": "IfNotPresent"});
     container["terminationMessagePath"] = json!("/dev/termination-log");
     json!({"nodeName": "n", "restartPolicy": "Always", "terminationGracePeriodSeconds": 1, "containers": [container]})
-}
-
-/// Waits until `condition` holds, or fails the test after 30 s.
-async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let waiting = async {
-        loop {
-            if let Some(value) = condition().await {
-                return value;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    match tokio::time::timeout(Duration::from_secs(30), waiting).await {
-        Ok(value) => value,
-        Err(_) => panic!("never: {what}"),
-    }
 }
 
 async fn ready(cluster: &Cluster) -> Value {

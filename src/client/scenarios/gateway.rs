@@ -345,12 +345,8 @@ async fn stopping_ends_what_is_open() {
     running.scope.trigger();
     let outcome = tokio::time::timeout(Duration::from_secs(5), open.read_u8()).await.unwrap();
     assert!(outcome.is_err());
-    let refused = async {
-        while TcpStream::connect((running.address.host(), running.address.port())).await.is_ok() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(5), refused).await.expect("the port must be free again");
+    let address = (running.address.host(), running.address.port());
+    testkit::until_async("the port is free again", async || TcpStream::connect(address).await.is_err()).await;
 }
 
 #[tokio::test]

@@ -42,9 +42,7 @@ async fn a_lost_answer_is_asked_for_again() {
     let asking = join(&masters, &one, &request, DEADLINE);
     let killing = async {
         // It has taken the request, and dies with it.
-        while silent.calls().is_empty() {
-            tokio::task::yield_now().await;
-        }
+        testkit::until_async("the request arrives", async || !silent.calls().is_empty()).await;
         silent.kill().await;
     };
     let (answer, ()) = tokio::join!(asking, killing);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use identity::{Authority, ReloadableCert, tls};
 use objects::{Key, Object, kind};
@@ -11,6 +11,7 @@ use serde_json::json;
 use state::{Change, Committed, Origin, Precondition, RequestId, State, Transaction};
 use storage::{Closed, Storage};
 use store::{Liveness, Proposer, Replica, Store};
+pub use testkit::until as wait_until;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
@@ -19,15 +20,6 @@ use crate::{Consensus, Leadership, Member, Options, Role, Timers, codec};
 
 /// Deadline of all waits, longer than anything here takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Waits until a condition holds.
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        std::thread::sleep(Duration::from_millis(3));
-    }
-}
 
 pub fn soon() -> tokio::time::Instant {
     tokio::time::Instant::now() + PATIENCE

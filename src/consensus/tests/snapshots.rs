@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use store::Proposer;
 
@@ -160,6 +161,12 @@ fn the_log_is_purged_behind_each_snapshot() {
     cluster.settle();
 }
 
+/// Polls often, because the rest follows soon.
+fn wait_for_part_of_a_snapshot(node: &Node) {
+    let wait = testkit::Wait::new("part of a snapshot has come").every(Duration::from_millis(3));
+    wait.poll(|| node.receiving() > STATE_BYTES / 4).unwrap();
+}
+
 #[test]
 fn a_snapshot_streams_while_writes_go_on() {
     let (mut cluster, leader, other, behind) = lagging();
@@ -167,7 +174,7 @@ fn a_snapshot_streams_while_writes_go_on() {
     let traffic = [leader, other].map(|position| Traffic::through(&cluster.nodes[position]));
     traffic.iter().for_each(Traffic::goes_on);
     cluster.start(behind);
-    wait_until("part of a snapshot has come", || cluster.nodes[behind].receiving() > STATE_BYTES / 4);
+    wait_for_part_of_a_snapshot(&cluster.nodes[behind]);
     // Held in the middle, however fast it comes: a writer that had to wait for the end of it would get no answer now.
     let hold = cluster.nodes[behind].freeze();
     traffic.iter().for_each(Traffic::goes_on);
@@ -197,7 +204,7 @@ fn a_snapshot_streams_while_writes_go_on() {
 fn a_leader_that_dies_in_the_middle_of_a_snapshot_is_replaced() {
     let (mut cluster, leader, other, behind) = lagging();
     cluster.start(behind);
-    wait_until("part of a snapshot has come", || cluster.nodes[behind].receiving() > STATE_BYTES / 4);
+    wait_for_part_of_a_snapshot(&cluster.nodes[behind]);
     // Held in the middle, however fast it comes.
     let hold = cluster.nodes[behind].freeze();
     assert_eq!(cluster.nodes[behind].snapshots_installed(), 0, "it is not whole yet");

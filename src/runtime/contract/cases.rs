@@ -287,7 +287,7 @@ pub async fn exec_with_a_terminal_can_be_resized(fixture: &Fixture) {
     let mut session = fixture.runtime.exec(&id, spec).await.unwrap();
     let size = TerminalSize { width: 120, height: 40 };
     // An engine may not have started the command yet when it already answers.
-    eventually("the terminal is resized", || async { session.control.resize(size).await.ok() }).await;
+    eventually("the terminal is resized", async || session.control.resize(size).await.ok()).await;
     let mut stdin = session.stdin.take().unwrap();
     stdin.write_all(b"hello\n").await.unwrap();
     let mut seen = String::new();
@@ -386,8 +386,7 @@ pub async fn a_port_of_a_pod_can_be_dialed(fixture: &Fixture) {
     };
     let sandbox = fixture.sandbox("web").await;
     let id = fixture.start(fixture.spec(&sandbox, script)).await;
-    let mut connection =
-        eventually("the port is open", || async { fixture.runtime.dial(&sandbox, 80).await.ok() }).await;
+    let mut connection = eventually("the port is open", async || fixture.runtime.dial(&sandbox, 80).await.ok()).await;
     connection.write_all(b"GET /index.html HTTP/1.0\r\n\r\n").await.unwrap();
     connection.shutdown().await.unwrap();
     let mut answer = String::new();

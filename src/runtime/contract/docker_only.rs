@@ -42,7 +42,7 @@ pub async fn containers_of_a_pod_share_localhost_hostname_and_hosts(fixture: &Fi
     let mut second = fixture.spec(&sandbox, "sleep 1000");
     second.name = "second".to_owned();
     let id = fixture.start(second).await;
-    let page = eventually("the other container serves on localhost", || async {
+    let page = eventually("the other container serves on localhost", async || {
         let (text, code) = output(fixture, &id, "wget -q -O - http://127.0.0.1/").await;
         (code == 0).then_some(text)
     });
@@ -103,7 +103,7 @@ pub async fn the_sandbox_reaps_orphans_and_stops_at_once(fixture: &Fixture) {
     let processes = || async { output(fixture, &id, "ps -o pid,stat,args").await.0 };
     let first = processes().await;
     assert!(first.contains("/sandbox"), "the sandbox is process 1: {first}");
-    eventually("the orphan is gone", || async {
+    eventually("the orphan is gone", async || {
         let now = processes().await;
         (!now.contains("sleep 0.2") && !now.contains('Z')).then_some(())
     })
@@ -214,7 +214,7 @@ pub async fn a_mapped_port_leads_into_the_pod(fixture: &Fixture) {
     let port = PortMapping { host_ip, host_port, container_port: 80, protocol: Protocol::Tcp };
     let sandbox = fixture.runtime.run_sandbox(SandboxSpec { ports: vec![port], ..sandbox_spec("web") }).await.unwrap();
     fixture.start(fixture.spec(&sandbox, WEB)).await;
-    let page = eventually("the mapped port answers", || async {
+    let page = eventually("the mapped port answers", async || {
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", host_port)).await.ok()?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.ok()?;
         let mut page = String::new();
@@ -326,7 +326,7 @@ pub async fn a_port_forward_reaches_the_pods_own_loopback_address(fixture: &Fixt
         let spec = SandboxSpec { address, ..sandbox_spec(name) };
         let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
         fixture.start(fixture.spec(&sandbox, script)).await;
-        let page = eventually("the port is open", || async {
+        let page = eventually("the port is open", async || {
             let mut stream = fixture.runtime.dial(&sandbox, 80).await.ok()?;
             stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.ok()?;
             let mut page = String::new();

@@ -105,11 +105,9 @@ impl Fixture {
     }
 
     pub async fn exit(&self, id: &str) -> Exit {
-        eventually("the container ends", || async {
-            match self.find(id).await.expect("the container is listed").state {
-                State::Exited(exit) => Some(exit),
-                State::Created | State::Running { .. } => None,
-            }
+        eventually("the container ends", async || match self.find(id).await.expect("the container is listed").state {
+            State::Exited(exit) => Some(exit),
+            State::Created | State::Running { .. } => None,
         })
         .await
     }
@@ -203,18 +201,10 @@ pub fn sandbox_spec(name: &str) -> SandboxSpec {
     SandboxSpec { pod: pod(name), hostname: name.to_owned(), spec_hash: "h0".to_owned(), ..Default::default() }
 }
 
-/// Asks until there is an answer. For what the runtime gives no event to wait for.
-pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
-    let asking = async {
-        let mut backoff = base::Backoff::doubling(Duration::from_millis(5), Duration::from_millis(500));
-        loop {
-            if let Some(answer) = ask().await {
-                return answer;
-            }
-            backoff.wait().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, asking).await.unwrap_or_else(|_| panic!("it did not come true that {what}"))
+/// Polls for what the runtime gives no event to wait for; slowly, because each poll keeps the engine busy.
+pub async fn eventually<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let wait = testkit::Wait::new(what).every(Duration::from_millis(500));
+    wait.poll_async(poll).await.unwrap_or_else(|timeout| panic!("{timeout}"))
 }
 
 /// Reads a stream to its end: standard output and standard error, without the simulated runtime's first line.

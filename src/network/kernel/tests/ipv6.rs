@@ -220,10 +220,7 @@ fn a_client_that_got_no_answer_is_led_to_another_endpoint() {
             let listed = silent.run(order("nft", &["list", "table", "inet", "cut"], None, "")).unwrap();
             !String::from_utf8(listed).unwrap().contains("packets 0 ")
         };
-        let began = std::time::Instant::now();
-        while !dropped() {
-            assert!(began.elapsed() < PATIENCE, "nothing came");
-        }
+        testkit::until("a dropped packet", dropped);
         scene.serve(&[0]);
         let withdrawn = scene.router.withdrawn();
         assert!(!withdrawn.is_empty());
