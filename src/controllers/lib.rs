@@ -5,6 +5,7 @@
 //! so that a missed or repeated event does no harm.
 
 mod api_services;
+mod backlog;
 mod bootstrap_policy;
 mod certificates;
 mod cluster_authentication_trust;
@@ -55,6 +56,7 @@ use registry::Registry;
 use state::Stored;
 use store::{FencedStore, Liveness};
 
+pub use backlog::Backlog;
 pub use certificates::{CertificateRequest, Signer};
 pub use error::Error;
 pub use options::{Compact, ControllerStatus, MasterUrls, Options};
@@ -162,9 +164,12 @@ pub async fn run(
         Arc::new(service_account_tokens::ServiceAccountTokens::new(context.clone())),
         Arc::new(validating_policy_status::ValidatingPolicyStatus::new(context.clone())),
     ];
+    let activities = backlog::Activities::new(context.store.clone());
     for controller in controllers {
-        group.spawn(controller.name(), runner::supervise(controller, context.clone(), tenure.clone()));
+        let reporter = activities.add(controller.name());
+        group.spawn(controller.name(), runner::supervise(controller, context.clone(), reporter, tenure.clone()));
     }
+    context.options.status.set_activities(&activities);
     group.spawn("suspension-detector", node::detect_suspensions(health, tenure.stopping()));
     group.spawn("retention", retention::supervise(context, tenure.clone()));
     tenure.stopping().stopped().await;

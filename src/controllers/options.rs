@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -12,6 +12,7 @@ use objects::allocation::Network;
 use state::{HistoryLimits, Revision};
 
 use crate::Signer;
+use crate::backlog::{Activities, Backlog};
 
 /// Proposes to compact the history up to a revision; consensus implements it.
 pub type Compact = Arc<dyn Fn(Revision) -> BoxFuture<'static, Result<(), store::Error>> + Send + Sync>;
@@ -91,6 +92,7 @@ impl fmt::Debug for Options {
 #[derive(Debug, Default)]
 pub struct ControllerStatus {
     evictions_held: AtomicBool,
+    activities: Mutex<Weak<Activities>>,
 }
 
 impl ControllerStatus {
@@ -98,6 +100,16 @@ impl ControllerStatus {
     /// masters are more likely at fault than the nodes.
     pub fn evictions_held(&self) -> bool {
         self.evictions_held.load(Ordering::Relaxed)
+    }
+
+    /// The work that the controllers have left; `None` while they do not run on this master.
+    pub fn backlog(&self) -> Option<Backlog> {
+        let activities = self.activities.lock().unwrap_or_else(PoisonError::into_inner).upgrade()?;
+        Some(activities.backlog())
+    }
+
+    pub(crate) fn set_activities(&self, activities: &Arc<Activities>) {
+        *self.activities.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(activities);
     }
 
     pub(crate) fn set_evictions_held(&self, held: bool) {

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 const DELAY_MIN: Duration = Duration::from_millis(5);
 /// No key waits longer than this for its next attempt.
 const DELAY_MAX: Duration = Duration::from_secs(30);
+/// A key that is retried within this time, as after a conflict, still counts as work in progress.
+const DELAY_SHORT: Duration = Duration::from_millis(500);
 
 /// Keys that are ready, being worked on, or due later.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub(crate) struct Queue {
     /// When each key of `later` is due.
     due: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
+    /// Keys of `later` that have failed and are retried after a short delay.
+    retrying: HashSet<Key>,
 }
 
 impl Queue {
@@ -54,6 +58,7 @@ impl Queue {
     pub fn take(&mut self) -> Option<Key> {
         let key = self.ready.pop_front()?;
         self.waiting.remove(&key);
+        self.retrying.remove(&key);
         self.active.insert(key.clone(), false);
         Some(key)
     }
@@ -72,6 +77,9 @@ impl Queue {
         let failures = self.failures.entry(key.clone()).or_default();
         let delay = DELAY_MIN.saturating_mul(1 << (*failures).min(20)).min(DELAY_MAX);
         *failures += 1;
+        if delay <= DELAY_SHORT {
+            self.retrying.insert(key.clone());
+        }
         self.add_at(key, now + delay);
     }
 
@@ -85,6 +93,11 @@ impl Queue {
             self.due.remove(&key);
             self.add(key);
         }
+    }
+
+    /// Whether no key is ready, being worked on, or about to be retried.
+    pub fn is_idle(&self) -> bool {
+        self.ready.is_empty() && self.active.is_empty() && self.retrying.is_empty()
     }
 
     /// When the next delayed key is due.
@@ -139,6 +152,23 @@ mod tests {
         queue.take();
         queue.failed(key("a"), now);
         assert_eq!(queue.next_due(), Some(now + DELAY_MIN));
+    }
+
+    #[test]
+    fn timers_and_lasting_failures_leave_the_queue_idle() {
+        let (mut queue, mut now) = (Queue::default(), Instant::now());
+        queue.add_at(key("timer"), now + Duration::from_secs(3600));
+        assert!(queue.is_idle());
+        queue.add(key("a"));
+        let mut failures = 0;
+        while !queue.is_idle() {
+            queue.advance(now);
+            let taken = queue.take().unwrap();
+            assert!(!queue.is_idle());
+            queue.failed(taken, now);
+            (failures, now) = (failures + 1, queue.next_due().unwrap());
+        }
+        assert_eq!(failures, 8);
     }
 
     #[test]

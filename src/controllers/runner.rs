@@ -17,6 +17,7 @@ use state::{Event, Revision, State, Stored};
 use store::Watch;
 use tokio::time::Instant;
 
+use crate::backlog::{Activity, Reporter};
 use crate::queue::Queue;
 use crate::{Context, Error};
 
@@ -76,13 +77,13 @@ pub(crate) fn versions(event: &Event) -> impl Iterator<Item = &Arc<Stored>> {
 }
 
 /// Runs a controller until its tenure is over; after a panic it is restarted with back-off.
-pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context, tenure: Shutdown) {
+pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context, reporter: Reporter, tenure: Shutdown) {
     let mut backoff = Backoff::doubling(RESTART.0, RESTART.1);
     loop {
         let (stopping, name) = (tenure.stopping(), controller.name());
-        let (running, context) = (Arc::clone(&controller), context.clone());
+        let (running, context, reporter) = (Arc::clone(&controller), context.clone(), reporter.clone());
         let task = task::spawn(name, async move {
-            stopping.unless(run(running, context)).await;
+            stopping.unless(run(running, context, reporter)).await;
         });
         match task.join().await {
             // It returns only when the tenure is over.
@@ -93,9 +94,10 @@ pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context,
     tenure.trigger();
 }
 
-async fn run(controller: Arc<dyn Controller>, context: Context) {
+async fn run(controller: Arc<dyn Controller>, context: Context, reporter: Reporter) {
     let mut backoff = Backoff::doubling(RESTART.0, RESTART.1);
-    while list_and_watch(&*controller, &context).await == Ended::WatchLost {
+    while list_and_watch(&*controller, &context, &reporter).await == Ended::WatchLost {
+        reporter.report(Activity::Working);
         backoff.wait().await;
     }
 }
@@ -109,12 +111,14 @@ enum Ended {
 }
 
 /// Reconciles all keys, and then those that change.
-async fn list_and_watch(controller: &dyn Controller, context: &Context) -> Ended {
+async fn list_and_watch(controller: &dyn Controller, context: &Context, reporter: &Reporter) -> Ended {
     let store = &context.store;
     let state = store.current();
     let mut watched: HashSet<Resource> = controller.resources().into_iter().collect();
     watched.extend(controller.dynamic_resources(&state).into_iter().map(|(resource, _)| resource));
-    let mut watches: Vec<Watch> = watched.iter().map(|one| store.watch(one.clone(), state.revision())).collect();
+    // In the order of their watches.
+    let mut resources: Vec<Resource> = watched.iter().cloned().collect();
+    let mut watches: Vec<Watch> = resources.iter().map(|one| store.watch(one.clone(), state.revision())).collect();
     let mut queue = Queue::default();
     controller.all_keys(&state).into_iter().for_each(|key| queue.add(key));
     drop(state);
@@ -126,6 +130,9 @@ async fn list_and_watch(controller: &dyn Controller, context: &Context) -> Ended
         {
             running.push(sync(controller, key));
         }
+        let positions = || resources.iter().cloned().zip(watches.iter().map(Watch::position)).collect();
+        let activity = if queue.is_idle() { Activity::Waiting(positions()) } else { Activity::Working };
+        reporter.report(activity);
         let due = queue.next_due();
         let timer = async move {
             match due {
@@ -147,6 +154,7 @@ async fn list_and_watch(controller: &dyn Controller, context: &Context) -> Ended
                     let state = store.current();
                     for (resource, since) in controller.dynamic_resources(&state) {
                         if watched.insert(resource.clone()) {
+                            resources.push(resource.clone());
                             watches.push(store.watch(resource, since));
                         }
                     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod api_services;
+mod backlog;
 mod certificates;
 mod data_keys;
 mod jobs;

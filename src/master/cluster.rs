@@ -162,6 +162,8 @@ impl Cluster for Serving {
         shown["health"] = json!(self.monitor.health());
         shown["history"] = json!({"events": events, "bytes": bytes, "compacted": state.compacted().0});
         shown["evictions_held"] = json!(self.observed.evictions_held());
+        shown["controllers"] =
+            json!(self.observed.backlog().map(|backlog| json!({"revision": backlog.revision.0, "busy": backlog.busy})));
         shown["backups"] = self.backups.status();
         shown["serving_authority"] = json!(self.authority.serving().and_then(|serving| serving.hash()).ok());
         shown["replaces_keys"] = json!(authorities::read(&state).is_some_and(|record| record.replacing));
