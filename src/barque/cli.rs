@@ -88,6 +88,9 @@ pub struct UpArgs {
     /// Give pods and Services of a new cluster IPv6 addresses as well
     #[arg(long)]
     pub ipv6: bool,
+    /// Timers of new masters, as under `timers` in a master's configuration: '{electionMsMin: 1000, electionMsMax: 2000}'
+    #[arg(long, env = "BARQUE_TIMERS", value_name = "YAML")]
+    pub timers: Option<String>,
     /// Return once every node is Ready, instead of showing a live status
     #[arg(long)]
     pub detach: bool,

@@ -167,6 +167,26 @@ pub struct TimersFile {
     pub join_ms: u64,
 }
 
+impl TimersFile {
+    /// Reads the value of `barque up --timers`.
+    pub fn from_flag(text: &str) -> Result<Self, Error> {
+        let timers: Self =
+            serde_saphyr::from_str(text).map_err(|error| Error::Usage(format!("--timers does not parse: {error}")))?;
+        timers.check()?;
+        Ok(timers)
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        if self.election_ms_min >= self.election_ms_max || self.election_ms_min / 2 < self.heartbeat_ms {
+            return Err(Error::Usage(format!(
+                "timers: heartbeatMs {} × 2 ≤ electionMsMin {} < electionMsMax {} must hold",
+                self.heartbeat_ms, self.election_ms_min, self.election_ms_max
+            )));
+        }
+        Ok(())
+    }
+}
+
 impl Default for TimersFile {
     fn default() -> Self {
         Self {
@@ -389,12 +409,7 @@ impl MasterFile {
             None => None,
         };
         let timers = &self.timers;
-        if timers.election_ms_min >= timers.election_ms_max || timers.election_ms_min < 2 * timers.heartbeat_ms {
-            return Err(Error::Usage(format!(
-                "timers: heartbeatMs {} × 2 ≤ electionMsMin {} < electionMsMax {} must hold",
-                timers.heartbeat_ms, timers.election_ms_min, timers.election_ms_max
-            )));
-        }
+        timers.check()?;
         let options = master::Options {
             name: self.name.clone(),
             dir: self.dir.clone(),

@@ -29,6 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub async fn run(args: UpArgs) -> Result<(), Error> {
     let log_flags = args.log.for_child()?;
     let mut progress = Progress::new();
+    let timers = args.timers.as_deref().map(TimersFile::from_flag).transpose()?.unwrap_or_default();
     let dir = layout::absolute(&args.dir)?;
     let known = Layout::load(&dir)?;
     let again = known.is_some();
@@ -64,7 +65,7 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
     };
     let layout = without_removed(&dir, layout, &mut progress);
     let supervisor = Supervisor::new(dir.clone(), log_flags);
-    let mut up = Up { dir, layout, supervisor };
+    let mut up = Up { dir, layout, supervisor, timers };
     up.start_known_masters(&mut progress).await?;
     let admin = up.administrator()?;
     up.wait_ready(&admin, 1, &mut progress).await?;
@@ -130,6 +131,8 @@ struct Up {
     dir: std::path::PathBuf,
     layout: Layout,
     supervisor: Supervisor,
+    /// For masters that have no configuration yet.
+    timers: TimersFile,
 }
 
 /// An administrator of the cluster, with a client that knows all its masters.
@@ -177,7 +180,7 @@ impl Up {
             service_range: founding.map(|ranges| ranges.services),
             pod_range_ipv6: pods_ipv6,
             service_range_ipv6: services_ipv6,
-            timers: TimersFile::default(),
+            timers: self.timers.clone(),
             state_mib_max: None,
             audit: None,
             backups: None,
