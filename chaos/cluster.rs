@@ -11,13 +11,10 @@ use identity::{ReloadableCert, tls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use testkit::precondition;
+use testkit::{PATIENCE, precondition};
 
 use crate::shared::Shared;
-use crate::{Error, wait_blocking};
-
-/// How long the engine may take to kill a node's containers.
-const KILLING: Duration = Duration::from_secs(30);
+use crate::{Error, Timers, settle_blocking, wait_blocking};
 
 /// What to start.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +56,7 @@ pub struct Cluster {
     dir: PathBuf,
     home: Home,
     shape: Shape,
+    timers: Timers,
     up_seconds: f64,
     kubectl: PathBuf,
 }
@@ -71,25 +69,44 @@ enum Home {
 }
 
 impl Cluster {
-    /// Starts a cluster with the given `barque` binary and waits until every node is Ready.
+    /// Starts a cluster with the given `barque` binary and [`Timers::CALM`], and waits until every node is Ready and the
+    /// cluster has settled.
     ///
     /// # Errors
     /// [`Error::Command`] with what `barque up` printed.
     pub fn start(binary: &Path, shape: Shape) -> Result<Self, Error> {
+        Self::create(binary, shape, Timers::CALM, |_| Ok(()))
+    }
+
+    /// Starts a cluster with [`Timers::PRODUCTION`]: for measurements, and where masters or nodes fail or restart.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn for_failover(binary: &Path, shape: Shape) -> Result<Self, Error> {
         Self::start_in(binary, shape, |_| Ok(()))
     }
 
-    /// Starts a cluster whose folder `fill` has filled with what another one left.
+    /// As [`Cluster::for_failover`], in a folder that `fill` has filled with what another cluster left.
     ///
     /// # Errors
     /// As [`Cluster::start`], and what `fill` returns.
     pub fn start_in(binary: &Path, shape: Shape, fill: impl FnOnce(&Path) -> Result<(), Error>) -> Result<Self, Error> {
+        Self::create(binary, shape, Timers::PRODUCTION, fill)
+    }
+
+    fn create(
+        binary: &Path,
+        shape: Shape,
+        timers: Timers,
+        fill: impl FnOnce(&Path) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
         let folder = tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?;
         let mut cluster = Self {
             binary: binary.to_owned(),
             dir: folder.path().to_owned(),
             home: Home::Own { _folder: folder },
             shape,
+            timers,
             up_seconds: 0.0,
             kubectl: kubectl_binary(),
         };
@@ -97,19 +114,23 @@ impl Cluster {
         let began = Instant::now();
         cluster.up()?;
         cluster.up_seconds = began.elapsed().as_secs_f64();
+        cluster.settle()?;
         Ok(cluster)
     }
 
-    /// A cluster that all tests use which ask for this name and shape; the first one starts it. Who uses it leaves its processes and
+    /// A calm cluster that all tests use which ask for this name and shape; the first one starts it. Who uses it leaves its processes and
     /// the work of the others alone.
     ///
     /// # Errors
     /// As [`Cluster::start`].
     pub fn shared(binary: &Path, shape: Shape, name: &str) -> Result<Self, Error> {
         let name = format!("{name}-{}-{}-{}", shape.masters, shape.nodes, shape.runtime);
-        let hold = Shared::join(&name, binary, |dir| up(binary, dir, shape))?;
+        let timers = Timers::CALM;
+        let hold = Shared::join(&name, binary, |dir| up(binary, dir, shape, timers))?;
         let (binary, dir, kubectl) = (binary.to_owned(), hold.dir(), kubectl_binary());
-        Ok(Self { binary, dir, home: Home::Shared { _hold: hold }, shape, up_seconds: 0.0, kubectl })
+        let cluster = Self { binary, dir, home: Home::Shared { _hold: hold }, shape, timers, up_seconds: 0.0, kubectl };
+        cluster.settle()?;
+        Ok(cluster)
     }
 
     /// The `barque` binary that belongs to the running program.
@@ -125,7 +146,17 @@ impl Cluster {
     /// # Errors
     /// [`Error::Command`] with what `barque up` printed.
     pub fn up(&self) -> Result<(), Error> {
-        up(&self.binary, self.dir(), self.shape)
+        up(&self.binary, self.dir(), self.shape, self.timers)
+    }
+
+    /// Waits until the controllers are idle and every master that runs has applied everything: see [`crate::settle()`].
+    ///
+    /// # Errors
+    /// [`Error::Late`] with what is still busy.
+    pub fn settle(&self) -> Result<(), Error> {
+        let masters = self.masters()?;
+        let running = masters.iter().filter(|master| master.pid != 0);
+        settle_blocking(&running.map(|master| self.master_client(&master.name)).collect::<Result<Vec<_>, _>>()?)
     }
 
     /// Seconds from the start of the first process to the last node's readiness.
@@ -185,11 +216,9 @@ impl Cluster {
     /// The leader, once there is one.
     ///
     /// # Errors
-    /// [`Error::Late`] when none shows within ten seconds.
+    /// [`Error::Late`] when none shows in time.
     pub fn leader(&self) -> Result<Master, Error> {
-        self.wait("a leader", Duration::from_secs(10), || {
-            Ok(self.masters()?.into_iter().find(|master| master.role == "leader"))
-        })
+        self.wait("a leader", PATIENCE, || Ok(self.masters()?.into_iter().find(|master| master.role == "leader")))
     }
 
     /// Term of the newest leader.
@@ -218,9 +247,9 @@ impl Cluster {
     /// Waits until a process that was told to end has ended, so that [`Cluster::up`] finds it gone.
     ///
     /// # Errors
-    /// [`Error::Late`] when it still runs after fifteen seconds.
+    /// [`Error::Late`] when it goes on.
     pub fn ended(&self, pid: i32) -> Result<(), Error> {
-        self.wait(&format!("the end of process {pid}"), Duration::from_secs(15), || {
+        self.wait(&format!("the end of process {pid}"), PATIENCE, || {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             // Beside a zombie, other threads may still hold ports and locks.
             let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
@@ -231,9 +260,9 @@ impl Cluster {
     /// Waits until `barque status` says that so many masters may fail; it does not count one that answers slowly.
     ///
     /// # Errors
-    /// [`Error::Late`] with the last status, after thirty seconds.
+    /// [`Error::Late`] with the last status.
     pub fn tolerates(&self, failures: u64) -> Result<(), Error> {
-        self.wait(&format!("a cluster that tolerates {failures} failures"), Duration::from_secs(30), || {
+        self.wait(&format!("a cluster that tolerates {failures} failures"), PATIENCE, || {
             let status = self.status()?;
             if status["tolerates"] == failures { Ok(Some(())) } else { Err(Error::Answer(status.to_string())) }
         })
@@ -248,7 +277,7 @@ impl Cluster {
         let label = format!("label=io.barque.node={}", node.name);
         let cluster = format!("label=io.barque.cluster={}", self.id()?);
         // A container may end by itself between the list and the kill, and an agent's last call may still start one.
-        self.wait("the node's containers to be dead", KILLING, || {
+        self.wait("the node's containers to be dead", PATIENCE, || {
             let listed = run(Command::new("docker").args(["ps", "-q", "--filter", &label, "--filter", &cluster]))?;
             let ids: Vec<&str> = listed.split_whitespace().collect();
             if ids.is_empty() {
@@ -376,10 +405,13 @@ fn barque(binary: &Path, dir: &Path, arguments: &[&str]) -> Result<String, Error
     run(Command::new(binary).args(arguments).arg("--dir").arg(dir))
 }
 
-fn up(binary: &Path, dir: &Path, shape: Shape) -> Result<(), Error> {
+fn up(binary: &Path, dir: &Path, shape: Shape, timers: Timers) -> Result<(), Error> {
     let (masters, nodes) = (shape.masters.to_string(), shape.nodes.to_string());
     let arguments = ["up", "--detach", "--masters", &masters, "--nodes", &nodes, "--runtime", shape.runtime];
-    barque(binary, dir, &arguments).map(drop)
+    let mut command = Command::new(binary);
+    // Earlier releases ignore the variable, and would refuse the flag.
+    command.env("BARQUE_TIMERS", timers.configuration().to_string());
+    run(command.args(arguments).arg("--dir").arg(dir)).map(drop)
 }
 
 /// A program of this workspace: beside the running one, or one folder above it (test binaries).
@@ -403,9 +435,18 @@ impl Drop for Cluster {
         if matches!(self.home, Home::Shared { .. }) {
             return;
         }
-        // A frozen process takes no SIGTERM; wake all of them first.
-        for master in self.masters().unwrap_or_default() {
-            let _ = self.signal(master.pid, Signal::SIGCONT);
+        let status = self.status().unwrap_or_default();
+        let pids = |role: &str| list(&status[role]).iter().map(|process| pid(&process["pid"])).collect::<Vec<_>>();
+        let signal_all = |pids: &[i32], signal: Signal| pids.iter().for_each(|pid| drop(self.signal(*pid, signal)));
+        let (masters, nodes) = (pids("masters"), pids("nodes"));
+        // A frozen process takes no SIGTERM.
+        signal_all(&masters, Signal::SIGCONT);
+        signal_all(&nodes, Signal::SIGCONT);
+        if self.timers == Timers::CALM && masters.len() > 1 {
+            // A leader that stops in order would first wait for an election timeout. Agents end before it, as in `barque down`.
+            signal_all(&nodes, Signal::SIGTERM);
+            nodes.iter().for_each(|pid| drop(self.ended(*pid)));
+            signal_all(&masters, Signal::SIGKILL);
         }
         if let Err(error) = self.barque(&["down", "--purge"]) {
             eprintln!("the cluster in {} could not be removed: {error}", self.dir().display());

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::clock::Clock;
 use crate::cluster::run;
+pub use crate::timers::Timers;
 pub use crate::wait::wait;
 use crate::{Disk, Error, Trouble, World};
 
@@ -44,24 +45,6 @@ impl Program {
     /// The program `barque`.
     pub fn barque(path: PathBuf) -> Self {
         Self { path, arguments: vec!["master".into()] }
-    }
-}
-
-/// How a master's timers are set; milliseconds.
-#[derive(Debug, Clone, Copy)]
-pub struct Timers {
-    /// Heartbeat.
-    pub heartbeat: u64,
-    /// Shortest election timeout.
-    pub election_min: u64,
-    /// Longest election timeout.
-    pub election_max: u64,
-}
-
-impl Default for Timers {
-    /// What `config/master.yaml` holds.
-    fn default() -> Self {
-        Self { heartbeat: 60, election_min: 150, election_max: 350 }
     }
 }
 
@@ -465,6 +448,15 @@ impl Fleet {
         Ok(())
     }
 
+    /// Waits until the controllers are idle and every master that runs has applied everything: see [`crate::settle()`].
+    ///
+    /// # Errors
+    /// [`Error::Late`] with what is still busy.
+    pub async fn settle(&self) -> Result<(), Error> {
+        let running = (0..self.len()).filter(|host| self.seats[*host].child.is_some() && !self.seats[*host].frozen);
+        crate::settle(&running.map(|host| self.client(host)).collect::<Result<Vec<_>, _>>()?).await
+    }
+
     /// Waits until every master has applied what any of them has now.
     async fn all_caught_up(&self) -> Result<(), Error> {
         let revisions = async || {
@@ -536,11 +528,9 @@ impl Fleet {
         let mut file = json!({
             "name": name_of(host), "dir": seat_dir(&self.folder, host),
             "api": {"listen": format!("{address}:{API_PORT}")}, "peers": {"listen": self.peer_address(host)},
-            "timers": {
-                "heartbeatMs": self.timers.heartbeat, "electionMsMin": self.timers.election_min,
-                "electionMsMax": self.timers.election_max, "snapshotEvery": SNAPSHOT_EVERY,
-            },
+            "timers": self.timers.configuration(),
         });
+        file["timers"]["snapshotEvery"] = json!(SNAPSHOT_EVERY);
         if let Some(token) = token {
             let others = (0..self.seats.len()).filter(|other| *other != host && self.seats[*other].child.is_some());
             let masters: Vec<String> = others.map(|other| Self::address(other).to_string()).collect();

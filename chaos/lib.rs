@@ -21,7 +21,9 @@ pub mod network;
 mod probe;
 pub mod registry;
 pub mod serving;
+mod settle;
 mod shared;
+mod timers;
 mod wait;
 pub mod world;
 
@@ -32,6 +34,8 @@ pub use error::Error;
 pub use fleet::Fleet;
 pub use image::{IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, ensure_image, ensure_nginx_image, ensure_postgres_image};
 pub use probe::{Probe, Written};
+pub use settle::{settle, settle_blocking};
 pub use testkit::precondition::fetched_client;
+pub use timers::Timers;
 pub use wait::{wait, wait_blocking};
 pub use world::World;

@@ -250,7 +250,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Upgrade { from, steps } => upgrade::measure(from, &Cluster::binary_beside()?, *steps).await,
         What::Backup { objects } => {
             let shape = Shape { masters: MASTERS, nodes: 0, runtime: "sim" };
-            backup::measure(&Cluster::start(&Cluster::binary_beside()?, shape)?, *objects).await
+            backup::measure(&Cluster::for_failover(&Cluster::binary_beside()?, shape)?, *objects).await
         }
         What::Recovery { runs, seed } => recovery::measure(*runs, seed.unwrap_or_else(rand::random)).await,
         What::Growth { runs } => scenario::growth::measure(*runs).await,
@@ -313,7 +313,7 @@ fn minutes_long(minutes: f64) -> Duration {
 }
 
 fn cluster(masters: u8, runtime: &'static str) -> Result<Cluster, Error> {
-    Cluster::start(&Cluster::binary_beside()?, Shape { masters, nodes: 3, runtime })
+    Cluster::for_failover(&Cluster::binary_beside()?, Shape { masters, nodes: 3, runtime })
 }
 
 fn drawn(seed: Option<u64>) -> u64 {

@@ -26,7 +26,7 @@ impl Site {
         let folder = tempfile::tempdir().expect("a folder");
         let here = folder.path();
         let kubeconfig = here.join("kubeconfig");
-        let first = Place::make(here, "master-1", "127.0.0.31", None);
+        let first = Place::for_failover(here, "master-1", "127.0.0.31", None);
         let running = first.start_ready();
         first.kubeconfig(&kubeconfig, &[&first.api]);
         assert!(kubectl(&kubeconfig, "get namespaces").expect("kubectl").contains("kube-system"));
@@ -35,7 +35,7 @@ impl Site {
         std::fs::write(&token, barque(&create)).expect("a file");
         let mut masters = vec![(first, running)];
         for (name, address) in [("master-2", "127.0.0.32"), ("master-3", "127.0.0.33")] {
-            let place = Place::make(here, name, address, Some((&masters[0].0.api, &token)));
+            let place = Place::for_failover(here, name, address, Some((&masters[0].0.api, &token)));
             let running = place.start_ready();
             masters.push((place, running));
         }
@@ -251,7 +251,7 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
     let token = here.join("token");
     let create = ["token", "create", "--role", "master", "--kubeconfig", text(&site.kubeconfig)];
     std::fs::write(&token, barque(&create)).expect("a file");
-    let place = Place::make(&here, &name(dead), "127.0.0.34", Some((&site.masters[leader].0.api, &token)));
+    let place = Place::for_failover(&here, &name(dead), "127.0.0.34", Some((&site.masters[leader].0.api, &token)));
     let running = place.start_ready();
     site.masters[dead] = (place, running);
     site.tolerates(1);

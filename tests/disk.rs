@@ -229,7 +229,7 @@ fn an_agent_goes_on_while_its_disk_is_full() {
 fn one_full_disk_of_three_stops_one_master_of_three() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
-    let first = Place::make(here, "first", "127.0.0.1", None);
+    let first = Place::for_failover(here, "first", "127.0.0.1", None);
     let mut first_running = first.start_ready();
     let kubeconfig = here.join("kubeconfig");
     first.kubeconfig(&kubeconfig, &[&first.api]);
@@ -239,9 +239,9 @@ fn one_full_disk_of_three_stops_one_master_of_three() {
         std::fs::write(&path, made).unwrap();
         path
     };
-    let second = Place::make(here, "second", "127.0.0.1", Some((&first.api, &token("second"))));
+    let second = Place::for_failover(here, "second", "127.0.0.1", Some((&first.api, &token("second"))));
     let mut second_running = second.start_ready();
-    let small = Place::make(here, "small", "127.0.0.1", Some((&first.api, &token("small"))));
+    let small = Place::for_failover(here, "small", "127.0.0.1", Some((&first.api, &token("small"))));
     require!(let Some(disk) = SmallDisk::mount(&small.dir.join("data"), SMALL), "root");
     let mut running = disk.start(&small);
     small.ready(&mut running);

@@ -34,7 +34,7 @@ fn kill(cluster: &Cluster, master: &Master) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_tells_stops_and_lost_quorums() {
     let shape = Shape { masters: 3, nodes: 1, runtime: "sim" };
-    let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
+    let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     cluster.kubectl(&["create", "configmap", "kept", "--from-literal=a=1"]).unwrap();
 
     // A leader that stops reports so while it hands over. That is soon done: on busy processors nobody may have asked meanwhile,
@@ -131,7 +131,7 @@ fn processes_of(dir: &Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seven_masters_lose_the_leader_and_do_without_it() {
     let shape = Shape { masters: 7, nodes: 0, runtime: "sim" };
-    let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
+    let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let dead = cluster.leader().unwrap();
     kill(&cluster, &dead);
     cluster.kubectl(&["create", "configmap", "after", "--from-literal=a=1"]).unwrap();

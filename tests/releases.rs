@@ -207,7 +207,7 @@ fn follower(cluster: &Cluster) -> Master {
 fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     let folder = tempfile::tempdir().expect("a folder");
     testkit::require!(let Some(old) = program("8ca99da", folder.path()), "BARQUE_RELEASED");
-    let cluster = Cluster::start(&old, SHAPE).expect("a cluster of that release");
+    let cluster = Cluster::for_failover(&old, SHAPE).expect("a cluster of that release");
     write(&cluster, "old");
     let load = Load::start(&cluster);
 
@@ -268,7 +268,7 @@ fn later(folder: &Path) -> PathBuf {
 fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let later = later(folder.path());
-    let cluster = Cluster::start(Path::new(BARQUE), Shape { nodes: 1, ..SHAPE }).expect("a cluster of today");
+    let cluster = Cluster::for_failover(Path::new(BARQUE), Shape { nodes: 1, ..SHAPE }).expect("a cluster of today");
     let load = Load::start(&cluster);
 
     let cluster = cluster.with_program(&later);

@@ -173,7 +173,7 @@ struct Site {
 impl Site {
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let place = Place::make(folder.path(), "m", "127.0.0.1", None);
+        let place = Place::for_failover(folder.path(), "m", "127.0.0.1", None);
         let master = place.start_ready();
         let kubeconfig = folder.path().join("kubeconfig");
         place.kubeconfig(&kubeconfig, &[&place.api]);

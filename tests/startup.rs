@@ -148,7 +148,7 @@ fn wrong_files_and_folders_are_named() {
         (&["master", "--config", &file("b", "]")], 1, &["does not parse", "correct it"]),
         (&["master", "--config", &file("c", "\u{0}\u{1}")], 1, &["does not parse"]),
         (
-            &["master", "--config", &file("d", &good.replace("heartbeatMs: 60", "heartbeatMs: 100"))],
+            &["master", "--config", &file("d", &good.replace("heartbeatMs: 60", "heartbeatMs: 10000"))],
             2,
             &["electionMsMin"],
         ),

@@ -132,7 +132,7 @@ fn nginx_serves_while_the_leader_and_a_node_die() {
     chaos::ensure_image().expect("the neighbour's image");
     chaos::ensure_nginx_image().expect("the image with nginx");
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
-    let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
+    let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let _diagnosis = Diagnosis::of(&cluster);
     let id = cluster.id().unwrap();
 

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn cluster() -> Cluster {
     let shape = Shape { masters: 3, nodes: 2, runtime: "sim" };
-    Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster")
+    Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster")
 }
 
 /// The process that `up` has noted for this member, running or not.

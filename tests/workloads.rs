@@ -18,6 +18,12 @@ fn cluster(nodes: u8) -> Cluster {
     Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster")
 }
 
+/// A cluster in which nodes are lost.
+fn failover_cluster(nodes: u8) -> Cluster {
+    let shape = Shape { masters: 1, nodes, runtime: "sim" };
+    Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster")
+}
+
 fn ok(cluster: &Cluster, line: &str) -> String {
     let arguments: Vec<&str> = line.split_whitespace().collect();
     cluster.kubectl(&arguments).unwrap_or_else(|error| panic!("{error}"))
@@ -82,7 +88,7 @@ fn a_rollout_past_its_deadline_fails_in_upstreams_words() {
 
 #[test]
 fn when_most_nodes_vanish_nothing_is_moved() {
-    let cluster = cluster(3);
+    let cluster = failover_cluster(3);
     ok(&cluster, "create deployment web --image=sim --replicas=6");
     ok(&cluster, "rollout status deployment web --timeout=60s");
     let pods = || {
@@ -115,7 +121,7 @@ fn when_most_nodes_vanish_nothing_is_moved() {
 
 #[test]
 fn a_pods_own_toleration_is_honoured_on_a_dead_node() {
-    let cluster = cluster(2);
+    let cluster = failover_cluster(2);
     let victim = cluster.nodes().unwrap().remove(0);
     let pod = |name: &str, tolerations: Value| {
         json!({

@@ -89,7 +89,7 @@ enum Other {
 impl Other {
     async fn start(cli: &Writes, shape: Shape) -> Result<Option<Self>, Error> {
         match &cli.beside {
-            Some(program) => Ok(Some(Self::Build(Cluster::start(program, shape)?))),
+            Some(program) => Ok(Some(Self::Build(Cluster::for_failover(program, shape)?))),
             None if cli.alone => Ok(None),
             None => Ok(Some(Self::Etcd(etcd::Trio::start().await?))),
         }
@@ -105,7 +105,7 @@ impl Other {
 
 async fn writes(cli: &Writes) -> Result<(), Error> {
     let shape = Shape { masters: 3, nodes: 0, runtime: "sim" };
-    let cluster = Cluster::start(&Cluster::binary_beside()?, shape)?;
+    let cluster = Cluster::for_failover(&Cluster::binary_beside()?, shape)?;
     let other = Other::start(cli, shape).await?;
     let duration = Duration::from_secs(cli.seconds);
     let mut rows = Vec::new();

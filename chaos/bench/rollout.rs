@@ -55,7 +55,7 @@ pub async fn measure(rollout: &Rollout) -> Result<(), Error> {
 /// One rollout on a cluster of its own.
 async fn once(program: &Path, replicas: u16) -> Result<Duration, Error> {
     let nodes = u8::try_from(replicas.div_ceil(PODS_PER_NODE)).unwrap_or(u8::MAX);
-    let cluster = Cluster::start(program, Shape { masters: 3, nodes, runtime: "sim" })?;
+    let cluster = Cluster::for_failover(program, Shape { masters: 3, nodes, runtime: "sim" })?;
     let client = cluster.gateway_client()?;
     // Connected before the clock runs.
     client.json(Call::get("/version")).await?;

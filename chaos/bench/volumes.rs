@@ -30,11 +30,11 @@ pub fn measure(volumes: &Volumes) -> Result<(), Error> {
     chaos::ensure_image()?;
     chaos::ensure_postgres_image()?;
     let program = Cluster::binary_beside()?;
-    let cluster = Cluster::start(&program, Shape { masters: 3, nodes: 3, runtime: "docker" })?;
+    let cluster = Cluster::for_failover(&program, Shape { masters: 3, nodes: 3, runtime: "docker" })?;
     println!("{}", starts(&cluster, volumes.pods)?);
     println!("{}", transactions(&cluster, volumes)?);
     drop(cluster);
-    let cluster = Cluster::start(&program, Shape { masters: 3, nodes: 3, runtime: "sim" })?;
+    let cluster = Cluster::for_failover(&program, Shape { masters: 3, nodes: 3, runtime: "sim" })?;
     println!("{}", at_once(&cluster)?);
     Ok(())
 }

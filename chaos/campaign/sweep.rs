@@ -31,7 +31,7 @@ pub async fn run() -> Result<bool, Error> {
     let mut rows = Vec::new();
     for (heartbeat, election_min, election_max) in TIMERS {
         for sync in SYNCS {
-            let timers = Timers { heartbeat, election_min, election_max };
+            let timers = Timers { heartbeat, election_min, election_max, ..Timers::PRODUCTION };
             let [elections, rate, failover] = match one(timers, Duration::from_millis(sync)).await {
                 Ok((elections, rate, failover)) => [
                     elections.to_string(),

@@ -17,7 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub async fn measure(runs: usize) -> Result<bool, Error> {
     let (mut gaps, mut held) = (Samples::default(), true);
     for _ in 0..runs {
-        let cluster = Cluster::start(&Cluster::binary_beside()?, Shape { masters: 3, nodes: 1, runtime: "sim" })?;
+        let cluster =
+            Cluster::for_failover(&Cluster::binary_beside()?, Shape { masters: 3, nodes: 1, runtime: "sim" })?;
         // A local cluster keeps its shape: `barque up` has those join anew that are missing.
         for master in &cluster.masters()?[1..] {
             held &= super::removal::remove(&cluster, &master.name)?;

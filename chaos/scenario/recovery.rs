@@ -63,7 +63,7 @@ pub async fn measure(runs: usize, seed: u64) -> Result<bool, Error> {
 async fn one(run: usize, random: &mut StdRng, times: &mut Times) -> Result<bool, Error> {
     let program = Cluster::binary_beside()?;
     let shape = Shape { masters: u8::try_from(MASTERS).unwrap_or(u8::MAX), nodes: 1, runtime: "sim" };
-    let cluster = Cluster::start(&program, shape)?;
+    let cluster = Cluster::for_failover(&program, shape)?;
 
     // Its disk is gone, too.
     let masters = cluster.masters()?;

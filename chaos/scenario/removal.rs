@@ -23,7 +23,7 @@ pub async fn measure(runs: usize) -> Result<bool, Error> {
     let (mut gaps, mut held) = (Samples::default(), true);
     while gaps.len() < runs {
         let program = Cluster::binary_beside()?;
-        let cluster = Cluster::start(&program, Shape { masters: MASTERS, nodes: 1, runtime: "sim" })?;
+        let cluster = Cluster::for_failover(&program, Shape { masters: MASTERS, nodes: 1, runtime: "sim" })?;
         for _ in 0..REMOVED {
             let leader = cluster.leader()?;
             let probe = Probe::steady(cluster.gateway_client()?, &format!("removal-{}", gaps.len()));

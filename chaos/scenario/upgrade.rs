@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Upgrades a cluster of `old` to `new` and back, until `steps` masters have been replaced in each direction.
 pub async fn measure(old: &Path, new: &Path, steps: usize) -> Result<bool, Error> {
-    let mut cluster = Cluster::start(old, Shape { masters: 3, nodes: 1, runtime: "sim" })?;
+    let mut cluster = Cluster::for_failover(old, Shape { masters: 3, nodes: 1, runtime: "sim" })?;
     let (mut there, mut back) = (Samples::default(), Samples::default());
     let mut held = true;
     let mut done = 0;

@@ -218,7 +218,7 @@ const WRITES: usize = 200;
 const SPARE: usize = 20;
 
 pub async fn b62_who_cannot_answer_says_so_in_a_status() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let path = at.of("v1", "configmaps");
         let mut large = config_map("large");

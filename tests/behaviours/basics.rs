@@ -280,7 +280,7 @@ fn nulls_in(value: &Value, place: String, found: &mut Vec<String>) {
 }
 
 pub async fn b08_a_watch_misses_nothing_and_repeats_nothing() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
         let from = revision(&at.get(&path).await.expect(200));
@@ -347,7 +347,7 @@ pub async fn write_surely(at: &Door, path: &str, name: &str) {
 }
 
 pub async fn b09_versions_grow_and_are_the_same_everywhere() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     let mut last = 0;
     let mut paths = Vec::new();
     for at in masters.doors() {
@@ -379,7 +379,7 @@ pub async fn b09_versions_grow_and_are_the_same_everywhere() {
 }
 
 pub async fn b10_events_are_lines_sent_at_once() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     let mut open = Vec::new();
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -411,7 +411,7 @@ async fn told_at_once(lines: &mut Lines, at: &Door, name: &str) {
 }
 
 pub async fn b11_a_version_that_is_forgotten_is_gone() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     let at = masters.leader();
     let old = revision(&at.post(&at.of("v1", "secrets"), &secret("a")).await.expect(201));
     forget(at, old).await;
@@ -448,7 +448,7 @@ pub async fn forget(at: &Door, old: u64) {
 }
 
 pub async fn b12_a_version_from_the_future_is_waited_for() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     for at in masters.doors() {
         ahead(at).await;
     }

@@ -7,7 +7,7 @@ use crate::masters::{Door, Masters, Shared, definition};
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 pub async fn b29_a_definition_lives_and_ends_on_every_master() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let group = format!("{}.example.com", at.namespace);
         at.post(DEFINITIONS, &definition(&group, "ships", "Ship", json!({"type": "object"}))).await.expect(201);

@@ -38,9 +38,14 @@ pub struct Masters {
 }
 
 impl Masters {
-    /// A cluster of one's own without nodes, for who harms masters or changes what all clients see.
+    /// A cluster of one's own without nodes, for tests that change what all clients see.
     pub async fn start() -> Self {
         Self::of(Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape(0)).expect("a cluster")).await
+    }
+
+    /// The same for tests in which the leader fails.
+    pub async fn for_failover() -> Self {
+        Self::of(Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape(0)).expect("a cluster")).await
     }
 
     /// A cluster that other tests use at the same time.
@@ -77,7 +82,13 @@ impl Masters {
         for at in &masters.doors[..2] {
             at.post("/api/v1/namespaces", &json!({"metadata": {"name": at.namespace}})).await.expect(201);
         }
+        masters.settle();
         masters
+    }
+
+    /// Waits until the controllers are idle and all masters have applied everything.
+    pub fn settle(&self) {
+        self.cluster.settle().unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// The leader, and one of the followers: what holds must hold through both.

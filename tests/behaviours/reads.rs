@@ -84,7 +84,7 @@ pub async fn b39_objects_enter_and_leave_a_selection() {
 }
 
 pub async fn b40_streams_end_in_order_and_are_taken_up_elsewhere() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let mut lines = at.watch(&format!("{}?timeoutSeconds=1", at.of("v1", "secrets"))).await;
         assert_eq!(lines.try_line().await, Ok(None), "an end, not a broken stream");
@@ -160,7 +160,7 @@ fn names_of(list: &Value) -> Vec<String> {
 }
 
 pub async fn b42_lists_show_what_was_written_through_any_master() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     let at = masters.leader();
     let path = at.of("v1", "secrets");
     let all = masters.all();

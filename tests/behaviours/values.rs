@@ -234,7 +234,7 @@ pub async fn b34_times_have_the_digits_that_parsers_want() {
 const TERMS: usize = 6;
 
 pub async fn b35_a_lease_has_one_holder_at_a_time() {
-    let masters = Masters::start().await;
+    let masters = Masters::for_failover().await;
     let at = masters.follower();
     let all = at.of("coordination.k8s.io/v1", "leases");
     let made =

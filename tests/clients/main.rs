@@ -43,7 +43,7 @@ struct Harbour {
 impl Harbour {
     fn open() -> Self {
         let shape = Shape { masters: 3, nodes: 2, runtime: "sim" };
-        let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
+        let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
         let folder = tempfile::tempdir().expect("a folder");
         let masters = cluster.masters().expect("the masters");
         let follower = masters.into_iter().find(|master| master.role == "follower").expect("a follower").name;

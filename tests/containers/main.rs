@@ -21,12 +21,21 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster on Docker; `None` where no engine answers.
 fn cluster() -> Option<Cluster> {
+    started_by(Cluster::start)
+}
+
+/// The same for tests in which masters or nodes fail or restart.
+fn failover_cluster() -> Option<Cluster> {
+    started_by(Cluster::for_failover)
+}
+
+fn started_by(start: fn(&Path, Shape) -> Result<Cluster, Error>) -> Option<Cluster> {
     if !chaos::engine_answers() {
         return None;
     }
     chaos::ensure_image().expect("the test image");
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
-    Some(Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster"))
+    Some(start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster"))
 }
 
 fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
@@ -232,7 +241,7 @@ fn pods_are_real_containers() {
 
 #[test]
 fn the_leader_may_die_and_nothing_is_lost() {
-    require!(let Some(cluster) = cluster(), "a Docker engine");
+    require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
     let fingerprint = || {
@@ -270,7 +279,7 @@ fn the_leader_may_die_and_nothing_is_lost() {
 
 #[test]
 fn a_dead_node_is_replaced_and_taken_back() {
-    require!(let Some(cluster) = cluster(), "a Docker engine");
+    require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
     let nodes = cluster.nodes().unwrap();
@@ -300,7 +309,7 @@ fn a_dead_node_is_replaced_and_taken_back() {
 
 #[test]
 fn an_agent_that_restarts_and_masters_that_vanish_leave_containers_alone() {
-    require!(let Some(cluster) = cluster(), "a Docker engine");
+    require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(3));
     rolled_out(&cluster);
     let id = cluster.id().unwrap();
@@ -360,7 +369,7 @@ fn nodes_of_one_engine_have_host_ports_of_their_own() {
 
 #[test]
 fn down_removes_every_container() {
-    require!(let Some(cluster) = cluster(), "a Docker engine");
+    require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(3));
     rolled_out(&cluster);
     let id = cluster.id().unwrap();

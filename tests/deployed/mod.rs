@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use chaos::Timers;
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, tls};
 use nix::sys::signal::{Signal, kill};
@@ -103,7 +104,8 @@ pub struct Place {
 }
 
 impl Place {
-    /// Writes the configuration of a master at `address`, which is the sample of `config/` with names and places filled in.
+    /// Writes the configuration of a master at `address`, which is the sample of `config/` with names, places and
+    /// [`Timers::CALM`] filled in.
     pub fn make(folder: &Path, name: &str, address: &str, join: Option<(&str, &Path)>) -> Self {
         let [api, peers] = free_ports::<2>().map(|port| format!("{address}:{port}"));
         let (config, log) = (folder.join(format!("{name}.yaml")), folder.join(format!("{name}.log")));
@@ -118,7 +120,22 @@ impl Place {
             text.push_str(&format!("join: {{masters: ['{master}'], tokenFile: '{}'}}\n", token.display()));
         }
         std::fs::write(&place.config, text).expect("a file");
+        place.replace_timers(Timers::PRODUCTION, Timers::CALM);
         place
+    }
+
+    /// The same with the timers of the sample, for tests in which masters or nodes fail.
+    pub fn for_failover(folder: &Path, name: &str, address: &str, join: Option<(&str, &Path)>) -> Self {
+        let place = Self::make(folder, name, address, join);
+        place.replace_timers(Timers::CALM, Timers::PRODUCTION);
+        place
+    }
+
+    fn replace_timers(&self, old: Timers, new: Timers) {
+        let (old, new) = (old.configuration(), new.configuration());
+        for (key, value) in old.as_object().expect("an object") {
+            self.edit(&format!("{key}: {value}"), &format!("{key}: {}", new[key]));
+        }
     }
 
     /// Changes the configuration.
@@ -176,6 +193,12 @@ impl Place {
         self.kubeconfig(&path, &[&self.api]);
         Caller::new(&path)
     }
+}
+
+/// Waits until the controllers are idle and these masters have applied everything: see [`chaos::settle()`].
+pub fn settle(masters: &[&Place]) {
+    let clients: Vec<Client> = masters.iter().map(|master| master.caller().client).collect();
+    chaos::settle_blocking(&clients).unwrap_or_else(|error| panic!("{error}"));
 }
 
 /// Runs `barque ARGUMENTS`, which must succeed, and returns its standard output.

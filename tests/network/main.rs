@@ -98,9 +98,9 @@ impl Site {
         Self::start(|binary, shape| Cluster::shared(binary, shape, "network"))
     }
 
-    /// A site for one test; `None` where pods cannot have a network.
+    /// A site for a test in which processes fail; `None` where pods cannot have a network.
     fn own() -> Option<Self> {
-        Self::start(Cluster::start)
+        Self::start(Cluster::for_failover)
     }
 
     fn start(make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>) -> Option<Self> {

@@ -39,7 +39,8 @@ fn refusal(output: &Output) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_cluster_outlives_stolen_keys_its_quorum_and_all_its_disks() {
-    let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 3, nodes: 2, runtime: "sim" }).expect("a cluster");
+    let cluster =
+        Cluster::for_failover(Path::new(BARQUE), Shape { masters: 3, nodes: 2, runtime: "sim" }).expect("a cluster");
     for command in ["check", "finish"] {
         done(&barque(&["upgrade", command], &[("--kubeconfig", &cluster.kubeconfig())]));
     }

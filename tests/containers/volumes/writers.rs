@@ -13,7 +13,7 @@ while :; do sleep 1 & wait $!; done";
 
 #[test]
 fn one_writer_at_a_time() {
-    require!(let Some(cluster) = cluster(), "a Docker engine");
+    require!(let Some(cluster) = crate::failover_cluster(), "a Docker engine");
     let shared = tempfile::tempdir().expect("a folder");
     let path = shared.path().join("data");
     apply(
