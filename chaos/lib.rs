@@ -15,6 +15,7 @@ pub mod etcd;
 pub mod figures;
 pub mod fleet;
 pub mod history;
+mod hosts;
 mod image;
 pub mod load;
 pub mod network;

@@ -5,16 +5,15 @@
 
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::Error;
 use crate::cluster::run;
+use crate::hosts::{Bridge, NAMES, command, ip, namespace};
 
 /// Says that this process is inside already.
 const INSIDE: &str = "BARQUE_CHAOS_WORLD";
-/// Where `ip` keeps the names of network namespaces.
-const NAMES: &str = "/run/netns";
 /// The network of all hosts; the program itself has the first address.
 const NETWORK: [u8; 3] = [10, 77, 0];
 /// The last byte of the first host's address.
@@ -61,21 +60,12 @@ impl World {
         // Names are files; with a file system of their own they vanish too.
         std::fs::create_dir_all(NAMES).map_err(Error::system(format!("make {NAMES}")))?;
         run(Command::new("mount").args(["-t", "tmpfs", "names", NAMES]))?;
-        ip("link set lo up")?;
-        ip("link add hosts type bridge forward_delay 0")?;
-        ip(&format!("addr add {}/24 dev hosts", address_of(1)))?;
-        ip("link set hosts up")?;
+        let bridge = Bridge::make(None, &[address_of(1).into()])?;
         let names: Vec<String> = (1..=hosts).map(|number| format!("host-{number}")).collect();
         for (position, name) in names.iter().enumerate() {
-            let (near, address) = (format!("veth-{}", position + 1), Self::address(position));
-            ip(&format!("netns add {name}"))?;
-            ip(&format!("link add {near} type veth peer name eth0 netns {name}"))?;
-            ip(&format!("link set {near} master hosts up"))?;
-            ip(&format!("-n {name} link set lo up"))?;
-            ip(&format!("-n {name} addr add {address}/24 dev eth0"))?;
-            ip(&format!("-n {name} link set eth0 up"))?;
+            bridge.add_host(name, position + 1, &[Self::address(position).into()])?;
             let rules = "add table inet cut; add chain inet cut in { type filter hook input priority 0; }";
-            run(inside(name, "nft").arg(rules))?;
+            run(command(&namespace(name), "nft").arg(rules))?;
         }
         Ok(Self { hosts: names })
     }
@@ -87,12 +77,12 @@ impl World {
 
     /// The file of a host's network namespace.
     pub fn namespace(&self, host: usize) -> PathBuf {
-        Path::new(NAMES).join(&self.hosts[host])
+        namespace(&self.hosts[host])
     }
 
     /// A command that runs on a host.
     pub fn command(&self, host: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        inside(&self.hosts[host], program)
+        command(&self.namespace(host), program)
     }
 
     /// From now on nothing that `from` sends arrives at `to`; it is dropped without an answer.
@@ -134,17 +124,6 @@ impl Drop for World {
         let _ = ip("link del hosts");
         let _ = run(Command::new("umount").arg(NAMES));
     }
-}
-
-/// `nsenter`, not `ip netns exec`: that one hides the cgroup mounts.
-fn inside(name: &str, program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new("nsenter");
-    command.arg(format!("--net={NAMES}/{name}")).arg("--").arg(program);
-    command
-}
-
-fn ip(arguments: &str) -> Result<(), Error> {
-    run(Command::new("ip").args(arguments.split(' '))).map(|_| ())
 }
 
 fn address_of(last: u8) -> Ipv4Addr {

@@ -31,7 +31,7 @@ pub(super) fn hairpin(pod: &Pod, service: SocketAddr) -> Result<Found, Error> {
 
 /// Packets as large as a pod's interface takes arrive at another pod, over a network that drops fragments.
 pub(super) fn full_size(from: &Pod, to: &Pod) -> Result<Found, Error> {
-    let links = run(super::place::command(&from.place, "ip").args(["-o", "link", "show", "eth0"]))?;
+    let links = run(crate::hosts::command(&from.place, "ip").args(["-o", "link", "show", "eth0"]))?;
     let mtu = links.split_once(" mtu ").and_then(|(_, rest)| rest.split(' ').next()?.parse::<usize>().ok());
     let size = mtu.ok_or_else(|| Error::Answer(format!("no MTU: {links}")))? - HEADERS;
     let receiver = socket(to, 0)?;

@@ -4,7 +4,8 @@
 //! machines. Unlike a [`World`](crate::World) they are visible from outside: containers have to be.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -15,9 +16,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::place::{NAMES, command, ip};
-use crate::Error;
+use super::place::inside;
 use crate::cluster::{kubectl_binary, run};
+use crate::hosts::{Bridge, command, ip, namespace};
+use crate::{Error, Timers};
 
 /// How many there are. They are counted from 1.
 pub const MACHINES: u8 = 3;
@@ -45,6 +47,17 @@ impl Role {
     }
 }
 
+/// How machines and their cluster are set up.
+#[derive(Debug, Clone, Copy)]
+pub struct Setup {
+    /// The timers of the masters.
+    pub timers: Timers,
+    /// Whether machines, pods and Services have IPv6 addresses as well.
+    pub ipv6: bool,
+    /// The external address of the first node. No link has it, as in a cloud that translates it.
+    pub external_address: Option<Ipv4Addr>,
+}
+
 /// The machines and their processes. Dropping them removes everything, containers included.
 #[derive(Debug)]
 pub struct Machines {
@@ -63,23 +76,38 @@ impl Machines {
     /// [`Error::Command`] when the kernel refuses namespaces (they need root), [`Error::Late`] when the cluster does not
     /// get ready.
     pub fn start(barque: &Path, node_grace: Option<Duration>) -> Result<Self, Error> {
+        let mut timers = Timers::PRODUCTION;
+        if let Some(grace) = node_grace {
+            timers.node_grace = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        }
+        Self::start_with(barque, Setup { timers, ipv6: false, external_address: None })
+    }
+
+    /// Makes the machines and their cluster as `setup` says.
+    ///
+    /// # Errors
+    /// As [`Machines::start`].
+    pub fn start_with(barque: &Path, setup: Setup) -> Result<Self, Error> {
         let folder = tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?;
         let (barque, processes, cluster) = (barque.to_owned(), Vec::new(), String::new());
         let mut machines = Self { folder, barque, processes, cluster, keep_logs: true };
-        connect()?;
-        machines.configure_master(1, None, node_grace)?;
+        connect(setup)?;
+        machines.configure_master(1, None, setup)?;
         machines.launch(1, Role::Master)?;
         machines.found()?;
         let masters = machines.token(Role::Master, MACHINES - 1)?;
         let nodes = machines.token(Role::Node, MACHINES)?;
         for machine in 2..=MACHINES {
-            machines.configure_master(machine, Some(&masters), node_grace)?;
+            machines.configure_master(machine, Some(&masters), setup)?;
             machines.launch(machine, Role::Master)?;
         }
         let servers: Vec<String> = (1..=MACHINES).map(api).collect();
         for machine in 1..=MACHINES {
-            let more = json!({"masters": servers, "tokenFile": nodes, "address": Self::address(machine),
+            let mut more = json!({"masters": servers, "tokenFile": nodes, "address": Self::address(machine),
                 "runtime": "docker", "gateway": "127.0.0.1:7443", "share": MACHINES});
+            if let Some(external) = setup.external_address.filter(|_| machine == 1) {
+                more["externalAddress"] = json!(external);
+            }
             machines.configure(machine, Role::Node, more)?;
             machines.launch(machine, Role::Node)?;
         }
@@ -92,9 +120,14 @@ impl Machines {
         Ipv4Addr::new(192, 0, 2, 10 + machine)
     }
 
+    /// Its IPv6 address, with [`Setup::ipv6`].
+    pub fn ipv6_address(machine: u8) -> Ipv6Addr {
+        Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 10 + u16::from(machine))
+    }
+
     /// The network namespace of a machine.
     pub fn place(machine: u8) -> PathBuf {
-        Path::new(NAMES).join(name(machine))
+        namespace(&name(machine))
     }
 
     /// The network namespace of a node's router.
@@ -105,7 +138,7 @@ impl Machines {
         // The node's link is called by the same id, and only this machine has it.
         let links = run(Command::new("ip").args(["-n", &name(machine), "-o", "link", "show"]))?;
         let ids = links.split_whitespace().filter_map(|word| word.strip_prefix("bq")?.split(['@', ':']).next());
-        let routers = ids.map(|id| Path::new(NAMES).join(format!("barque-{id}")));
+        let routers = ids.map(|id| namespace(&format!("barque-{id}")));
         routers.into_iter().find(|path| path.exists()).ok_or_else(|| Error::Answer(format!("no router in: {links}")))
     }
 
@@ -172,7 +205,7 @@ impl Machines {
         })
     }
 
-    /// Waits until all masters that run vote, and all nodes with an agent are Ready.
+    /// Waits until all masters that run vote, all nodes with an agent are Ready, and the controllers are idle.
     ///
     /// # Errors
     /// [`Error::Late`] when that does not come about.
@@ -189,7 +222,10 @@ impl Machines {
                 Ok((text == "True").then_some(()))
             })?;
         }
-        Ok(())
+        let clients = self.with(Role::Master).into_iter().map(|machine| self.client_of(machine..=machine));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
+        // Threads inherit the namespace.
+        inside(&Self::place(OUTSIDE), || crate::settle_blocking(&clients))
     }
 
     /// Runs `kubectl ARGUMENTS` outside, with a master that runs.
@@ -215,9 +251,13 @@ impl Machines {
     /// # Errors
     /// [`Error::Client`] when the kubeconfig cannot be used.
     pub fn client(&self) -> Result<Client, Error> {
+        self.client_of(1..=MACHINES)
+    }
+
+    fn client_of(&self, machines: RangeInclusive<u8>) -> Result<Client, Error> {
         let file = Kubeconfig::load(&self.kubeconfig())?;
         let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
-        let addresses = (1..=MACHINES).map(|machine| api(machine).parse()).collect::<Result<Vec<Address>, _>>()?;
+        let addresses = machines.map(|machine| api(machine).parse()).collect::<Result<Vec<Address>, _>>()?;
         Ok(Client::new(Endpoints::in_order(addresses)?, tls::api_client(&file.trust, own)?))
     }
 
@@ -264,14 +304,16 @@ impl Machines {
         Ok(path)
     }
 
-    fn configure_master(&self, machine: u8, token: Option<&Path>, grace: Option<Duration>) -> Result<(), Error> {
+    fn configure_master(&self, machine: u8, token: Option<&Path>, setup: Setup) -> Result<(), Error> {
         let port = |port: u16| json!({"listen": SocketAddr::from((Self::address(machine), port))});
-        let mut more = json!({"api": port(API_PORT), "peers": port(API_PORT + 1)});
+        let mut more =
+            json!({"api": port(API_PORT), "peers": port(API_PORT + 1), "timers": setup.timers.configuration()});
         if let Some(token) = token {
             more["join"] = json!({"masters": [api(1)], "tokenFile": token});
         }
-        if let Some(grace) = grace {
-            more["timers"] = json!({"nodeGraceMs": u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)});
+        if setup.ipv6 {
+            more["podRangeIPv6"] = json!("fd12:3456:789a::/56");
+            more["serviceRangeIPv6"] = json!("fd12:3456:789a:ff00::/112");
         }
         self.configure(machine, Role::Master, more)
     }
@@ -349,21 +391,17 @@ fn api(machine: u8) -> String {
 }
 
 /// Makes the namespaces and joins them.
-fn connect() -> Result<(), Error> {
-    for machine in OUTSIDE..=MACHINES {
-        ip(&format!("netns add {}", name(machine)))?;
-        ip(&format!("-n {} link set lo up", name(machine)))?;
-    }
-    let outside = name(OUTSIDE);
-    ip(&format!("-n {outside} link add hosts type bridge forward_delay 0"))?;
-    ip(&format!("-n {outside} addr add {}/24 dev hosts", Machines::address(OUTSIDE)))?;
-    ip(&format!("-n {outside} link set hosts up"))?;
+fn connect(setup: Setup) -> Result<(), Error> {
+    let addresses = |machine: u8| {
+        let ipv6 = setup.ipv6.then(|| Machines::ipv6_address(machine).into());
+        [Machines::address(machine).into()].into_iter().chain(ipv6).collect::<Vec<IpAddr>>()
+    };
+    let bridge = Bridge::make(Some(&name(OUTSIDE)), &addresses(OUTSIDE))?;
     for machine in 1..=MACHINES {
-        let name = name(machine);
-        ip(&format!("-n {outside} link add machine-{machine} type veth peer name eth0 netns {name}"))?;
-        ip(&format!("-n {outside} link set machine-{machine} master hosts up"))?;
-        ip(&format!("-n {name} addr add {}/24 dev eth0", Machines::address(machine)))?;
-        ip(&format!("-n {name} link set eth0 up"))?;
+        bridge.add_host(&name(machine), machine.into(), &addresses(machine))?;
+        if let Some(external) = setup.external_address {
+            ip(&format!("-n {} route add {external} via {}", name(machine), Machines::address(OUTSIDE)))?;
+        }
     }
     Ok(())
 }

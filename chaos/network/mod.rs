@@ -19,7 +19,7 @@ mod summary;
 pub use absence::absence;
 pub use chart::chart;
 pub use firewall::firewall;
-pub use machines::{MACHINES, Machines, OUTSIDE, Role};
+pub use machines::{MACHINES, Machines, OUTSIDE, Role, Setup};
 pub use place::inside;
 pub use planted::{Planted, planted};
 pub use pod::question;

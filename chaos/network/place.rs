@@ -2,15 +2,12 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Command;
 
 use nix::sched::{CloneFlags, setns};
 
 use crate::Error;
 use crate::cluster::run;
-
-/// Where `ip` keeps the names of network namespaces.
-pub(super) const NAMES: &str = "/run/netns";
+use crate::hosts::command;
 
 /// Does something on a thread in a network namespace. Sockets that it returns stay there.
 ///
@@ -26,17 +23,6 @@ pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> Result<T, Error>
 pub(super) fn enter(namespace: &Path) -> Result<(), Error> {
     let entered = File::open(namespace).and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
     entered.map_err(Error::system(format!("enter {}", namespace.display())))
-}
-
-/// A command in a network namespace; `nsenter` becomes it.
-pub(super) fn command(namespace: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new("nsenter");
-    command.arg(format!("--net={}", namespace.display())).arg("--").arg(program);
-    command
-}
-
-pub(super) fn ip(arguments: &str) -> Result<(), Error> {
-    run(Command::new("ip").args(arguments.split(' '))).map(drop)
 }
 
 /// Carries out a text of nftables in a network namespace, as one transaction.

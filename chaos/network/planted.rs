@@ -10,11 +10,12 @@ use serde_json::json;
 
 use super::checks::{Found, follows, full_size, hairpin, shrinks};
 use super::machines::{MACHINES, Machines, Role};
-use super::place::{command, nft};
+use super::place::nft;
 use super::pod::Pod;
 use super::site::{Doors, POD_PORT, Site, service};
 use crate::Error;
 use crate::cluster::run;
+use crate::hosts::command;
 
 /// What is wrong with the network of the client's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

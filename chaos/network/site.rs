@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::machines::{MACHINES, Machines, wait};
-use super::place::command;
 use super::pod::{Pod, page, resolve};
 use super::steady::{Ask, Way};
 use crate::cluster::run;
+use crate::hosts::command;
 use crate::{Error, IMAGE, ensure_image};
 
 /// The namespace of all objects.

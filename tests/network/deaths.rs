@@ -178,7 +178,7 @@ fn other_nodes_answer_for_an_agent_that_is_away() {
 }
 
 /// What the names of a node's namespace, link and table have in common: they come from a hash.
-pub fn id_on_machine(cluster: &str, node: &str) -> String {
+fn id_on_machine(cluster: &str, node: &str) -> String {
     let hash = Command::new("sh").args(["-c", &format!("printf %s {cluster}/{node} | sha256sum")]).output();
     let hash = String::from_utf8(hash.expect("a shell").stdout).expect("digits");
     hash.get(..10).expect("a hash").to_owned()

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::fs::File;
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -10,11 +9,11 @@ use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::sync::Arc;
 
+pub use chaos::network::inside as enter;
 use chaos::{Error, World};
 use network::kernel::{Peer, Setup};
 use network::rules::Own;
 use network::{Endpoint, Port, Protocol, Service, Slice, SlicePort, View};
-use nix::sched::{CloneFlags, setns};
 
 /// The port of all Services, and that of their endpoints.
 pub const PORT: u16 = 80;
@@ -22,18 +21,6 @@ pub const POD_PORT: u16 = 8080;
 /// The first Service's address, and the first endpoint's. The first three /24 ranges of pods are left to nodes.
 const SERVICES: Ipv4Addr = Ipv4Addr::new(10, 97, 0, 0);
 const ENDPOINTS: Ipv4Addr = Ipv4Addr::new(10, 128, 3, 0);
-
-/// Does something in a network namespace.
-pub fn enter<T: Send>(namespace: &Path, job: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
-    let thread = || {
-        let file = File::open(namespace);
-        let entered = file.and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
-        entered.map_err(Error::system(format!("enter {}", namespace.display())))?;
-        job()
-    };
-    let ended = std::thread::scope(|scope| scope.spawn(thread).join());
-    ended.unwrap_or_else(|_| Err(Error::Answer("a thread of the benchmark ended early".to_owned())))
-}
 
 /// As [`enter`], for what an agent would do on this host.
 pub fn run<T: Send>(namespace: &Path, future: impl Future<Output = Result<T, Error>> + Send) -> Result<T, Error> {
