@@ -158,8 +158,9 @@ fn set(kind: &str, name: &str, image: &str, more: Value) -> Value {
     json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
-/// What clients print of a set and its pods.
+/// What clients print of a set and its pods, once the controllers are idle.
 fn shown(cluster: &Cluster, line: &str, wanted: &str) {
+    cluster.settle().expect("idle controllers");
     let text = ok(cluster, line);
     assert!(text.contains(wanted), "{line}: {wanted:?} is missing in\n{text}");
 }
@@ -234,6 +235,7 @@ fn daemon_sets_roll_and_outlive_a_drain(cluster: &Cluster) {
     let refused = cluster.kubectl(&["drain", &node, "--timeout=30s"]).expect_err("it is a daemon set's");
     assert!(refused.to_string().contains("cannot delete DaemonSet-managed Pods"), "{refused}");
     ok(cluster, &format!("drain {node} --ignore-daemonsets --timeout=60s"));
+    cluster.settle().expect("idle controllers");
     assert_eq!(pods(), before);
     ok(cluster, &format!("uncordon {node}"));
     ok(cluster, "delete daemonset log --timeout=30s");

@@ -527,8 +527,8 @@ pub async fn b14_a_stale_version_is_a_conflict() {
                 "metadata.resourceVersion: Invalid value: 0x0: must be specified for an update",
             );
             // A controller writes the status of a new budget.
-            let is_settled = |it: &Value| plural == "leases" || it["status"]["observedGeneration"] == 1;
-            let settled = at.until("its last change", &path, is_settled).await;
+            masters.settle();
+            let settled = at.get(&path).await.expect(200);
             body["metadata"]["resourceVersion"] = settled["metadata"]["resourceVersion"].clone();
             assert_eq!(at.put(&path, &body).await.expect(200)["metadata"]["uid"], made["metadata"]["uid"]);
         }

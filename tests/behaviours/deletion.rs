@@ -116,6 +116,7 @@ pub async fn b47_dependents_go_as_the_deletion_says() {
             assert_eq!(leaving["metadata"]["finalizers"], json!(["foregroundDeletion"]));
             at.until("the dependent's deletion", &dependent, |one| one["metadata"]["deletionTimestamp"].is_string())
                 .await;
+            masters.settle();
             at.get(&path).await.expect(200);
             at.patch("merge", &dependent, &json!({"metadata": {"finalizers": null}})).await.expect(200);
             at.until_gone(&path).await;
@@ -125,6 +126,7 @@ pub async fn b47_dependents_go_as_the_deletion_says() {
             let dependent = owned(at, "of-orphan", &[&third], true).await;
             delete(&path, "Orphan").await;
             at.until_gone(&path).await;
+            masters.settle();
             let left = at.get(&dependent).await.expect(200);
             assert!(left["metadata"]["ownerReferences"].is_null(), "{left}");
             at.delete(&dependent, &Value::Null).await.expect(200);
@@ -266,6 +268,7 @@ pub async fn b50_collections_and_namespaces_are_emptied() {
         .await
         .expect(200);
         at.until_gone(&path).await;
+        masters.settle();
         at.get(&dependent).await.expect(200);
 
         // A namespace takes along what is in it, of every kind, and waits for whom it was told to wait for.

@@ -233,7 +233,6 @@ pub async fn b21_a_dry_run_leaves_nothing_behind() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let (services, maps) = (at.of("v1", "services"), at.of("v1", "configmaps"));
-        at.until("the ConfigMap of every namespace", &format!("{maps}/kube-root-ca.crt"), |_| true).await;
         let kept = at.post(&maps, &config_map("kept")).await.expect(201);
         let from = revision(&kept);
         let mut events = at.watch(&format!("{maps}?resourceVersion={from}")).await;

@@ -55,6 +55,7 @@ impl Harbour {
             cluster.kubectl(&["create", "namespace", name]).expect("its namespace");
             Way { name, kubeconfig }
         });
+        cluster.settle().expect("the accounts of the namespaces");
         Self { cluster, folder, follower, ways, started: Cell::new(0) }
     }
 

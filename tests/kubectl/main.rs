@@ -41,6 +41,7 @@ fn with(client: &str, on: On, test: fn(&Shell)) {
         let namespace = &*format!("{way}-{}", base::random::suffix(5));
         let shell = Shell { cluster: &cluster, client, context, namespace, folder: folder.path() };
         shell.does(&[(&format!("create namespace {namespace}"), "created")]);
+        shell.settle();
         test(&shell);
     }
 }
@@ -136,6 +137,11 @@ impl Shell<'_> {
     fn until(&self, line: &str, words: &str) {
         let look = || Ok(words.split('|').all(|word| self.run(line, "").1.contains(word)).then_some(()));
         self.cluster.wait(&format!("{words:?} of kubectl {line}"), PATIENCE, look).expect("it comes about");
+    }
+
+    /// Waits until the controllers have done what the lines so far ask for.
+    fn settle(&self) {
+        self.cluster.settle().unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// A line that goes on until its owner is dropped.

@@ -8,10 +8,11 @@ pub fn roles_decide_and_say_what_they_allow(shell: &Shell) {
         ("create rolebinding readers --role=reader --user=ann", "created"),
         ("create rolebinding editors --clusterrole=edit --user=ed", "created"),
     ]);
-    // The gateway may have led to another master, which learns of it in a moment.
-    shell.until("get pods --as=ann", "No resources found");
-    shell.until("create configmap settings --as=ed", "created");
+    // The gateway may lead to another master next.
+    shell.settle();
     shell.does(&[
+        ("get pods --as=ann", "No resources found"),
+        ("create configmap settings --as=ed", "created"),
         ("auth can-i list pods --as=ann", "=yes"),
         ("auth can-i --list --as=ann", "pods|[get list]|selfsubjectreviews|[/healthz]"),
         ("auth whoami --as=bob --as-group=staff", "bob|[staff system:authenticated]"),
@@ -65,6 +66,7 @@ pub fn custom_resources_are_like_any_other(shell: &Shell) {
     };
     shell.reads("apply -f -", &SHIPS.replace("GROUP", &group), "created");
     shell.does(&[("wait --for=condition=Established crd/ships.NS.example.com --timeout=60s", "condition met")]);
+    shell.settle();
     shell.reads("apply -f -", &ship("argo", "replicas: 1"), "created");
     shell.reads("apply -f -", &ship("argo", "replicas: 1"), "unchanged");
     shell.does(&[
@@ -82,6 +84,7 @@ pub fn custom_resources_are_like_any_other(shell: &Shell) {
 
 pub fn quotas_hold_and_what_nothing_acts_upon_is_said(shell: &Shell) {
     shell.does(&[("create quota small --hard=pods=1", "created")]);
+    shell.settle();
     shell.reads("apply -f -", WEB, "deployment.apps/web created");
     shell.until("get pods -o name", "pod/web-");
     shell.until("describe replicaset -l app=web", "FailedCreate|exceeded quota: small");

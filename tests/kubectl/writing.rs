@@ -78,6 +78,9 @@ pub fn objects_are_made_and_changed(shell: &Shell) {
         ("run one --image=web:1 --restart=Never --labels=a=b", "pod/one created"),
         ("wait pod/one --for=condition=Ready --timeout=60s", "condition met"),
         ("get deployment web -o jsonpath={.spec.template.spec.containers[0]}", "web:2|\"A\"|64Mi|\"tty\":true"),
+    ]);
+    shell.settle();
+    shell.does(&[
         ("describe cronjob often", "Schedule:|*/5 * * * *"),
         ("describe job once", "Completions:|Pods Statuses:"),
         ("describe ingress way", "Rules:|a.example.com|/path|inner:80"),
