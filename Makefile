@@ -17,7 +17,7 @@ NODES ?= 3
 # The programs of earlier releases are not part of a checkout. Without them their tests are reported as skipped, not as passed.
 RUNNABLE := $(if $(BARQUE_RELEASED),all(),not (binary(releases) & test(/^a_cluster_of_release_/)))
 
-.PHONY: up down env images test lint check fuzz chaos bench build tools-build tools-up tools-images tools-lint tools-test tools-bench
+.PHONY: up down env images test stress lint check fuzz chaos bench build tools-build tools-up tools-images tools-lint tools-test tools-bench
 
 up: build tools-up
 	$(BARQUE) up --dir $(DIR) --masters $(MASTERS) --nodes $(NODES) --detach
@@ -43,6 +43,10 @@ test: tools-build tools-test lint
 	cargo build --locked --workspace --all-targets
 	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
 	cargo nextest run --locked --workspace --config-file config/nextest.toml -E '$(RUNNABLE)'
+
+# The tests that were added or touched since BASE (default: where this branch left main), TIMES times on loaded cores.
+stress: tools-build tools-test
+	tests/stress.py --times $(or $(TIMES),20) --among '$(RUNNABLE)' $(if $(BASE),--base '$(BASE)')
 
 # What is said about the code without running it.
 lint: tools-build tools-lint

@@ -1,4 +1,5 @@
-//! The checkout's own tools: `tests/tools.sh` on machines that lack something, and the program of `make fields`.
+//! The checkout's own tools: `tests/tools.sh` on machines that lack something, and the programs of `make fields` and
+//! `make stress`.
 //!
 //! What such a machine has is replaced by programs of the same names that come first on the PATH.
 
@@ -66,4 +67,33 @@ fn the_table_of_fields_is_written_from_type_definitions() {
     let test = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fields/test.py");
     let output = Command::new("python3").arg("-B").arg(test).output().expect("python3");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn stress_selects_the_tests_that_a_change_added_or_touched() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stress.py"));
+        // Nothing of the user's git configuration, nor of a hook that runs this test.
+        shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+        let output = shell.current_dir(folder.path()).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    let selected = |names: &str| format!("(package(sample) & test(/(^|::)({names})$/))");
+    let source = "fn product() {\n    one();\n}\n#[cfg(test)]\nmod tests {\n    fn helper() {\n        two();\n    }\n    \
+        #[test]\n    fn caller() {\n        helper();\n    }\n    #[test]\n    fn other() {\n        three();\n        product();\n    }\n}\n";
+    std::fs::write(folder.path().join("lib.rs"), source).unwrap();
+    std::fs::write(folder.path().join("Cargo.toml"), "[package]\nname = \"sample\"\n").unwrap();
+    run(
+        "git init -qb main; git config user.name a; git config user.email a@example.com; git add .; git commit -qm first",
+    );
+
+    assert_eq!(run("sed -i s/one/four/ lib.rs; $0 --print"), "");
+    assert_eq!(run("sed -i s/two/five/ lib.rs; $0 --print"), selected("caller|helper"));
+    assert_eq!(run("git commit -qam second; $0 --print"), selected("caller|helper"), "the last commit of main");
+    run("git checkout -qb topic; sed -i /three/d lib.rs; git commit -qam third; mkdir tests");
+    assert_eq!(run(r"printf '#[test]\nfn new() {}\n' >tests/new.rs; $0 --print"), selected("new|other"));
+    assert_eq!(run("$0 --print --base HEAD"), selected("new"));
 }
