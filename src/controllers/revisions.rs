@@ -162,7 +162,10 @@ impl RevisionHistory {
                     "revision": number,
                 });
                 draft.create(&context.registry, state, kind_named("apps/v1", "ControllerRevision")?, revision).await?;
-                draft.edit(stored, |value| value["status"]["collisionCount"] = json!(collisions))?;
+                // As upstream, a DaemonSet has no count until its first collision.
+                if collisions > 0 || value["kind"] == "StatefulSet" {
+                    draft.edit(stored, |value| value["status"]["collisionCount"] = json!(collisions))?;
+                }
             }
         }
         // The template may have changed meanwhile.

@@ -1,7 +1,7 @@
 //! The next step of a Job: pods to create and to delete, and the status. Pure.
 //!
 //! Follows upstream's `controller/job/job_controller.go`. A terminated pod is counted in the transaction that removes
-//! its finalizer, so that each counts once and the status needs no `uncountedTerminatedPods`.
+//! its finalizer, so that each counts once and `uncountedTerminatedPods` in the status is always empty.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -246,6 +246,7 @@ pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], now: Timestamp) -
     put(&mut status, "active", count(active.len()));
     status["ready"] = json!(active.iter().filter(|pod| pod.ready).count());
     status["terminating"] = json!(terminating);
+    status["uncountedTerminatedPods"] = json!({});
     let waiting = pending_replacement(spec, &status, pods)
         .into_values()
         .filter(|pod| pod.action != FailureAction::Ignore)

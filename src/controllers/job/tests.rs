@@ -186,6 +186,7 @@ fn restarts_in_place_count_against_the_limit() {
 fn a_resumed_job_has_a_new_start_time() {
     let held = plan(&spec(json!({"suspend": true})), &json!({"startTime": "2001-01-01T00:00:00Z"}), &pods(""), now());
     assert_eq!((held.status.get("startTime"), held.event), (None, event("Suspended", "Job suspended")));
+    assert_eq!(held.status["uncountedTerminatedPods"], json!({}));
     let on = plan(&spec(json!({})), &held.status, &pods(""), now());
     assert_eq!((shown(&on).as_str(), &on.status["startTime"]), ("+2 - ", &json!(time::format(now()))));
     assert_eq!(on.event, event("Resumed", "Job resumed"));
