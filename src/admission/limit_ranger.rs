@@ -2,6 +2,8 @@
 //!
 //! As upstream's `plugin/pkg/admission/limitranger/admission.go`.
 
+use std::collections::HashSet;
+
 use objects::quantity::Quantity;
 use objects::{Status, defaulting};
 use serde_json::{Value, json};
@@ -104,15 +106,13 @@ fn of_pod(range: &Value, pod: &Value) -> Vec<String> {
             _ => {}
         }
     }
+    let mut seen = HashSet::new();
+    faults.retain(|message| seen.insert(message.clone()));
     faults
 }
 
 fn bounds(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults: &mut Vec<String>) {
-    let mut fault = |message: String| {
-        if !faults.contains(&message) {
-            faults.push(message);
-        }
-    };
+    let mut fault = |message: String| faults.push(message);
     for (name, bound) in amounts(&item["min"]) {
         let head = format!("minimum {name} usage per {kind} is {bound}");
         match (requests.get(&name), limits.get(&name)) {

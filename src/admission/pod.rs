@@ -53,10 +53,12 @@ pub fn pod_total(spec: &Value, side: &str) -> Amounts {
         if container["restartPolicy"] == "Always" {
             add(&mut total, &wanted);
             add(&mut beside, &wanted);
-            raise(&mut peak, &beside);
         } else {
+            // Of resources that it does not name, it needs no more than the sidecars, which are in the total.
             let mut together = wanted;
-            add(&mut together, &beside);
+            together
+                .iter_mut()
+                .for_each(|(name, amount)| *amount = beside.get(name).map_or(*amount, |more| amount.plus(*more)));
             raise(&mut peak, &together);
         }
     }

@@ -3,6 +3,8 @@
 //!
 //! As upstream's `plugin/pkg/admission/serviceaccount/admission.go`, which ignores projected volumes; here they count.
 
+use std::collections::HashSet;
+
 use objects::references::{self, Place, Reference};
 use objects::{Key, Status};
 use serde_json::Value;
@@ -28,15 +30,16 @@ pub fn validate(request: &Request<'_>, pod: &Value) -> Result<(), Status> {
         return Ok(());
     }
     // References that the pod already has stay allowed.
-    let is_known = |one: &Reference<'_>| {
-        request.old.is_some_and(|old| references::of_pod(&old["spec"]).any(|known| known == *one))
-    };
+    let known: HashSet<Reference<'_>> = request.old.iter().flat_map(|old| references::of_pod(&old["spec"])).collect();
+    let [for_pulls, for_mounts] = ["imagePullSecrets", "secrets"]
+        .map(|by| list(&account[by]).filter_map(|one| one["name"].as_str()).collect::<HashSet<_>>());
     let is_allowed = |one: &Reference<'_>| {
-        let by = if matches!(one.place, Place::Pull(_)) { "imagePullSecrets" } else { "secrets" };
-        list(&account[by]).any(|allowed| allowed["name"] == one.name)
+        let allowed = if matches!(one.place, Place::Pull(_)) { &for_pulls } else { &for_mounts };
+        allowed.contains(one.name)
     };
     let mut secrets = references::of_pod(&pod["spec"]).filter(|one| one.resource == "secrets");
-    let Some(Reference { name: secret, place, .. }) = secrets.find(|one| !is_allowed(one) && !is_known(one)) else {
+    let Some(Reference { name: secret, place, .. }) = secrets.find(|one| !is_allowed(one) && !known.contains(one))
+    else {
         return Ok(());
     };
     let (what, kind) = match place {

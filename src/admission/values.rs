@@ -12,9 +12,16 @@ pub(crate) fn objects_in<'a>(
     state.list_in(&resource.into(), namespace).filter_map(|stored| value_of(stored))
 }
 
+/// The CustomResourceDefinitions of a group as values. Their names end with the group, so no others are decoded.
+pub(crate) fn definitions_of<'a>(state: &'a State, group: &'a str) -> impl Iterator<Item = Value> + use<'a> {
+    let all = state.list_in(&"customresourcedefinitions.apiextensions.k8s.io".into(), "");
+    let own = all.filter(move |stored| stored.key.name.split_once('.').is_some_and(|(_, of)| of == group));
+    own.filter_map(|stored| value_of(stored))
+}
+
 /// A stored object as a value.
 pub(crate) fn value_of(stored: &Stored) -> Option<Value> {
-    serde_json::from_slice(stored.content().ok()?.bytes()).ok()
+    objects::json::parse(stored.content().ok()?.bytes()).ok()
 }
 
 /// A cluster-scoped object, by resource and name.

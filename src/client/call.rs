@@ -123,7 +123,7 @@ impl Response {
         if !self.status.is_success() {
             return Err(self.refusal());
         }
-        serde_json::from_slice(&self.body)
+        objects::json::view(&self.body)
             .map_err(|error| Error::Answer { what: what.to_owned(), reason: format!("it is not JSON: {error}") })
     }
 

@@ -118,7 +118,7 @@ impl Watch {
     }
 
     fn decode(&self, line: &[u8]) -> Result<WatchEvent, Error> {
-        let event: WatchEvent = serde_json::from_slice(line).map_err(|error| self.unusable(&error.to_string()))?;
+        let event: WatchEvent = objects::json::view(line).map_err(|error| self.unusable(&error.to_string()))?;
         match event.kind {
             EventKind::Error => Err(status_error(&event.object)),
             _ => Ok(event),

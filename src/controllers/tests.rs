@@ -703,3 +703,23 @@ async fn custom_resources_are_garbage_collected_and_deleted_with_their_namespace
     assert!(world.list("widgets.example.com", "team").is_empty());
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deeply_nested_objects_are_garbage_collected_and_deleted_with_their_namespace() {
+    let world = World::start(&[]).await;
+    let namespace = world.create(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}}));
+    let deep = (0..200).fold(json!({"$serde_json::private::RawValue": 1}), |below, _| Value::Array(vec![below]));
+    let revision = |name: &str, owners: Value| {
+        let mut value = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "revision": 1,
+            "metadata": {"name": name, "namespace": "team", "ownerReferences": owners}});
+        value["data"] = deep.clone();
+        world.create(value)
+    };
+    let kept = revision("kept", json!([]));
+    let orphan = revision("orphan", json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "gone"}]));
+    world.until("the orphan is collected", |world| world.store.current().get(&orphan).is_none()).await;
+    world.delete(&namespace, Propagation::Background);
+    world.until("the namespace is gone", |world| world.store.current().get(&namespace).is_none()).await;
+    assert!(world.store.current().get(&kept).is_none());
+    world.stop().await;
+}

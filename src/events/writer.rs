@@ -106,7 +106,7 @@ fn transaction(state: &State, namespace: &str, notes: &HashMap<Note, i64>) -> (V
     for (note, times) in notes {
         let key = note.key();
         let known = state.get(&key);
-        let value = known.and_then(|stored| serde_json::from_slice(stored.object.bytes()).ok());
+        let value = known.and_then(|stored| objects::json::parse(stored.object.bytes()).ok());
         let mut event = note.event(value.as_ref(), *times, base::clock::now(), &base::random::uid());
         if objects::canonical::canonicalize(kind, &mut event).is_err() {
             continue;

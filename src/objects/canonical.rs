@@ -10,7 +10,7 @@ mod warning;
 
 use serde_json::{Map, Value};
 
-pub use parse::{DEPTH_MAX, parse};
+pub use parse::{BODY_DEPTH_MAX, DEPTH_MAX, check_extent, parse};
 pub(crate) use warning::WARNINGS_MAX;
 pub use warning::Warning;
 
@@ -97,8 +97,16 @@ pub fn strict(kind: &Kind, warnings: &[Warning]) -> Option<Status> {
     if warnings.is_empty() {
         return None;
     }
-    let list: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    let fields = warnings.iter().filter(|one| !matches!(one, Warning::DuplicateInYaml { .. })).map(Warning::to_string);
+    let list: Vec<String> = yaml_errors(warnings).into_iter().chain(fields).collect();
     Some(Status::bad_request(format!("{}strict decoding error: {}", handled_as(kind), list.join(", "))))
+}
+
+/// The warnings about duplicate keys in YAML as one error, in upstream's words; `None` without any.
+pub fn yaml_errors(warnings: &[Warning]) -> Option<String> {
+    let duplicates = warnings.iter().filter(|one| matches!(one, Warning::DuplicateInYaml { .. }));
+    let lines: Vec<String> = duplicates.map(Warning::to_string).collect();
+    (!lines.is_empty()).then(|| format!("yaml: unmarshal errors:\n  {}", lines.join("\n  ")))
 }
 
 /// Brings a value of `kind` into canonical form: equal objects have equal bytes.

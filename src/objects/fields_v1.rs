@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-/// Deepest nesting of a set, more than any served kind has; it bounds the recursion.
-const DEPTH_MAX: usize = 128;
+/// Deepest nesting of a set: that of the deepest object. It bounds the recursion.
+const DEPTH_MAX: usize = crate::canonical::DEPTH_MAX;
 
 /// One step of a path, in its FieldsV1 spelling.
 pub type Step = String;
@@ -244,7 +244,7 @@ fn step(text: &str) -> Result<Option<Step>, String> {
         return Err(format!("missing colon: {text}"));
     }
     let rest = letters.as_str();
-    let json = || serde_json::from_str::<Value>(rest).map_err(|error| format!("bad path element {text}: {error}"));
+    let json = || crate::json::parse(rest.as_bytes()).map_err(|error| format!("bad path element {text}: {error}"));
     Ok(match kind {
         Some('f') => Some(text.to_owned()),
         Some('k') => match json()? {
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn what_is_no_set_is_refused() {
         let mut deep = json!({});
-        for _ in 0..200 {
+        for _ in 0..DEPTH_MAX + 2 {
             deep = json!({ "f:a": deep });
         }
         for (bad, reason) in [

@@ -103,6 +103,11 @@ impl Kind {
         self.declared.returns_deleted
     }
 
+    /// Whether the kind has the verb `deletecollection`.
+    pub fn deletes_collection(&self) -> bool {
+        self.declared.deletes_collection
+    }
+
     /// The warning that every caller gets, where the kind or its version is deprecated.
     pub fn deprecation_warning(&self) -> Option<&str> {
         match &self.custom {

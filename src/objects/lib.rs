@@ -14,6 +14,7 @@ pub mod defaulting;
 pub mod error;
 pub mod fields;
 pub mod fields_v1;
+pub mod json;
 pub mod key;
 pub mod kind;
 mod kinds;

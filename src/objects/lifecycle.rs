@@ -5,6 +5,8 @@
 
 mod delete;
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 pub use delete::{DeleteOptions, Deletion, Preconditions, Propagation, prepare_delete, should_delete_after_update};
@@ -241,7 +243,7 @@ fn keep_all(old: &Value, new: &mut Value) -> Value {
 }
 
 fn no_new_finalizers(kind: &Kind, old: &Value, new: &Map<String, Value>) -> Result<(), Status> {
-    let before = strings(&old["finalizers"]);
+    let before: HashSet<&str> = strings(&old["finalizers"]).into_iter().collect();
     let added: Vec<&str> = new
         .get("finalizers")
         .map(strings)

@@ -5,6 +5,8 @@
 //! tracked again until something is applied to it. Entries of all served versions are read with one schema. Server-side
 //! apply itself is in `patch`.
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value};
 
 use crate::fields_v1::FieldSet;
@@ -38,10 +40,12 @@ impl Entry {
     /// Whether both are of the same manager: one that applies has one entry for all versions, one that updates has one
     /// for each.
     pub(crate) fn is_same_manager(&self, other: &Entry) -> bool {
-        self.manager == other.manager
-            && self.applied == other.applied
-            && self.subresource == other.subresource
-            && (self.applied || self.api_version == other.api_version)
+        self.identity() == other.identity()
+    }
+
+    fn identity(&self) -> (String, bool, String, String) {
+        let version = if self.applied { String::new() } else { self.api_version.clone() };
+        (self.manager.clone(), self.applied, self.subresource.clone(), version)
     }
 
     /// As conflicts name the manager: `"kubectl-client-side-apply" using apps/v1`.
@@ -199,6 +203,7 @@ pub(crate) fn decode(list: &Value) -> Result<Vec<Entry>, (String, String)> {
         _ => return Err((PATH.into(), "must be a list".into())),
     };
     let mut entries: Vec<Entry> = Vec::with_capacity(items.len());
+    let mut positions = HashMap::new();
     for (at, item) in items.iter().enumerate() {
         let text = |key: &str| item.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
         let fault = |key: &str, reason: String| (format!("{PATH}[{at}]{key}"), reason);
@@ -230,7 +235,8 @@ pub(crate) fn decode(list: &Value) -> Result<Vec<Entry>, (String, String)> {
             subresource: text("subresource"),
             fields,
         };
-        match entries.iter_mut().find(|other| other.is_same_manager(&entry)) {
+        let position = *positions.entry(entry.identity()).or_insert(entries.len());
+        match entries.get_mut(position) {
             Some(other) => other.fields.extend(&entry.fields),
             None => entries.push(entry),
         }
@@ -329,27 +335,29 @@ pub(crate) fn without_ignored(kind: &Kind, subresource: Option<&str>, set: Field
 
 /// Merges the oldest entries of operation Update of one version while there are more than [`UPDATE_ENTRIES_MAX`].
 fn fold_oldest(entries: &mut Vec<Entry>) {
-    let count = |entries: &[Entry]| entries.iter().filter(|entry| !entry.applied).count();
-    while count(entries) > UPDATE_ENTRIES_MAX {
-        let mut oldest: Vec<usize> = (0..entries.len()).filter(|&at| !entries[at].applied).collect();
-        oldest.sort_by_key(|&at| {
-            let entry = &entries[at];
-            (entry.time.clone().unwrap_or_default(), entry.manager.clone(), entry.subresource.clone())
-        });
-        // The oldest that has a younger one of its version to be folded with.
-        let pair = oldest.iter().enumerate().find_map(|(place, &first)| {
-            let version = &entries[first].api_version;
-            oldest[place + 1..].iter().find(|&&at| entries[at].api_version == *version).map(|&second| (first, second))
-        });
-        let Some((first, second)) = pair else { return };
-        let mut folded = entries[first].clone();
-        folded.fields.extend(&entries[second].fields);
-        folded.manager = ANCIENT_CHANGES.into();
-        folded.subresource = String::new();
-        folded.time = entries[second].time.clone();
-        entries.remove(first.max(second));
-        entries.remove(first.min(second));
-        take_over(entries, folded);
+    let mut excess = entries.iter().filter(|entry| !entry.applied).count().saturating_sub(UPDATE_ENTRIES_MAX);
+    if excess == 0 {
+        return;
+    }
+    let (applied, mut updates): (Vec<Entry>, Vec<Entry>) = entries.drain(..).partition(|entry| entry.applied);
+    *entries = applied;
+    // The result of an earlier merge is the oldest of its version.
+    updates.sort_by_cached_key(|entry| {
+        (entry.manager != ANCIENT_CHANGES, entry.time.clone(), entry.manager.clone(), entry.subresource.clone())
+    });
+    let mut oldest: HashMap<String, usize> = HashMap::new();
+    for entry in updates {
+        let position = *oldest.entry(entry.api_version.clone()).or_insert(entries.len());
+        match entries.get_mut(position).filter(|_| excess > 0) {
+            Some(merged) => {
+                merged.fields.extend(&entry.fields);
+                merged.manager = ANCIENT_CHANGES.into();
+                merged.subresource.clear();
+                merged.time = merged.time.take().max(entry.time);
+                excess -= 1;
+            }
+            None => entries.push(entry),
+        }
     }
 }
 

@@ -244,8 +244,7 @@ impl Object {
     /// # Errors
     /// [`Error::Malformed`] when the stored bytes are damaged.
     pub fn to_value(&self, revision: u64) -> Result<Value, Error> {
-        let mut value: Value =
-            serde_json::from_slice(&self.bytes).map_err(|error| Error::Malformed(error.to_string()))?;
+        let mut value = crate::json::parse(&self.bytes).map_err(|error| Error::Malformed(error.to_string()))?;
         value["metadata"]["resourceVersion"] = Value::String(revision.to_string());
         Ok(value)
     }

@@ -9,7 +9,7 @@ const CONTAINERS: [(&str, &str); 3] =
     [("initContainers", "init container"), ("containers", "container"), ("ephemeralContainers", "ephemeral container")];
 
 /// An object that a pod names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Reference<'a> {
     /// `secrets` or `configmaps`.
     pub resource: &'static str,
@@ -20,7 +20,7 @@ pub struct Reference<'a> {
 }
 
 /// A place where a pod names another object; displayed in upstream's words.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Place<'a> {
     /// Among those with which images are pulled, at this position.
     Pull(usize),

@@ -4,7 +4,7 @@
 
 use serde::de::DeserializeOwned;
 
-use crate::{Error, Object};
+use crate::{Error, Object, json};
 
 /// The stored bytes as `T`, without a resource version.
 ///
@@ -12,8 +12,8 @@ use crate::{Error, Object};
 /// [`Error::Untyped`] when the bytes do not decode as `T`. For Secrets it contains only the position, because the
 /// decoder's message may quote a value.
 pub fn typed<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
-    serde_json::from_slice(object.bytes()).map_err(|error| {
-        let head = serde_json::from_slice::<serde_json::Value>(object.bytes()).unwrap_or_default();
+    json::view(object.bytes()).map_err(|error| {
+        let head = json::parse(object.bytes()).unwrap_or_default();
         let text = |value: &serde_json::Value| value.as_str().unwrap_or("").to_owned();
         let (namespace, name) = (text(&head["metadata"]["namespace"]), text(&head["metadata"]["name"]));
         Error::Untyped {

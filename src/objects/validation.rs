@@ -69,8 +69,13 @@ impl Faults {
         &self.causes
     }
 
+    /// Whether further errors are dropped. A message that shows a whole list is not worth making then.
+    pub(crate) fn is_full(&self) -> bool {
+        self.causes.len() >= CAUSES_MAX
+    }
+
     pub(crate) fn push(&mut self, cause: Cause) {
-        if self.causes.len() < CAUSES_MAX {
+        if !self.is_full() {
             self.causes.push(cause);
         }
     }
@@ -99,7 +104,9 @@ impl Faults {
     }
 
     pub(crate) fn invalid(&mut self, field: &str, value: &Value, detail: impl std::fmt::Display) {
-        self.push(invalid(field, value, detail));
+        if !self.is_full() {
+            self.push(invalid(field, value, detail));
+        }
     }
 
     pub(crate) fn duplicate(&mut self, field: &str, value: &Value) {

@@ -1,5 +1,7 @@
 //! Access to fields of JSON values. A field that is absent or has another type reads as empty.
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value, json};
 
 /// The value at a dotted path; null where there is none.
@@ -18,6 +20,11 @@ pub(crate) fn text_or<'a>(value: &'a Value, none: &'a str) -> &'a str {
 
 pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The elements of a list by their `name`; of several with one name, the first.
+pub(crate) fn by_name(elements: &Value) -> HashMap<&str, &Value> {
+    list(elements).iter().rev().map(|element| (text(&element["name"]), element)).collect()
 }
 
 pub(crate) fn number(value: &Value) -> i64 {

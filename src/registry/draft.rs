@@ -251,8 +251,7 @@ pub(crate) fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value), Erro
 /// # Errors
 /// [`Error::Object`] when its bytes are damaged.
 pub fn value_of(stored: &Stored) -> Result<Value, Error> {
-    serde_json::from_slice(stored.content()?.bytes())
-        .map_err(|error| objects::Error::Malformed(error.to_string()).into())
+    objects::json::parse(stored.content()?.bytes()).map_err(|error| objects::Error::Malformed(error.to_string()).into())
 }
 
 /// The kind of a stored object; that of a custom resource is derived from the object itself.

@@ -45,7 +45,10 @@ impl Faults {
     }
 
     pub(crate) fn invalid(&mut self, path: &FieldPath<'_>, value: &Value, detail: impl std::fmt::Display) {
-        self.push(objects::validation::invalid(&path.to_string(), value, detail));
+        // The message may show a whole list.
+        if self.causes.len() < CAUSES_MAX {
+            self.push(objects::validation::invalid(&path.to_string(), value, detail));
+        }
     }
 
     pub(crate) fn invalid_text(&mut self, path: &FieldPath<'_>, text: &str, detail: impl std::fmt::Display) {

@@ -14,9 +14,6 @@ use crate::faults::{Faults, NOWHERE};
 use crate::schema::Meta;
 use crate::{Schema, rules};
 
-/// Most levels of an object; as in `objects::canonical`.
-const DEPTH_MAX: usize = objects::canonical::DEPTH_MAX;
-
 /// Reasons of errors after which rules are not evaluated, as upstream does.
 const BLOCKING: [&str; 4] = ["FieldValueRequired", "FieldValueTooLong", "FieldValueTooMany", "FieldValueTypeInvalid"];
 
@@ -28,9 +25,7 @@ const BLOCKING: [&str; 4] = ["FieldValueRequired", "FieldValueTooLong", "FieldVa
 /// 400 for a body that is no object, has too many levels, is of another kind or version, or has metadata of the wrong
 /// types.
 pub fn decode(kind: &Kind, schema: &Schema, mut value: Value) -> Result<(Value, Vec<Warning>), Status> {
-    if !fits(&value, DEPTH_MAX) {
-        return Err(Status::bad_request(format!("the object nests deeper than {DEPTH_MAX} levels")));
-    }
+    objects::canonical::check_extent(&value)?;
     let api_version = kind.api_version();
     let Some(map) = value.as_object_mut() else {
         return Err(Status::bad_request(format!(
@@ -70,14 +65,6 @@ pub fn decode(kind: &Kind, schema: &Schema, mut value: Value) -> Result<(Value, 
     let mut unknown = crate::schema::coerce(schema, &mut value, Meta::Own, false).map_err(refused)?;
     unknown.extend(schema.prune(&mut value));
     Ok((value, unknown.into_iter().map(Warning::Unknown).collect()))
-}
-
-fn fits(value: &Value, left: usize) -> bool {
-    match value {
-        Value::Array(items) => left > 0 && items.iter().all(|item| fits(item, left - 1)),
-        Value::Object(map) => left > 0 && map.values().all(|item| fits(item, left - 1)),
-        _ => true,
-    }
 }
 
 /// Adapts a stored object to the current schema: removes invalid metadata and unknown fields, and fills in defaults.

@@ -109,7 +109,7 @@ impl Stored {
             return Ok(view);
         }
         let view: Arc<T> =
-            Arc::new(serde_json::from_slice(self.content()?.bytes()).map_err(|error| objects::Error::Untyped {
+            Arc::new(objects::json::view(self.content()?.bytes()).map_err(|error| objects::Error::Untyped {
                 resource: self.key.resource.to_string(),
                 name: self.key.to_string(),
                 view: std::any::type_name::<T>(),

@@ -39,13 +39,24 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 /// of every master, holds at least one.
 pub const TRANSACTION_BYTES_MAX: usize = 3 << 19;
 
+/// How much larger a transaction may be that writes a terminating object: deletion adds a timestamp, finalizers and
+/// conditions, also to an object that is at the limit.
+const DELETION_RESERVE_BYTES: usize = 16 << 10;
+
 /// Whether a transaction may go to the log by its size.
 ///
 /// # Errors
 /// [`Error::TooLarge`].
 pub fn check_size(transaction: &Transaction) -> Result<(), Error> {
     let size = transaction.size();
-    if size > TRANSACTION_BYTES_MAX { Err(Error::TooLarge { size, max: TRANSACTION_BYTES_MAX }) } else { Ok(()) }
+    let is_deleting =
+        |change: &state::Change| matches!(change, state::Change::Put { object, .. } if object.meta.deleting);
+    let reserve = if transaction.changes.iter().any(is_deleting) { DELETION_RESERVE_BYTES } else { 0 };
+    if size > TRANSACTION_BYTES_MAX + reserve {
+        Err(Error::TooLarge { size, max: TRANSACTION_BYTES_MAX })
+    } else {
+        Ok(())
+    }
 }
 
 /// Access to the state on one master. Cheap to clone.

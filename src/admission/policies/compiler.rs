@@ -1,5 +1,7 @@
 //! Compilation of the CEL expressions in policies of both kinds, and in match conditions of webhooks.
 
+use std::collections::BTreeMap;
+
 use expressions::{AUTHORIZER, Bindings, Budget, DeclType, Environment, Error, Program, RESOURCE_CHECK, Type};
 use objects::Cause;
 use serde_json::Value;
@@ -15,7 +17,7 @@ pub struct Compiler {
     environment: Environment,
     /// The same without `authorizer`, for message expressions.
     plain: Environment,
-    variables: Vec<(String, DeclType)>,
+    variables: BTreeMap<String, DeclType>,
     /// The errors, for the author of the object.
     pub faults: Vec<Cause>,
 }
@@ -38,30 +40,41 @@ impl Compiler {
         }
         let environment =
             plain.clone().with("authorizer", AUTHORIZER).with("authorizer.requestResource", RESOURCE_CHECK);
-        Self { environment, plain, variables: Vec::new(), faults: Vec::new() }
+        Self { environment, plain, variables: BTreeMap::new(), faults: Vec::new() }
     }
 
     /// Compiles variables, each of which may use those before it, and declares them for later expressions.
     pub fn variables(&mut self, path: &str, variables: &Value) -> Vec<(String, Program)> {
-        self.declare();
         let mut compiled = Vec::new();
         for (index, variable) in list(variables).enumerate() {
             let (path, name) = (format!("{path}[{index}]"), text(&variable["name"]));
             if !name.is_empty() && !is_identifier(name) {
                 self.fault(&format!("{path}.name"), name, "name is not a valid CEL identifier");
             }
+            self.declare(self.visible_to(text(&variable["expression"])));
             let program = self.program(&format!("{path}.expression"), &variable["expression"], &[]);
             // The error of a variable is reported once, not wherever the variable is used.
             let decl = program.as_ref().map_or_else(|| Type::Dyn.into(), |program| program.result().clone());
-            self.variables.push((name.to_owned(), decl));
-            self.declare();
+            self.variables.insert(name.to_owned(), decl);
             compiled.extend(program.map(|program| (name.to_owned(), program)));
         }
+        self.declare(self.variables.clone());
         compiled
     }
 
-    fn declare(&mut self) {
-        let variables = DeclType::object("kubernetes.variables", self.variables.iter().cloned());
+    /// The variables to declare for the expression of the next one. Of many, only those that it names: declaring all for
+    /// each would take quadratic time.
+    fn visible_to(&self, source: &str) -> BTreeMap<String, DeclType> {
+        const FEW: usize = 64;
+        if self.variables.len() <= FEW {
+            return self.variables.clone();
+        }
+        let words = source.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        words.filter_map(|word| Some((word.to_owned(), self.variables.get(word)?.clone()))).collect()
+    }
+
+    fn declare(&mut self, variables: BTreeMap<String, DeclType>) {
+        let variables = DeclType::object("kubernetes.variables", variables);
         self.environment = std::mem::take(&mut self.environment).with("variables", variables.clone());
         self.plain = std::mem::take(&mut self.plain).with("variables", variables);
     }

@@ -8,7 +8,7 @@ use state::{State, Stored};
 
 use super::bound::GROUP;
 use crate::request::Request;
-use crate::values::{cluster_object, list, text, value_of};
+use crate::values::{cluster_object, definitions_of, list, text, value_of};
 
 /// Refuses a policy or binding if its author may not read the parameters: expressions could reveal them.
 ///
@@ -106,8 +106,7 @@ fn resource_of(state: &State, api_version: &str, name: &str) -> Option<(Resource
         return Some((kind.resource(), kind.namespaced));
     }
     let (group, version) = api_version.split_once('/')?;
-    let definitions = state.list(&"customresourcedefinitions.apiextensions.k8s.io".into());
-    let defined = definitions.filter_map(|stored| value_of(stored)).find(|definition| {
+    let defined = definitions_of(state, group).find(|definition| {
         let spec = &definition["spec"];
         let served = |one: &Value| one["name"] == version && one["served"] == true;
         spec["group"] == group && spec["names"]["kind"] == name && list(&spec["versions"]).any(served)

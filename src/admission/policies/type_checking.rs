@@ -10,7 +10,7 @@ use state::State;
 
 use super::compiler::Compiler;
 use super::declarations;
-use crate::values::{list, objects_in, text};
+use crate::values::{definitions_of, list, text};
 
 /// Most kinds that are checked for one rule of a policy; upstream's.
 const KINDS_MAX: usize = 10;
@@ -97,7 +97,7 @@ fn find_kind(state: &State, group: &str, version: &str, wanted: impl Fn(&str, &s
         let decl = declarations::of_message(fields::message(&kind.message)?, &kind.kind);
         return Some(MatchedKind { names: names(&kind.kind), decl });
     }
-    objects_in(state, "customresourcedefinitions.apiextensions.k8s.io", "").find_map(|definition| {
+    definitions_of(state, group).find_map(|definition| {
         let spec = &definition["spec"];
         let (plural, kind) = (text(&spec["names"]["plural"]), text(&spec["names"]["kind"]));
         if spec["group"] != group || !wanted(plural, kind) {

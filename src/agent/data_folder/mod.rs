@@ -255,7 +255,7 @@ impl DataFolder {
         for entry in entries.flatten() {
             let path = entry.path().join("pod.json");
             let Ok(bytes) = fs::read(&path) else { continue };
-            match serde_json::from_slice(&bytes) {
+            match objects::json::view(&bytes) {
                 Ok(pod) => pods.push(pod),
                 Err(error) => tracing::warn!(path = %path.display(), %error, "a saved pod cannot be parsed"),
             }

@@ -16,7 +16,7 @@ mod dual_stack_tests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -187,22 +187,24 @@ impl Work<'_, '_> {
         }
         let spec = ensure_map(new, "spec");
         // The same port of a service in another protocol shares the node's port.
-        let mut shared: Vec<(i64, u16)> = Vec::new();
+        let mut shared: BTreeMap<i64, u16> = BTreeMap::new();
         let mut ports = spec.get_mut("ports").and_then(Value::as_array_mut);
         for given in ports.iter().flat_map(|ports| ports.iter()) {
-            shared.extend(port(&given["nodePort"]).map(|number| (given["port"].as_i64().unwrap_or(0), number)));
+            if let Some(number) = port(&given["nodePort"]) {
+                shared.entry(given["port"].as_i64().unwrap_or(0)).or_insert(number);
+            }
         }
         for given in ports.iter_mut().flat_map(|ports| ports.iter_mut()).filter(|_| wanted) {
             if port(&given["nodePort"]).is_some() {
                 continue;
             }
             let own = given["port"].as_i64().unwrap_or(0);
-            let known = shared.iter().find(|(port, _)| created && *port == own).map(|(_, number)| *number);
+            let known = shared.get(&own).copied().filter(|_| created);
             let number = match known {
                 Some(number) => number,
                 None => self.any_port("failed to allocate a nodePort")?,
             };
-            shared.push((own, number));
+            shared.entry(own).or_insert(number);
             given["nodePort"] = json!(number);
         }
         if health_wanted && spec.get("healthCheckNodePort").and_then(port).is_none() {

@@ -8,10 +8,14 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use serde_json::{Map, Number, Value};
 
 use super::warning::{WARNINGS_MAX, Warning};
-use crate::Status;
+use crate::{Status, json};
 
-/// How deep objects and lists may nest: no kind comes near it, and a parser on a small stack survives it.
+/// How deep the objects and lists of an API object may nest, not counting its managed fields.
 pub const DEPTH_MAX: usize = 512;
+
+/// How deep a body may nest: managed fields repeat the structure of their object five levels further down, and clients
+/// send them back.
+pub const BODY_DEPTH_MAX: usize = DEPTH_MAX + 5;
 
 /// Reads JSON text; of duplicate keys the last counts, and each is reported.
 ///
@@ -65,18 +69,31 @@ pub(super) fn in_order(text: &[u8], repeated: Vec<Warning>, unknown: Vec<Warning
 /// in memory: a million empty containers would take gigabytes.
 const OBJECTS_MAX: usize = 100_000;
 
-/// Refuses a value that nests deeper than [`DEPTH_MAX`], or contains more than [`OBJECTS_MAX`] objects.
-pub(super) fn check_extent(value: &Value) -> Result<(), Status> {
-    let (mut objects, mut open) = (0, vec![(value, 0)]);
-    while let Some((value, depth)) = open.pop() {
-        if depth > DEPTH_MAX {
-            return Err(Status::bad_request(format!("the object nests deeper than {DEPTH_MAX} levels")));
-        }
+/// Refuses a value that nests deeper than [`DEPTH_MAX`], or contains more than 100,000 objects. The field sets in its
+/// managed fields do not count: the server adds them, and must accept what it has stored.
+///
+/// # Errors
+/// 400 for the depth, 413 for the number.
+pub fn check_extent(value: &Value) -> Result<(), Status> {
+    let too_deep = || Status::bad_request(format!("the object nests deeper than {DEPTH_MAX} levels"));
+    let entries = &value["metadata"]["managedFields"];
+    let (mut objects, mut open) = (0, vec![(value, 0, false)]);
+    while let Some((value, depth, is_entry)) = open.pop() {
         match value {
-            Value::Array(list) => open.extend(list.iter().map(|element| (element, depth + 1))),
+            Value::Array(_) | Value::Object(_) if depth >= DEPTH_MAX => return Err(too_deep()),
+            Value::Array(list) => {
+                let are_entries = std::ptr::eq(value, entries);
+                open.extend(list.iter().map(|element| (element, depth + 1, are_entries)));
+            }
             Value::Object(map) => {
                 objects += 1;
-                open.extend(map.values().map(|element| (element, depth + 1)));
+                for (key, element) in map {
+                    if !is_entry || key != "fieldsV1" {
+                        open.push((element, depth + 1, false));
+                    } else if !json::fits(element, BODY_DEPTH_MAX - depth - 1) {
+                        return Err(too_deep());
+                    }
+                }
             }
             // In a list of objects it becomes an empty one.
             Value::Null => objects += 1,
@@ -109,7 +126,7 @@ pub(super) fn summary(body: &[u8]) -> String {
     }
 }
 
-/// Where the text first nests deeper than [`DEPTH_MAX`] levels. Text that is no JSON is left to the parser.
+/// Where the text first nests deeper than [`BODY_DEPTH_MAX`] levels. Text that is no JSON is left to the parser.
 fn too_deep(text: &[u8]) -> Option<usize> {
     let mut depth = 0_usize;
     let (mut quoted, mut escaped) = (false, false);
@@ -120,7 +137,7 @@ fn too_deep(text: &[u8]) -> Option<usize> {
             b'"' => quoted = !quoted,
             b'{' | b'[' if !quoted => {
                 depth += 1;
-                if depth > DEPTH_MAX {
+                if depth > BODY_DEPTH_MAX {
                     return Some(at);
                 }
             }

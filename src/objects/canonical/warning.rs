@@ -12,12 +12,20 @@ pub enum Warning {
     Unknown(String),
     /// A key that occurs twice in one object, by its path; the last one counts.
     Duplicate(String),
+    /// The same in YAML, where upstream names the line and the key instead of the path.
+    DuplicateInYaml {
+        /// The line at which the second value begins.
+        line: usize,
+        /// The key, in quotes if it is a string.
+        key: String,
+    },
 }
 
 impl Warning {
     pub(super) fn path(&self) -> &str {
         match self {
             Self::Unknown(path) | Self::Duplicate(path) => path,
+            Self::DuplicateInYaml { key, .. } => key,
         }
     }
 }
@@ -28,6 +36,7 @@ impl fmt::Display for Warning {
         match self {
             Self::Unknown(path) => write!(out, "unknown field \"{path}\""),
             Self::Duplicate(path) => write!(out, "duplicate field \"{path}\""),
+            Self::DuplicateInYaml { line, key } => write!(out, "line {line}: key {key} already set in map"),
         }
     }
 }

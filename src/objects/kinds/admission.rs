@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/admissionregistration/v1/defaults.go`, `pkg/apis/admissionregistration/validation/validation.go`
 //! and `pkg/registry/admissionregistration/*/strategy.go`. Expressions are not checked here: admission compiles them.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::DefaultValue::{self, Struct, Text};
@@ -177,17 +179,16 @@ const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_BYTES_MAX: usize = 5 * 1024;
 
 fn configuration(faults: &mut Faults, value: &Value, mutating: bool) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, hook) in list("webhooks", &value["webhooks"]) {
         let at = |field: &str| format!("{path}.{field}");
         let name = text(hook, "name");
         if faults.needs(&at("name"), &hook["name"]) {
             faults.named(&at("name"), name, qualified_domain(name));
         }
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             faults.duplicate(&at("name"), &hook["name"]);
         }
-        seen.push(name);
         for (path, rule) in list(&at("rules"), &hook["rules"]) {
             self::rule(faults, &path, rule);
         }
@@ -294,14 +295,13 @@ fn match_conditions(faults: &mut Faults, path: &str, conditions: &Value) {
     if values::list(conditions).len() > 64 {
         faults.too_long(path, 64);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, condition) in list(path, conditions) {
         faults.needs(&format!("{path}.expression"), &condition["expression"]);
         faults.needs_name(&format!("{path}.name"), &condition["name"], names::label_key);
-        if seen.contains(&text(condition, "name")) {
+        if !seen.insert(text(condition, "name")) {
             faults.duplicate(&format!("{path}.name"), &condition["name"]);
         }
-        seen.push(text(condition, "name"));
     }
 }
 
@@ -382,15 +382,14 @@ fn annotations(faults: &mut Faults, policy: &str, annotations: &Value) {
         let detail = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
         faults.invalid("spec.auditAnnotations", annotations, detail);
     }
-    let mut seen = Vec::new();
-    for (path, one) in list("spec.auditAnnotations", annotations) {
+    let mut seen = HashSet::new();
+    for (path, one) in list("spec.auditAnnotations", annotations).take(ANNOTATIONS_MAX) {
         let (key, value) = (format!("{path}.key"), format!("{path}.valueExpression"));
         let name = format!("{policy}/{}", text(one, "key"));
         faults.named(&key, &name, names::label_key(&name));
-        if seen.contains(&text(one, "key")) {
+        if !seen.insert(text(one, "key")) {
             faults.duplicate(&key, &one["key"]);
         }
-        seen.push(text(one, "key"));
         match text(one, "valueExpression").trim().len() {
             0 => faults.required(&value, "valueExpression is not specified"),
             length if length > ANNOTATION_BYTES_MAX => {
@@ -442,14 +441,13 @@ fn actions(faults: &mut Faults, actions: &Value) {
     if is_empty(actions) {
         faults.required("spec.validationActions", "");
     }
-    let mut seen: Vec<&str> = Vec::new();
+    let mut seen = HashSet::new();
     for (path, action) in list("spec.validationActions", actions) {
         faults.one_of(&path, action, &["Audit", "Deny", "Warn"]);
         let word = values::text(action);
-        if seen.contains(&word) {
+        if !seen.insert(word) {
             faults.duplicate(&path, action);
         }
-        seen.push(word);
     }
     if seen.contains(&"Deny") && seen.contains(&"Warn") {
         let detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API \

@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/certificates/validation/validation.go` and
 //! `pkg/registry/certificates/{certificates,clustertrustbundle,podcertificaterequest}/strategy.go`.
 
+use std::collections::HashSet;
+
 use base64::Engine as _;
 use serde_json::{Value, json};
 
@@ -133,13 +135,12 @@ fn request(faults: &mut Faults, value: &Value) {
     if is_empty(&spec["usages"]) {
         faults.required("spec.usages", "");
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, usage) in list("spec.usages", &spec["usages"]) {
         faults.one_of(&path, usage, &USAGES);
-        if seen.contains(&usage) {
+        if !seen.insert(usage) {
             faults.duplicate(&path, usage);
         }
-        seen.push(usage);
     }
     if faults.needs("spec.signerName", &spec["signerName"]) {
         faults.may_be_named("spec.signerName", &spec["signerName"], names::domain_prefixed_path);
@@ -156,7 +157,7 @@ fn request(faults: &mut Faults, value: &Value) {
 }
 
 fn conditions(faults: &mut Faults, conditions: &Value) {
-    let mut kinds: Vec<&str> = Vec::new();
+    let mut kinds = HashSet::new();
     for (path, condition) in list("status.conditions", conditions) {
         let kind = text(condition, "type");
         faults.needs(&format!("{path}.type"), &condition["type"]);
@@ -176,7 +177,7 @@ fn conditions(faults: &mut Faults, conditions: &Value) {
                 "Approved and Denied conditions are mutually exclusive",
             );
         }
-        kinds.push(kind);
+        kinds.insert(kind);
     }
 }
 

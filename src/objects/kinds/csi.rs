@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/storage/v1/defaults.go`, `pkg/apis/storage/validation/validation.go` and
 //! `pkg/registry/storage/{csidriver,csinode,csistoragecapacity}/strategy.go`.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
@@ -102,13 +104,12 @@ fn driver(faults: &mut Faults, value: &Value) {
     for (path, mode) in list("spec.volumeLifecycleModes", &spec["volumeLifecycleModes"]) {
         faults.one_of(&path, mode, &["Ephemeral", "Persistent"]);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, request) in list("spec.tokenRequests", &spec["tokenRequests"]) {
         let audience = text(request, "audience");
-        if seen.contains(&audience) {
+        if !seen.insert(audience) {
             faults.duplicate(&format!("{path}.audience"), &request["audience"]);
         }
-        seen.push(audience);
         let seconds = &request["expirationSeconds"];
         if seconds.as_i64().is_some_and(|seconds| seconds < 600) {
             let detail = "may not specify a duration less than 10 minutes";
@@ -118,25 +119,23 @@ fn driver(faults: &mut Faults, value: &Value) {
 }
 
 fn node(faults: &mut Faults, value: &Value) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, driver) in list("spec.drivers", &value["spec"]["drivers"]) {
         let at = |field: &str| format!("{path}.{field}");
         faults.needs_name(&at("name"), &driver["name"], driver_name);
-        if seen.contains(&text(driver, "name")) {
+        if !seen.insert(text(driver, "name")) {
             faults.duplicate(&at("name"), &driver["name"]);
         }
-        seen.push(text(driver, "name"));
         if faults.needs(&at("nodeID"), &driver["nodeID"]) && text(driver, "nodeID").len() > 256 {
             faults.too_long(&at("nodeID"), 256);
         }
         faults.not_negative(&at("allocatable.count"), &driver["allocatable"]["count"]);
-        let mut keys = Vec::new();
+        let mut keys = HashSet::new();
         for (path, key) in list(&at("topologyKeys"), &driver["topologyKeys"]) {
             faults.needs_name(&path, key, names::label_key);
-            if keys.contains(&key) {
+            if !keys.insert(key) {
                 faults.duplicate(&path, key);
             }
-            keys.push(key);
         }
     }
 }

@@ -90,6 +90,8 @@ pub(crate) struct Declaration {
     pub creates_on_update: bool,
     /// Whether a deletion answers with the object instead of a Status (upstream: `ReturnDeletedObject`).
     pub returns_deleted: bool,
+    /// Whether the kind has the verb `deletecollection`.
+    pub deletes_collection: bool,
 
     /// Whether this version of Barque only stores the objects: their writers get a warning.
     pub stored_only: bool,
@@ -163,6 +165,7 @@ impl Declaration {
             requires_resource_version: false,
             creates_on_update: false,
             returns_deleted: false,
+            deletes_collection: true,
             stored_only: false,
             columns: &[NAME, CREATED_AT],
             cells: None,

@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/core/validation/validation.go`, `pkg/apis/discovery/{v1/defaults,validation/validation}.go` and
 //! `pkg/registry/discovery/endpointslice/strategy.go`.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
@@ -25,8 +27,7 @@ pub(super) static ENDPOINTS: Declaration = Declaration {
     }),
     columns: &[
         NAME,
-        Column::text("Endpoints", "Addresses and ports that are ready.")
-            .made(|object, _| json!(columns::first(&ready(object), 3))),
+        Column::text("Endpoints", "Addresses and ports that are ready.").made(|object, _| json!(ready(object))),
         AGE,
     ],
     creates_on_update: true,
@@ -138,13 +139,12 @@ fn ports(faults: &mut Faults, value: &Value) {
     if values::list(&value["ports"]).len() > PORTS_MAX {
         faults.too_long("ports", PORTS_MAX);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, port) in list("ports", &value["ports"]) {
         faults.may_be_named(&format!("{path}.name"), &port["name"], names::dns_label);
-        if seen.contains(&text(port, "name")) {
+        if !seen.insert(text(port, "name")) {
             faults.duplicate(&format!("{path}.name"), &port["name"]);
         }
-        seen.push(text(port, "name"));
         faults.supported(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
         if !port["port"].is_null() {
             faults.port(&format!("{path}.port"), &port["port"]);
@@ -153,21 +153,27 @@ fn ports(faults: &mut Faults, value: &Value) {
     }
 }
 
-fn ready(object: &Value) -> Vec<String> {
-    let mut all = Vec::new();
+/// The first ready addresses with their ports. The others are only counted: each address has each port.
+fn ready(object: &Value) -> String {
+    const SHOWN: usize = 3;
+    let (mut shown, mut count) = (Vec::new(), 0);
     for subset in values::list(&object["subsets"]) {
-        let addresses = || values::list(&subset["addresses"]).iter().map(|address| text(address, "ip"));
-        if is_empty(&subset["ports"]) {
-            all.extend(addresses().map(str::to_owned));
+        let (addresses, ports) = (values::list(&subset["addresses"]), values::list(&subset["ports"]));
+        count += addresses.len() * ports.len().max(1);
+        let addresses = || addresses.iter().take(SHOWN).map(|address| text(address, "ip"));
+        if ports.is_empty() {
+            shown.extend(addresses().map(str::to_owned));
         }
-        for port in values::list(&subset["ports"]) {
-            all.extend(addresses().map(|ip| match ip.contains(':') {
+        for port in ports.iter().take(SHOWN) {
+            shown.extend(addresses().map(|ip| match ip.contains(':') {
                 true => format!("[{ip}]:{}", port["port"]),
                 false => format!("{ip}:{}", port["port"]),
             }));
         }
+        shown.truncate(SHOWN);
     }
-    all
+    let first = columns::first(&shown, SHOWN);
+    if count > SHOWN { format!("{first} + {} more...", count - SHOWN) } else { first }
 }
 
 fn slice_ports(object: &Value) -> String {

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::DefaultValue::Number;
 use super::declaration::{Conversion, Declaration};
+use crate::canonical;
 use crate::columns::{self, AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, ensure_struct, object, set_default};
@@ -189,12 +190,16 @@ fn is_cpu(metric: &Value) -> bool {
 /// Version 1 has a field for the percentage of CPU. The other metrics are in annotations, which version 2 turns into
 /// fields.
 fn to_v2(map: &mut Map<String, Value>) {
-    let mut given = |key: &str| -> Value {
+    // As upstream, an annotation that does not decode is ignored. Stored, it would break every typed client's list.
+    let mut given = |key: &str, part: &str, field: &str| -> Value {
         let annotations = object(map.get_mut("metadata")).and_then(|metadata| object(metadata.get_mut("annotations")));
         let text = annotations.and_then(|annotations| annotations.remove(key));
-        text.and_then(|text| serde_json::from_str(text.as_str()?).ok()).unwrap_or_default()
+        let value: Option<Value> = text.and_then(|text| serde_json::from_str(text.as_str()?).ok());
+        let message = format!("k8s.io.api.autoscaling.v2.HorizontalPodAutoscaler{part}");
+        value.filter(|value| canonical::check_message(&message, &json!({field: value})).is_ok()).unwrap_or_default()
     };
-    let (metrics, current, conditions, behavior) = (given(METRICS), given(CURRENT), given(CONDITIONS), given(BEHAVIOR));
+    let (metrics, behavior) = (given(METRICS, "Spec", "metrics"), given(BEHAVIOR, "Spec", "behavior"));
+    let (current, conditions) = (given(CURRENT, "Status", "currentMetrics"), given(CONDITIONS, "Status", "conditions"));
     if let Some(spec) = ensure_struct(map, "spec") {
         let mut all: Vec<Value> =
             spec.remove("targetCPUUtilizationPercentage").filter(Value::is_number).iter().map(cpu).collect();

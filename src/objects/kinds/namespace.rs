@@ -21,6 +21,7 @@ pub(super) static NAMESPACE: Declaration = Declaration {
     prepare_create: Some(prepare_create),
     prepare_update: Some(prepare_update),
     removal: Removal::AfterFinalize,
+    deletes_collection: false,
     columns: &[NAME, Column::text("Status", "The status of the namespace").showing("status.phase"), AGE],
     ..Declaration::cluster("", "v1", "Namespace", "namespaces")
 };

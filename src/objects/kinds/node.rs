@@ -2,7 +2,7 @@
 //!
 //! Follows `pkg/apis/core/validation/validation.go` and `pkg/registry/core/node/strategy.go`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -58,12 +58,11 @@ fn validate(faults: &mut Faults, value: &Value) {
             }
         }
     }
-    let mut seen: Vec<&Value> = Vec::new();
+    let mut seen = HashSet::new();
     for (path, address) in list("status.addresses", &value["status"]["addresses"]) {
-        if seen.contains(&address) {
+        if !seen.insert(address) {
             faults.duplicate(&path, address);
         }
-        seen.push(address);
     }
 }
 
@@ -82,7 +81,7 @@ fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
 }
 
 fn taints(faults: &mut Faults, taints: &Value) {
-    let mut seen: Vec<(&str, &str)> = Vec::new();
+    let mut seen = HashSet::new();
     for (path, taint) in list("spec.taints", taints) {
         let (key, effect) = (text(taint, "key"), text(taint, "effect"));
         faults.named(&format!("{path}.key"), key, names::label_key(key));
@@ -93,10 +92,9 @@ fn taints(faults: &mut Faults, taints: &Value) {
         } else {
             faults.one_of(&format!("{path}.effect"), &taint["effect"], &EFFECTS);
         }
-        if seen.contains(&(key, effect)) {
+        if !seen.insert((key, effect)) {
             faults.duplicate(&path, taint);
         }
-        seen.push((key, effect));
     }
 }
 

@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/core/v1/defaults.go`, `pkg/apis/core/validation/validation.go` and
 //! `pkg/registry/core/{resourcequota,limitrange}/strategy.go`.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
@@ -49,21 +51,24 @@ const SCOPES: [&str; 7] = [
 fn quota(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
     counted(faults, "spec.hard", &spec["hard"]);
-    let mut scopes = Vec::new();
+    let mut scopes = HashSet::new();
     for (path, scope) in list("spec.scopes", &spec["scopes"]) {
         faults.one_of(&path, scope, &SCOPES);
-        suits(faults, "spec.scopes", &spec["scopes"], values::text(scope), &spec["hard"]);
-        scopes.push(values::text(scope));
+        if scopes.insert(values::text(scope)) {
+            suits(faults, "spec.scopes", &spec["scopes"], values::text(scope), &spec["hard"]);
+        }
     }
     for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
         if scopes.contains(&one) && scopes.contains(&other) {
             faults.invalid("spec.scopes", &spec["scopes"], "conflicting scopes");
         }
     }
-    let path = "spec.scopeSelector.matchExpressions";
+    let (path, mut selected) = ("spec.scopeSelector.matchExpressions", HashSet::new());
     for (path, term) in list(path, &spec["scopeSelector"]["matchExpressions"]) {
         faults.supported(&format!("{path}.scopeName"), &term["scopeName"], &SCOPES);
-        suits(faults, &path, &spec["scopeSelector"], text(term, "scopeName"), &spec["hard"]);
+        if selected.insert(text(term, "scopeName")) {
+            suits(faults, &path, &spec["scopeSelector"], text(term, "scopeName"), &spec["hard"]);
+        }
         let is_chosen = matches!(text(term, "scopeName"), "PriorityClass" | "VolumeAttributesClass" | "");
         if !is_chosen && text(term, "operator") != "Exists" {
             let detail = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, \
@@ -101,6 +106,9 @@ fn counted(faults: &mut Faults, path: &str, amounts: &Value) {
 /// Validates that the resources of a quota suit its scope: most scopes select pods, one selects claims.
 fn suits(faults: &mut Faults, path: &str, scopes: &Value, scope: &str, hard: &Value) {
     const AMOUNTS: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
+    if !SCOPES.contains(&scope) {
+        return;
+    }
     let is_suited = |name: &str| match scope {
         "BestEffort" => name == "pods",
         "Terminating" | "NotTerminating" | "NotBestEffort" | "PriorityClass" | "CrossNamespacePodAffinity" => {
@@ -135,7 +143,7 @@ fn set_defaults(map: &mut Map<String, Value>) {
 }
 
 fn limit_range(faults: &mut Faults, value: &Value) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, item) in list("spec.limits", &value["spec"]["limits"]) {
         let (at, kind) = (format!("{path}.type"), text(item, "type"));
         let wrong = names::label_key(kind);
@@ -144,10 +152,9 @@ fn limit_range(faults: &mut Faults, value: &Value) {
         } else if !kind.contains('/') && !matches!(kind, "Container" | "PersistentVolumeClaim" | "Pod") {
             faults.invalid(&at, &item["type"], "must be a standard limit type or fully qualified");
         }
-        if seen.contains(&kind) {
+        if !seen.insert(kind) {
             faults.duplicate(&at, &item["type"]);
         }
-        seen.push(kind);
         for key in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
             if kind == "Pod" && key.starts_with("default") {
                 if !is_empty(&item[key]) {

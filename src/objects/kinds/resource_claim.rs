@@ -3,6 +3,8 @@
 //! Follows `pkg/apis/resource/v1/defaults.go`, `pkg/apis/resource/validation/validation.go` and
 //! `pkg/registry/resource/*/strategy.go`. Expressions are not checked.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::{Declaration, USER_METADATA};
@@ -148,14 +150,13 @@ fn devices(faults: &mut Faults, path: &str, devices: &Value) {
     if values::list(&devices["requests"]).len() > REQUESTS_MAX {
         faults.too_long(&format!("{path}.requests"), REQUESTS_MAX);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, request) in list(&format!("{path}.requests"), &devices["requests"]) {
         let name = text(request, "name");
         faults.needs_name(&format!("{path}.name"), &request["name"], names::dns_label);
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             faults.duplicate(&format!("{path}.name"), &request["name"]);
         }
-        seen.push(name);
         match (request["exactly"].is_null(), is_empty(&request["firstAvailable"])) {
             (true, true) => faults.required(&path, "exactly one of `exactly` or `firstAvailable` is required"),
             (false, false) => {
@@ -279,13 +280,12 @@ fn slice(faults: &mut Faults, value: &Value) {
     if values::list(&spec["devices"]).len() > DEVICES_MAX {
         faults.too_long("spec.devices", DEVICES_MAX);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, device) in list("spec.devices", &spec["devices"]) {
         faults.needs_name(&format!("{path}.name"), &device["name"], names::dns_label);
-        if seen.contains(&text(device, "name")) {
+        if !seen.insert(text(device, "name")) {
             faults.duplicate(&format!("{path}.name"), &device["name"]);
         }
-        seen.push(text(device, "name"));
         for (path, one) in list(&format!("{path}.taints"), &device["taints"]) {
             taint(faults, &path, one);
         }

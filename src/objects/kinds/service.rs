@@ -4,6 +4,8 @@
 //! ValidateServiceUpdate) and `pkg/registry/core/service/{strategy,storage/alloc}.go`. The module `allocation` chooses
 //! cluster IPs, IP families and node ports; this one keeps them on an update.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::DefaultValue::Text;
@@ -150,11 +152,12 @@ fn prepare_update(old: &Value, new: &mut Value) {
         }
     }
     mirror_addresses(spec);
-    let same = |one: &Value, other: &Value| one["port"] == other["port"] && one["protocol"] == other["protocol"];
-    let olds = values::list(&before["ports"]);
+    let identity = |port: &Value| (port["port"].as_i64(), text(port, "protocol").to_owned());
+    let olds = values::list(&before["ports"]).iter().rev();
+    let allocated: HashMap<_, i64> = olds.map(|old| (identity(old), values::number(&old["nodePort"]))).collect();
     for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
         let given = port["nodePort"].as_i64().unwrap_or(0);
-        let held = olds.iter().find(|old| same(old, port)).map_or(0, |old| old["nodePort"].as_i64().unwrap_or(0));
+        let held = allocated.get(&identity(port)).copied().unwrap_or(0);
         let Some(port) = port.as_object_mut() else { continue };
         if has_node_ports(before) && has_node_ports(&after) && given == 0 && held != 0 {
             port.insert("nodePort".into(), json!(held));
@@ -247,7 +250,7 @@ fn validate(faults: &mut Faults, service: &Value) {
 
 fn service_ports(faults: &mut Faults, spec: &Value, kind: &str) {
     let several = values::list(&spec["ports"]).len() > 1;
-    let (mut named, mut numbered, mut on_nodes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut named, mut numbered, mut on_nodes) = (HashSet::new(), HashSet::new(), HashSet::new());
     for (path, port) in list("spec.ports", &spec["ports"]) {
         let name = text(port, "name");
         if name.is_empty() {
@@ -256,10 +259,9 @@ fn service_ports(faults: &mut Faults, spec: &Value, kind: &str) {
             }
         } else {
             faults.named(&format!("{path}.name"), name, names::dns_label(name));
-            if named.contains(&name) {
+            if !named.insert(name) {
                 faults.duplicate(&format!("{path}.name"), &port["name"]);
             }
-            named.push(name);
         }
         faults.port(&format!("{path}.port"), &port["port"]);
         faults.supported(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
@@ -270,10 +272,9 @@ fn service_ports(faults: &mut Faults, spec: &Value, kind: &str) {
             faults.invalid(&format!("{path}.port"), &port["port"], detail);
         }
         let key = (text(port, "protocol"), port["port"].as_i64());
-        if numbered.contains(&key) {
+        if !numbered.insert(key) {
             faults.duplicate(&path, &json!({"port": port["port"], "protocol": port["protocol"]}));
         }
-        numbered.push(key);
         let on_node = port["nodePort"].as_i64().unwrap_or(0);
         if on_node != 0 {
             if matches!(kind, "ClusterIP" | "ExternalName") {
@@ -281,10 +282,9 @@ fn service_ports(faults: &mut Faults, spec: &Value, kind: &str) {
             }
             faults.port(&format!("{path}.nodePort"), &port["nodePort"]);
             let key = (text(port, "protocol"), on_node);
-            if on_nodes.contains(&key) {
+            if !on_nodes.insert(key) {
                 faults.duplicate(&format!("{path}.nodePort"), &port["nodePort"]);
             }
-            on_nodes.push(key);
         }
     }
 }
@@ -325,13 +325,12 @@ fn addresses(faults: &mut Faults, spec: &Value) {
     for (path, address) in list("spec.externalIPs", &spec["externalIPs"]) {
         faults.common_address(&path, address);
     }
-    let mut seen: Vec<&Value> = Vec::new();
+    let mut seen = HashSet::new();
     for (path, family) in list("spec.ipFamilies", &spec["ipFamilies"]) {
         faults.one_of(&path, family, &["IPv4", "IPv6"]);
-        if seen.contains(&family) {
+        if !seen.insert(family) {
             faults.duplicate(&path, family);
         }
-        seen.push(family);
     }
     let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
     faults.one_of("spec.ipFamilyPolicy", &spec["ipFamilyPolicy"], &policies);

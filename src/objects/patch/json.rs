@@ -6,7 +6,7 @@
 use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation};
 use serde_json::Value;
 
-use super::{JSON_COPIED_BYTES_MAX, JSON_MOVED_MAX, JSON_OPERATIONS_MAX, check_depth};
+use super::{JSON_COPIED_BYTES_MAX, JSON_MOVED_MAX, JSON_OPERATIONS_MAX, check_depth, check_depth_below};
 use crate::Status;
 
 /// Applies the operations of `patch` in order; all of them, or none. As in upstream's library, `replace` also sets a
@@ -17,8 +17,11 @@ use crate::Status;
 /// [`JSON_OPERATIONS_MAX`]; 422 when a `test` fails, a path does not exist, copies add more than
 /// [`JSON_COPIED_BYTES_MAX`] bytes, or lists would have to move more than [`JSON_MOVED_MAX`] elements.
 pub fn json(object: &Value, patch: &[u8]) -> Result<Value, Status> {
-    let list: Vec<Value> =
-        serde_json::from_slice(patch).map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))?;
+    let undecodable = |error: serde_json::Error| Status::bad_request(format!("error decoding patch: {error}"));
+    let list = match crate::json::parse(patch).map_err(undecodable)? {
+        Value::Array(list) => list,
+        _ => serde_json::from_slice(patch).map_err(undecodable)?,
+    };
     carry_out(object, list).map_err(|refusal| refusal.status)
 }
 
@@ -77,7 +80,7 @@ fn carry_out(object: &Value, list: Vec<Value>) -> Result<Value, Refusal> {
                 .into());
             }
         }
-        moved += moves(&changed, operation);
+        moved += moves(&changed, operation) + check_placement(&changed, operation)?;
         if moved > JSON_MOVED_MAX {
             return Err(
                 unprocessable(&format!("its operations move more than {JSON_MOVED_MAX} elements of lists")).into()
@@ -104,6 +107,24 @@ fn carry_out(object: &Value, list: Vec<Value>) -> Result<Value, Refusal> {
     }
     check_depth(&changed)?;
     Ok(changed)
+}
+
+/// Refuses an operation that would nest the object too deep. Checking only the result is too late: a few copies of a value
+/// into itself overflow the stack. Returns the size of a value that is moved down, which counts as moved elements.
+fn check_placement(object: &Value, operation: &PatchOperation) -> Result<usize, Status> {
+    let source = |from: &str| object.pointer(from).unwrap_or(&Value::Null);
+    match operation {
+        PatchOperation::Add(add) => check_depth_below(add.path.count(), &add.value)?,
+        PatchOperation::Replace(replace) => check_depth_below(replace.path.count(), &replace.value)?,
+        PatchOperation::Copy(copy) => check_depth_below(copy.path.count(), source(copy.from.as_str()))?,
+        PatchOperation::Move(from_to) if from_to.path.count() > from_to.from.count() => {
+            let moved = source(from_to.from.as_str());
+            check_depth_below(from_to.path.count(), moved)?;
+            return Ok(size_bytes(moved));
+        }
+        PatchOperation::Move(_) | PatchOperation::Remove(_) | PatchOperation::Test(_) => {}
+    }
+    Ok(0)
 }
 
 /// How many elements of lists an operation may move by one place: an insertion or removal moves all elements behind it.

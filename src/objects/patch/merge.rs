@@ -49,7 +49,7 @@ mod tests {
             assert_eq!(merge(&json!({}), &bad).unwrap_err().code, 400);
         }
         let mut deep = json!({});
-        for _ in 0..300 {
+        for _ in 0..600 {
             deep = json!({ "a": deep });
         }
         assert_eq!(merge(&json!({}), &deep).unwrap_err().code, 400);

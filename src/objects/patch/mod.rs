@@ -28,8 +28,8 @@ use serde_json::Value;
 
 use crate::Status;
 
-/// Deepest nesting of a patch: deeper than any served kind, and safe on the stack of a small thread.
-pub const DEPTH_MAX: usize = 256;
+/// Deepest nesting of a patch and of its result, so that every stored object can be patched.
+pub const DEPTH_MAX: usize = crate::canonical::BODY_DEPTH_MAX;
 
 /// Most operations in one JSON patch; upstream's limit.
 pub const JSON_OPERATIONS_MAX: usize = 10_000;
@@ -43,17 +43,15 @@ pub const JSON_MOVED_MAX: usize = 100_000_000;
 
 /// Refuses what nests deeper than [`DEPTH_MAX`].
 fn check_depth(value: &Value) -> Result<(), Status> {
-    fn fits(value: &Value, left: usize) -> bool {
-        match value {
-            Value::Array(items) => left > 0 && items.iter().all(|item| fits(item, left - 1)),
-            Value::Object(map) => left > 0 && map.values().all(|item| fits(item, left - 1)),
-            _ => true,
-        }
-    }
-    if fits(value, DEPTH_MAX) {
+    check_depth_below(0, value)
+}
+
+/// The same for a value that is placed below so many levels.
+fn check_depth_below(levels: usize, value: &Value) -> Result<(), Status> {
+    if crate::json::fits(value, DEPTH_MAX.saturating_sub(levels)) {
         Ok(())
     } else {
-        Err(Status::bad_request(format!("the patch nests deeper than {DEPTH_MAX} levels")))
+        Err(Status::bad_request(format!("the patch nests deeper than {} levels", crate::canonical::DEPTH_MAX)))
     }
 }
 

@@ -3,6 +3,8 @@
 //! A client applies a Scale as an object of its own; its managed fields stand for one field of the scaled object.
 //! Follows upstream's `apimachinery/pkg/util/managedfields/scalehandler.go`.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::Value;
 
 use crate::fields_v1::{FieldSet, Step, field_step};
@@ -31,10 +33,12 @@ pub fn owners_from_scale(scale: &Value, kind: &Kind, path: &[&str], object: &mut
     let mut owners = managed_fields::decode_stored(&scale["metadata"]["managedFields"]);
     owners.retain(|owner| owner.fields.has(&shown));
     let mut entries = managed_fields::decode_stored(&managed_fields::take(object).unwrap_or_default());
-    let mut known = Vec::new();
+    let positions: HashMap<_, usize> =
+        owners.iter().enumerate().rev().map(|(at, owner)| (manager_of(owner), at)).collect();
+    let mut known = HashSet::new();
     for entry in entries.iter_mut().filter(|entry| entry.fields.has(&path)) {
-        match owners.iter().position(|owner| is_same(owner, entry)) {
-            Some(at) => known.push(at),
+        match positions.get(&manager_of(entry)) {
+            Some(at) => known.extend([*at]),
             None => entry.fields = entry.fields.difference(&number),
         }
     }
@@ -43,9 +47,9 @@ pub fn owners_from_scale(scale: &Value, kind: &Kind, path: &[&str], object: &mut
     managed_fields::put(object, entries);
 }
 
-/// Whether both are of the same manager. The API version does not count: a Scale has another than its object.
-fn is_same(one: &Entry, other: &Entry) -> bool {
-    (&one.manager, one.applied, &one.subresource) == (&other.manager, other.applied, &other.subresource)
+/// What identifies the manager of an entry. The API version does not count: a Scale has another than its object.
+fn manager_of(entry: &Entry) -> (String, bool, String) {
+    (entry.manager.clone(), entry.applied, entry.subresource.clone())
 }
 
 fn steps(path: &[&str]) -> Vec<Step> {

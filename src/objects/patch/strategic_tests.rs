@@ -18,7 +18,7 @@ fn containers(list: Value) -> Value {
 fn bad_patches_are_refused() {
     let pod = containers(json!([{"name": "a", "image": "1"}]));
     let mut deep = json!({});
-    for _ in 0..300 {
+    for _ in 0..600 {
         deep = json!({ "a": deep });
     }
     for (patch, text) in [

@@ -326,7 +326,7 @@ impl Decoder {
             }
             return self.envelope(bytes, depth + 1).map(Some);
         }
-        let value: Value = serde_json::from_slice(bytes).map_err(|error| format!("invalid JSON: {error}"))?;
+        let value = crate::json::parse(bytes).map_err(|error| format!("invalid JSON: {error}"))?;
         Ok(Some(value).filter(|value| !value.is_null()))
     }
 }

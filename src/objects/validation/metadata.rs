@@ -77,6 +77,9 @@ fn owners(faults: &mut Faults, owners: &Value) {
     const PATH: &str = "metadata.ownerReferences";
     let mut controller: Option<String> = None;
     for (_, owner) in list(PATH, owners) {
+        if faults.is_full() {
+            return;
+        }
         for (key, detail) in [
             ("apiVersion", "version must not be empty"),
             ("kind", "must not be empty"),

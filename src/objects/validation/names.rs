@@ -78,6 +78,11 @@ pub fn path_segment(name: &str) -> Vec<String> {
     if matches!(name, "." | "..") {
         return vec![format!("may not be '{name}'")];
     }
+    // A much longer name would not fit into the URL by which its object is read and deleted.
+    const BYTES_MAX: usize = 4096;
+    if name.len() > BYTES_MAX {
+        return vec![format!("must be no more than {BYTES_MAX} bytes")];
+    }
     let held = ["/", "%"].into_iter().filter(|illegal| name.contains(illegal));
     held.map(|illegal| format!("may not contain '{illegal}'")).collect()
 }

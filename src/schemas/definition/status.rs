@@ -107,10 +107,10 @@ fn accept(wanted: &Value, had: &Value, taken_names: &TakenNames) -> (Value, Opti
             Value::Array(_) => texts(&wanted[key]),
             one => one.as_str().map(str::to_owned).into_iter().collect(),
         };
-        let kept = list(&had[key]);
+        let kept: BTreeSet<&str> = list(&had[key]).iter().filter_map(Value::as_str).collect();
         let refused: Vec<String> = names
             .iter()
-            .filter(|name| taken(name, &had[key], used) && !kept.iter().any(|kept| *kept == name.as_str()))
+            .filter(|name| taken(name, &had[key], used) && !kept.contains(name.as_str()))
             .map(|name| in_use(name))
             .collect();
         match refused.as_slice() {

@@ -5,6 +5,8 @@
 //! `spec.subresources`, `spec.additionalPrinterColumns` and `spec.selectableFields`, as
 //! `pkg/apis/apiextensions/v1/conversion.go` moves it.
 
+use std::collections::HashSet;
+
 use objects::{Cause, Kind};
 use serde_json::{Value, json};
 
@@ -478,14 +480,16 @@ fn check_status(definition: &Value, faults: &mut Faults) {
         return faults.invalid(&path, &all, "must have at least one stored version");
     }
     let versions = list(&definition["spec"]["versions"]);
+    let stored_names: HashSet<&Value> = stored.iter().collect();
+    let version_names: HashSet<&Value> = versions.iter().map(|version| &version["name"]).collect();
     for version in versions {
-        if version["storage"] == true && !stored.contains(&version["name"]) {
+        if version["storage"] == true && !stored_names.contains(&version["name"]) {
             let detail = format!("must have the storage version {}", text(&version["name"]));
             faults.invalid(&path, &all, detail);
         }
     }
     for (at, name) in stored.iter().enumerate() {
-        if !versions.iter().any(|version| version["name"] == *name) {
+        if !version_names.contains(name) {
             let name = text(name);
             let detail = format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a \

@@ -3,6 +3,8 @@
 //! It works on JSON, because a schema that cannot be parsed needs error messages, too. Follows upstream's
 //! `pkg/apis/apiextensions/validation/validation.go` (`ValidateCustomResourceDefinitionOpenAPISchema`).
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value};
 
 use super::model::Type;
@@ -227,7 +229,8 @@ fn map_keys(items: &Read<'_>, keys: &[&str], key_path: &FieldPath<'_>, faults: &
     }
     let properties = items.path.field("properties");
     let all = Value::from(keys.to_vec());
-    for (at, key) in keys.iter().enumerate() {
+    let mut seen = HashSet::new();
+    for key in keys {
         match items.object("properties").and_then(|map| map.get(*key)).and_then(Value::as_object) {
             Some(schema) => {
                 let ty = schema.get("type").and_then(Value::as_str).unwrap_or_default();
@@ -238,7 +241,7 @@ fn map_keys(items: &Read<'_>, keys: &[&str], key_path: &FieldPath<'_>, faults: &
             }
             None => faults.invalid(key_path, &all, "entries must all be names of item properties"),
         }
-        if keys[..at].contains(key) {
+        if !seen.insert(key) {
             faults.invalid(key_path, &all, "must not contain duplicate entries");
         }
     }
@@ -246,14 +249,14 @@ fn map_keys(items: &Read<'_>, keys: &[&str], key_path: &FieldPath<'_>, faults: &
 
 /// Validates that every element of a map list has its key fields: they are required or have a default.
 fn named_always(items: &Read<'_>, keys: &[&str], faults: &mut Faults) {
-    let required = items.list("required");
+    let required: HashSet<&str> = items.list("required").iter().filter_map(Value::as_str).collect();
     let properties = items.path.field("properties");
     for key in keys {
         let Some(schema) = items.object("properties").and_then(|map| map.get(*key)).and_then(Value::as_object) else {
             continue;
         };
         let path = properties.key(key);
-        if !required.iter().any(|name| name == key) && schema.get("default").is_none_or(Value::is_null) {
+        if !required.contains(key) && schema.get("default").is_none_or(Value::is_null) {
             let detail =
                 "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
             faults.required(&path.field("default"), detail);

@@ -1,6 +1,6 @@
 //! A structural schema in a typed form: what `openAPIV3Schema` says about a value and everything below it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use serde_json::Value;
 
@@ -122,6 +122,13 @@ pub struct Bound {
     pub exclusive: bool,
 }
 
+impl ValueValidations {
+    /// What a value of `enum` is compared by: numbers are equal whether or not they are written as integers.
+    pub(crate) fn enum_key(value: &Value) -> Value {
+        value.as_f64().map_or_else(|| value.clone(), Value::from)
+    }
+}
+
 /// Value validations: keywords that restrict a value without describing its structure.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ValueValidations {
@@ -153,6 +160,8 @@ pub struct ValueValidations {
     pub required: Vec<String>,
     /// `enum`
     pub one_of_values: Vec<Value>,
+    /// The same values for look-up, each as [`ValueValidations::enum_key`] gives it.
+    pub(crate) enum_keys: HashSet<Value>,
     /// `allOf`
     pub all_of: Vec<Schema>,
     /// `anyOf`

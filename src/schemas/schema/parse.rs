@@ -136,6 +136,7 @@ impl Parser {
             min_properties: read.count("minProperties")?,
             required: read.texts("required")?,
             one_of_values: read.list("enum")?.to_vec(),
+            enum_keys: read.list("enum")?.iter().map(ValueValidations::enum_key).collect(),
             all_of: self.schemas(read, "allOf", left)?,
             any_of: self.schemas(read, "anyOf", left)?,
             one_of: self.schemas(read, "oneOf", left)?,

@@ -31,7 +31,7 @@ struct Result {
 
 impl Result {
     fn push(&mut self, cause: Cause) {
-        if self.causes.len() < CAUSES_MAX {
+        if !self.is_full() {
             self.causes.push(cause);
         }
     }
@@ -39,6 +39,11 @@ impl Result {
     fn merge(&mut self, other: Result) {
         self.matches += other.matches;
         other.causes.into_iter().for_each(|cause| self.push(cause));
+    }
+
+    /// Whether further errors are dropped.
+    fn is_full(&self) -> bool {
+        self.causes.len() >= CAUSES_MAX
     }
 
     fn is_valid(&self) -> bool {
@@ -263,8 +268,7 @@ fn number(validations: &ValueValidations, number: &Number, path: &FieldPath<'_>,
 }
 
 fn among(validations: &ValueValidations, value: &Value, path: &FieldPath<'_>, result: &mut Result) {
-    let same = |one: &Value| one == value || (one.is_number() && value.is_number() && one.as_f64() == value.as_f64());
-    if validations.one_of_values.is_empty() || validations.one_of_values.iter().any(same) {
+    if validations.enum_keys.is_empty() || validations.enum_keys.contains(&ValueValidations::enum_key(value)) {
         return;
     }
     let names: Vec<String> = validations
@@ -280,6 +284,9 @@ fn list(schema: &Schema, items: &[Value], old: Option<&Value>, path: &FieldPath<
         let olds = schema.elements(old);
         for (at, item) in items.iter().enumerate() {
             result.merge(one(child, item, olds.former(item), &path.index(at)));
+            if result.is_full() {
+                return;
+            }
         }
     }
     let Some(validations) = schema.validations.as_deref() else { return };
@@ -314,6 +321,9 @@ fn object(schema: &Schema, value: &Value, old: Option<&Value>, path: &FieldPath<
         }
     }
     for (key, below) in map {
+        if result.is_full() {
+            return;
+        }
         let former = old.and_then(|old| old.get(key));
         match (schema.child(key), &schema.additional) {
             (Some(child), _) => result.merge(one(child, below, former, &path.field(key))),

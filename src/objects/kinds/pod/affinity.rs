@@ -1,10 +1,13 @@
 //! Validation of affinity, tolerations, topology spread constraints and host aliases, and the selectors that
 //! `matchLabelKeys` extend.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Value, json};
 
 use crate::kinds::label_selector;
 use crate::validation::{Faults, list, names, text};
+use crate::values;
 
 /// Effects of taints, in upstream's order.
 pub(in crate::kinds) const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "PreferNoSchedule"];
@@ -35,11 +38,13 @@ fn follow(term: &mut Value, labels: &Value) {
         let Some(keys) = term.get(field).and_then(Value::as_array).cloned() else { continue };
         // An absent selector selects nothing, whatever the keys.
         let Some(selector) = term.get_mut("labelSelector").and_then(Value::as_object_mut) else { return };
+        let mut known: HashSet<Value> =
+            selector.get("matchExpressions").into_iter().flat_map(values::list).cloned().collect();
         for key in keys {
             let Some(value) = key.as_str().and_then(|key| labels.get(key)) else { continue };
             let wanted = json!({"key": key, "operator": operator, "values": [value]});
             let expressions = selector.entry("matchExpressions").or_insert_with(|| json!([]));
-            if let Some(expressions) = expressions.as_array_mut().filter(|known| !known.contains(&wanted)) {
+            if let Some(expressions) = expressions.as_array_mut().filter(|_| known.insert(wanted.clone())) {
                 expressions.push(wanted);
             }
         }
@@ -59,13 +64,17 @@ fn label_keys(faults: &mut Faults, path: &str, term: &Value) {
             faults.named(&path, key, names::label_key(key));
         }
     }
+    let mut expressions: HashMap<&Value, usize> = HashMap::new();
+    for expression in values::list(&selector["matchExpressions"]) {
+        *expressions.entry(&expression["key"]).or_default() += 1;
+    }
+    let mismatched: HashSet<&Value> = values::list(&term["mismatchLabelKeys"]).iter().collect();
     for (path, key) in list(&format!("{path}.matchLabelKeys"), &term["matchLabelKeys"]) {
-        let expressions = selector["matchExpressions"].as_array().into_iter().flatten();
-        let named = expressions.filter(|expression| expression["key"] == *key).count();
+        let named = expressions.get(key).copied().unwrap_or(0);
         if named > 1 || named == 1 && !selector["matchLabels"][key.as_str().unwrap_or("")].is_null() {
             faults.invalid(&path, key, "exists in both matchLabelKeys and labelSelector");
         }
-        if term["mismatchLabelKeys"].as_array().is_some_and(|keys| keys.contains(key)) {
+        if mismatched.contains(key) {
             faults.invalid(&path, key, "exists in both matchLabelKeys and mismatchLabelKeys");
         }
     }
@@ -199,7 +208,7 @@ pub(in crate::kinds) fn tolerations(faults: &mut Faults, path: &str, tolerations
 }
 
 pub(in crate::kinds) fn topology_spread(faults: &mut Faults, path: &str, constraints: &Value) {
-    let mut seen: Vec<(&str, &str)> = Vec::new();
+    let mut seen = HashSet::new();
     for (path, constraint) in list(path, constraints) {
         let (key, when) = (text(constraint, "topologyKey"), text(constraint, "whenUnsatisfiable"));
         faults.positive(&format!("{path}.maxSkew"), &constraint["maxSkew"]);
@@ -219,11 +228,10 @@ pub(in crate::kinds) fn topology_spread(faults: &mut Faults, path: &str, constra
         }
         label_selector::validate(faults, &format!("{path}.labelSelector"), &constraint["labelSelector"]);
         label_keys(faults, &path, constraint);
-        if seen.contains(&(key, when)) {
+        if !seen.insert((key, when)) {
             faults
                 .duplicate(&format!("{path}.{{topologyKey, whenUnsatisfiable}}"), &json!(format!("{{{key}, {when}}}")));
         }
-        seen.push((key, when));
     }
 }
 

@@ -2,20 +2,23 @@
 //!
 //! Follows `pkg/apis/core/validation/validation.go`.
 
+use std::collections::HashSet;
+
 use serde_json::{Value, json};
 
 use super::volumes::{Volumes, relative};
 use super::{downward_api, security};
 use crate::kinds::resource_names::{self, is_huge_page, is_overcommitted};
 use crate::quantity::Quantity;
-use crate::validation::{Faults, is_empty, list, names, text};
+use crate::validation::{Faults, list, names, text};
+use crate::values;
 
 /// Properties of a pod that the validation of its containers needs.
 pub(super) struct Surroundings<'a> {
     /// The pod's volumes.
     pub volumes: Volumes<'a>,
     /// Names of its resource claims.
-    pub claims: Vec<&'a str>,
+    pub claims: HashSet<&'a str>,
     /// Whether the pod has a user namespace of its own.
     pub own_users: bool,
     /// Termination grace period in seconds.
@@ -75,15 +78,14 @@ pub(super) fn probes_and_hooks(faults: &mut Faults, path: &str, container: &Valu
 }
 
 fn ports(faults: &mut Faults, path: &str, ports: &Value) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, port) in list(path, ports) {
         let name = text(port, "name");
         if !name.is_empty() {
             faults.named(&format!("{path}.name"), name, names::port_name(name));
-            if seen.contains(&name) {
+            if !seen.insert(name) {
                 faults.duplicate(&format!("{path}.name"), &port["name"]);
             }
-            seen.push(name);
         }
         match port["containerPort"].as_i64().unwrap_or(0) {
             0 => faults.required(&format!("{path}.containerPort"), ""),
@@ -156,7 +158,7 @@ fn value_from(faults: &mut Faults, path: &str, variable: &Value) {
 }
 
 fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<'_>) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, mount) in list(&format!("{path}.volumeMounts"), &container["volumeMounts"]) {
         match text(mount, "name") {
             "" => faults.required(&format!("{path}.name"), ""),
@@ -166,10 +168,9 @@ fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<
         match text(mount, "mountPath") {
             "" => faults.required(&format!("{path}.mountPath"), ""),
             target => {
-                if seen.contains(&target) {
+                if !seen.insert(target) {
                     faults.invalid(&format!("{path}.mountPath"), &mount["mountPath"], "must be unique");
                 }
-                seen.push(target);
             }
         }
         for field in ["subPath", "subPathExpr"] {
@@ -202,10 +203,12 @@ fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<
 
 /// Validates block devices of a container. None of them may be mounted as well.
 fn devices(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<'_>) {
-    let is_mounted = |field: &str, value: &Value| {
-        list("", &container["volumeMounts"]).any(|(_, mount)| !is_empty(value) && mount[field] == *value)
+    let mounted = |field: &str| -> HashSet<&str> {
+        let mounts = values::list(&container["volumeMounts"]).iter();
+        mounts.map(|mount| text(mount, field)).filter(|text| !text.is_empty()).collect()
     };
-    let (mut named, mut placed) = (Vec::new(), Vec::new());
+    let (mounted_names, mounted_paths) = (mounted("name"), mounted("mountPath"));
+    let (mut named, mut placed) = (HashSet::new(), HashSet::new());
     for (path, device) in list(&format!("{path}.volumeDevices"), &container["volumeDevices"]) {
         let (at, name) = (format!("{path}.name"), &device["name"]);
         if faults.needs(&at, name) {
@@ -218,43 +221,41 @@ fn devices(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes
                 Some(_) => {}
             }
         }
-        if named.contains(&name) {
+        if !named.insert(name) {
             faults.invalid(&at, name, "must be unique");
         }
-        if is_mounted("name", name) {
+        if mounted_names.contains(values::text(name)) {
             faults.invalid(&at, name, "must not already exist in volumeMounts");
         }
-        named.push(name);
+
         let (at, place) = (format!("{path}.devicePath"), &device["devicePath"]);
         faults.needs(&at, place);
-        if placed.contains(&place) {
+        if !placed.insert(place) {
             faults.invalid(&at, place, "must be unique");
         }
         if text(device, "devicePath").split('/').any(|step| step == "..") {
             faults.invalid(&at, place, "can not contain backsteps ('..')");
         }
-        if is_mounted("mountPath", place) {
+        if mounted_paths.contains(values::text(place)) {
             faults.invalid(&at, place, "must not already exist as a path in volumeMounts");
         }
-        placed.push(place);
     }
 }
 
 /// Validates the resource claims of a container, which the pod must have.
-fn claims(faults: &mut Faults, path: &str, claims: &Value, known: &[&str]) {
-    let mut seen = Vec::new();
+fn claims(faults: &mut Faults, path: &str, claims: &Value, known: &HashSet<&str>) {
+    let mut seen = HashSet::new();
     for (path, claim) in list(path, claims) {
         let name = text(claim, "name");
         if !faults.needs(&path, &claim["name"]) {
             continue;
         }
-        if seen.contains(&claim) {
+        if !seen.insert(claim) {
             faults.duplicate(&path, &claim["name"]);
         }
-        if !known.contains(&name) {
+        if !known.contains(name) {
             faults.not_found(&path, &claim["name"]);
         }
-        seen.push(claim);
     }
 }
 
@@ -295,13 +296,12 @@ pub(super) fn resources(faults: &mut Faults, path: &str, resources: &Value) {
 
 /// Validates the resize policies of a container; `restarts` is the restart policy of the pod.
 pub(super) fn resize_policies(faults: &mut Faults, path: &str, policies: &Value, restarts: &str) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (at, policy) in list(path, policies) {
         let name = text(policy, "resourceName");
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             faults.duplicate(&at, &policy["resourceName"]);
         }
-        seen.push(name);
         faults.supported(path, &policy["resourceName"], &["cpu", "memory"]);
         faults.supported(path, &policy["restartPolicy"], &["NotRequired", "RestartContainer"]);
         if restarts == "Never" && text(policy, "restartPolicy") != "NotRequired" {

@@ -86,11 +86,13 @@ fn together(spec: &Value, side: &str) -> Amounts {
         if container["restartPolicy"] == "Always" {
             add(&mut total, &wanted);
             add(&mut beside, &wanted);
-            wanted.clone_from(&beside);
         } else {
-            add(&mut wanted, &beside);
+            // Of resources that it does not name, it needs no more than the sidecars, which are in the total.
+            wanted
+                .iter_mut()
+                .for_each(|(name, amount)| *amount = beside.get(name).map_or(*amount, |more| amount.plus(*more)));
+            raise(&mut peak, &wanted);
         }
-        raise(&mut peak, &wanted);
     }
     raise(&mut total, &peak);
     total

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::defaults::qos_class;
 use super::validation;
 use crate::validation::{Faults, text};
-use crate::values::{objects, set_or_remove};
+use crate::values::{by_name, objects, set_or_remove};
 
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
@@ -16,11 +16,9 @@ const LISTS: [&str; 2] = ["containers", "initContainers"];
 pub(crate) fn copy_resources(given: &Value, pod: &mut Value) {
     let Some(spec) = pod.get_mut("spec") else { return };
     for list in LISTS {
+        let resized = by_name(&given["spec"][list]);
         for container in objects(spec.get_mut(list)) {
-            let wanted = given["spec"][list].as_array().into_iter().flatten();
-            let Some(wanted) = wanted.into_iter().find(|one| Some(&one["name"]) == container.get("name")) else {
-                continue;
-            };
+            let Some(wanted) = container.get("name").and_then(|name| resized.get(name.as_str()?)) else { continue };
             for field in ["resources", "resizePolicy"] {
                 set_or_remove(container, field, wanted[field].clone());
             }

@@ -2,6 +2,8 @@
 //!
 //! Follows `pkg/apis/core/validation/validation.go` (`validatePodSpecSecurityContext`, `ValidateSecurityContext`).
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::volumes::relative;
@@ -23,17 +25,16 @@ pub(super) fn of_pod(faults: &mut Faults, path: &str, spec: &Value) {
     for (path, group) in list(&at("supplementalGroups"), &context["supplementalGroups"]) {
         id(faults, &path, group);
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, sysctl) in list(&at("sysctls"), &context["sysctls"]) {
         let (path, name) = (format!("{path}.name"), text(sysctl, "name"));
         if !faults.needs(&path, &sysctl["name"]) {
             continue;
         }
         faults.named(&path, name, sysctls::name(name));
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             faults.duplicate(&path, &sysctl["name"]);
         }
-        seen.push(name);
         if let Some(field) = sysctls::shared_by(name).filter(|field| spec[*field] == true) {
             faults.invalid(&path, &sysctl["name"], format!("may not be specified when '{field}' is true"));
         }

@@ -1,6 +1,6 @@
 //! Printed columns of pods, among them the status in one word.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -186,10 +186,9 @@ fn readiness_gates(pod: &Value) -> String {
     if gates.is_empty() {
         return "<none>".into();
     }
-    let conditions = list(&pod["status"]["conditions"]);
-    let open = gates.iter().filter(|gate| {
-        let condition = conditions.iter().find(|condition| condition["type"] == gate["conditionType"]);
-        condition.is_some_and(|condition| condition["status"] == "True")
-    });
+    // Of several conditions of one type, the first counts.
+    let conditions = list(&pod["status"]["conditions"]).iter().rev();
+    let statuses: HashMap<&str, &str> = conditions.map(|one| (text(&one["type"]), text(&one["status"]))).collect();
+    let open = gates.iter().filter(|gate| statuses.get(text(&gate["conditionType"])) == Some(&"True"));
     format!("{}/{}", open.count(), gates.len())
 }

@@ -2,12 +2,15 @@
 //!
 //! Follows `pkg/apis/core/validation/validation.go`.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::container::{Surroundings, container, probes_and_hooks, resize_policies, resources};
 use super::volumes::volumes;
 use super::{affinity, dns, security};
 use crate::validation::{Faults, is_empty, list, names, text};
+use crate::values;
 
 /// The pod deletion cost, by which ReplicaSets choose the pods to delete.
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -92,27 +95,25 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
         let name = text(gate, "conditionType");
         faults.named(&format!("{path}.conditionType"), name, names::label_key(name));
     }
-    let mut gates = Vec::new();
+    let mut gates = HashSet::new();
     for (path, gate) in list(&at("schedulingGates"), &spec["schedulingGates"]) {
         let name = text(gate, "name");
         faults.named(&path, name, names::label_key(name));
-        if gates.contains(&name) {
+        if !gates.insert(name) {
             faults.duplicate(&path, &gate["name"]);
         }
-        gates.push(name);
     }
 }
 
 /// Validates the resource claims of a pod, which name a claim or a template.
 fn claims(faults: &mut Faults, path: &str, claims: &Value) {
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for (path, claim) in list(path, claims) {
         let name = text(claim, "name");
         faults.needs_name(&format!("{path}.name"), &claim["name"], names::dns_label);
-        if !name.is_empty() && seen.contains(&name) {
+        if !name.is_empty() && !seen.insert(name) {
             faults.duplicate(&format!("{path}.name"), &claim["name"]);
         }
-        seen.push(name);
         let (given, made) = (&claim["resourceClaimName"], &claim["resourceClaimTemplateName"]);
         match (given.is_null(), made.is_null()) {
             (false, false) => {
@@ -134,9 +135,11 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
     if spec["containers"].as_array().is_none_or(Vec::is_empty) {
         faults.required(&format!("{path}.containers"), "");
     }
-    let mut names = Vec::new();
+    let mut names = HashSet::new();
+    let targets = ["containers", "initContainers"].into_iter().flat_map(|kind| values::list(&spec[kind]));
+    let targets: HashSet<&str> = targets.map(|part| text(part, "name")).collect();
     for kind in ["containers", "initContainers", "ephemeralContainers"] {
-        let mut host_ports = Vec::new();
+        let mut host_ports = HashSet::new();
         for (path, part) in list(&format!("{path}.{kind}"), &spec[kind]) {
             container(faults, &path, part, pod);
             resize_policies(
@@ -146,13 +149,12 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
                 text(spec, "restartPolicy"),
             );
             let name = text(part, "name");
-            if !name.is_empty() && names.contains(&name) {
+            if !name.is_empty() && !names.insert(name) {
                 faults.duplicate(&format!("{path}.name"), &part["name"]);
             }
-            names.push(name);
             let sidecar = kind == "initContainers" && part["restartPolicy"] == "Always";
             if kind == "ephemeralContainers" {
-                ephemeral(faults, &path, part, spec);
+                ephemeral(faults, &path, part, &targets);
             } else if kind == "containers" || sidecar {
                 probes_and_hooks(faults, &path, part, pod.grace);
             } else {
@@ -168,7 +170,7 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
             }
             if kind == "initContainers" {
                 // Init containers run one after the other, and can use the same port.
-                host_ports.clear();
+                host_ports = HashSet::new();
             } else if kind == "containers" && spec["hostNetwork"] == true {
                 on_host(faults, &path, part, pod.is_pod);
             }
@@ -199,12 +201,10 @@ const EPHEMERAL_FIELDS: [&str; 17] = [
 ];
 
 /// Validates an ephemeral container: it has no ports, probes, lifecycle hooks and resources, and mounts no subpaths.
-fn ephemeral(faults: &mut Faults, path: &str, part: &Value, spec: &Value) {
+fn ephemeral(faults: &mut Faults, path: &str, part: &Value, targets: &HashSet<&str>) {
     const DETAIL: &str = "cannot be set for an Ephemeral Container";
     let target = text(part, "targetContainerName");
-    let mut others =
-        ["containers", "initContainers"].into_iter().flat_map(|kind| spec[kind].as_array().into_iter().flatten());
-    if !target.is_empty() && !others.any(|other| text(other, "name") == target) {
+    if !target.is_empty() && !targets.contains(target) {
         faults.not_found(&format!("{path}.targetContainerName"), &part["targetContainerName"]);
     }
     for (field, value) in part.as_object().into_iter().flatten() {
@@ -241,17 +241,16 @@ fn on_host(faults: &mut Faults, path: &str, container: &Value, is_pod: bool) {
 }
 
 /// Validates that no two container ports of a pod have the same host port.
-fn host_ports<'a>(faults: &mut Faults, path: &str, container: &'a Value, seen: &mut Vec<(&'a str, &'a str, i64)>) {
+fn host_ports<'a>(faults: &mut Faults, path: &str, container: &'a Value, seen: &mut HashSet<(&'a str, &'a str, i64)>) {
     for (path, port) in list(&format!("{path}.ports"), &container["ports"]) {
         let number = port["hostPort"].as_i64().unwrap_or(0);
         if number == 0 {
             continue;
         }
         let key = (text(port, "protocol"), text(port, "hostIP"), number);
-        if seen.contains(&key) {
+        if !seen.insert(key) {
             faults.duplicate(&format!("{path}.hostPort"), &json!(format!("{}/{}/{}", key.0, key.1, key.2)));
         }
-        seen.push(key);
     }
 }
 
@@ -317,13 +316,14 @@ pub(in crate::kinds) fn update(faults: &mut Faults, old: &Value, new: &Value) {
 pub(crate) fn ephemeral_containers(faults: &mut Faults, old: &Value, new: &Value) {
     const PATH: &str = "spec.ephemeralContainers";
     faults.brought_in(&old["spec"], &new["spec"], |faults, new| spec(faults, "spec", new, true));
+    let current = values::by_name(&new["spec"]["ephemeralContainers"]);
     for part in old["spec"]["ephemeralContainers"].as_array().into_iter().flatten() {
         let name = text(part, "name");
-        match list(PATH, &new["spec"]["ephemeralContainers"]).find(|(_, now)| text(now, "name") == name) {
+        match current.get(name) {
             None => {
                 faults.forbidden(PATH, format!("existing ephemeral containers {name:?} may not be removed\n"));
             }
-            Some((_, now)) if now != part => {
+            Some(now) if *now != part => {
                 faults.forbidden(PATH, format!("existing ephemeral containers {name:?} may not be changed\n"));
             }
             Some(_) => {}
@@ -354,7 +354,7 @@ fn tolerations(faults: &mut Faults, old: &Value, new: &Value) {
         }
         toleration
     };
-    let kept: Vec<Value> = new.as_array().into_iter().flatten().map(plain).collect();
+    let kept: HashSet<Value> = new.as_array().into_iter().flatten().map(plain).collect();
     if old.as_array().into_iter().flatten().any(|toleration| !kept.contains(&plain(toleration))) {
         faults.forbidden("spec.tolerations", "existing toleration can not be modified except its tolerationSeconds");
     }
@@ -363,7 +363,7 @@ fn tolerations(faults: &mut Faults, old: &Value, new: &Value) {
 
 /// Validates that scheduling gates are only removed; returns whether the old pod had any.
 fn gates(faults: &mut Faults, old: &Value, new: &Value) -> bool {
-    let before: Vec<&Value> = old.as_array().into_iter().flatten().collect();
+    let before: HashSet<&Value> = old.as_array().into_iter().flatten().collect();
     for (path, gate) in list("spec.schedulingGates", new) {
         if !before.contains(&gate) {
             let detail = format!("only deletion is allowed, but found new scheduling gate '{}'", text(gate, "name"));

@@ -2,7 +2,7 @@
 //!
 //! Follows `pkg/apis/core/validation/validation.go`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use serde_json::{Value, json};
 
@@ -125,7 +125,7 @@ pub(in crate::kinds) fn source(faults: &mut Faults, path: &str, kind: &str, sour
 
 fn projected(faults: &mut Faults, path: &str, source: &Value) {
     mode(faults, &format!("{path}.defaultMode"), &source["defaultMode"]);
-    let (whole, mut taken) = (path, Vec::new());
+    let (whole, mut taken) = (path, HashSet::new());
     for (path, part) in list(&format!("{path}.sources"), &source["sources"]) {
         let kinds: Vec<&String> =
             part.as_object().into_iter().flatten().filter(|(_, part)| !part.is_null()).map(|(kind, _)| kind).collect();
@@ -141,10 +141,9 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
         // Tokens are written last, over whatever has their path.
         let own = Some(&part["path"]).filter(|_| *kind == "clusterTrustBundle");
         for file in list("", &part["items"]).map(|(_, item)| &item["path"]).chain(own) {
-            if taken.contains(&file) && !is_empty(file) {
+            if !taken.insert(file) && !is_empty(file) {
                 faults.invalid(whole, file, "conflicting duplicate paths");
             }
-            taken.push(file);
         }
         match kind.as_str() {
             "secret" | "configMap" => {

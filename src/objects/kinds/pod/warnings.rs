@@ -3,6 +3,8 @@
 //!
 //! Follows `pkg/api/pod/warnings.go` and `pkg/api/node/util.go`.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::Value;
 
 use crate::columns;
@@ -84,13 +86,11 @@ pub(in crate::kinds) fn pod(warnings: &mut Vec<String>, path: &str, pod: &Value)
         self::claim(warnings, &format!("{path}.ephemeral.volumeClaimTemplate.spec"), claim);
     }
     for (field, key, word) in [("hostAliases", "ip", "ip"), ("imagePullSecrets", "name", "name")] {
-        let mut seen = Vec::new();
+        let mut seen = HashSet::new();
         for (path, item) in list(&at(&format!("spec.{field}")), &spec[field]) {
             let given = text(item, key);
-            if seen.contains(&given) {
+            if !seen.insert(given) {
                 warnings.push(format!("{path}.{key}: duplicate {word} {given:?}"));
-            } else {
-                seen.push(given);
             }
             if field == "imagePullSecrets" && given.is_empty() {
                 warnings.push(format!("{path}.name: invalid empty name \"\""));
@@ -159,6 +159,9 @@ pub(in crate::kinds) fn node_term(warnings: &mut Vec<String>, path: &str, term: 
     }
 }
 
+/// With how many earlier ports of the same number and protocol a port is compared: all pairs would be too many.
+const PORTS_COMPARED_MAX: usize = 16;
+
 /// Warns about ports that duplicate or overlap others.
 fn ports(warnings: &mut Vec<String>, path: &str, spec: &Value) {
     let lists =
@@ -166,11 +169,11 @@ fn ports(warnings: &mut Vec<String>, path: &str, spec: &Value) {
     let containers = lists.iter().flat_map(|(path, containers)| list(path, containers));
     let all: Vec<(String, &Value)> =
         containers.flat_map(|(path, container)| list(&format!("{path}.ports"), &container["ports"])).collect();
-    for (at, (path, port)) in all.iter().enumerate() {
-        let before = all.iter().take(at);
-        for (other_path, other) in before.clone().filter(|(_, other)| {
-            other["containerPort"] == port["containerPort"] && text(other, "protocol") == text(port, "protocol")
-        }) {
+    let mut by_number: HashMap<(&Value, &str), Vec<(&String, &Value)>> = HashMap::new();
+    let mut by_name: HashMap<&str, &String> = HashMap::new();
+    for (path, port) in &all {
+        let earlier = by_number.entry((&port["containerPort"], text(port, "protocol"))).or_default();
+        for (other_path, other) in earlier.iter().take(PORTS_COMPARED_MAX) {
             let of = |port: &Value| port["hostPort"].as_i64().unwrap_or(0);
             let is_anywhere = |port: &Value| text(port, "hostIP").is_empty();
             let how = if text(port, "hostIP") == text(other, "hostIP") && of(port) == of(other) {
@@ -184,8 +187,10 @@ fn ports(warnings: &mut Vec<String>, path: &str, spec: &Value) {
             };
             warnings.push(format!("{path}: {how} port definition with {other_path}"));
         }
+        earlier.push((path, *port));
         let name = text(port, "name");
-        if let Some((first, _)) = before.clone().find(|(_, other)| !name.is_empty() && text(other, "name") == name) {
+        let first = *by_name.entry(name).or_insert(path);
+        if !name.is_empty() && first != path {
             warnings.push(format!(
                 "{path}: duplicate port name {name:?} with {first}, services and probes that select ports by name will use \
                  {first}"
@@ -217,12 +222,12 @@ pub(in crate::kinds) fn claim(warnings: &mut Vec<String>, path: &str, spec: &Val
 
 /// Warns about an environment variable that is set twice, unless the second value refers to the first.
 fn hidden(warnings: &mut Vec<String>, path: &str, container: &Value) {
-    let variables = elements(&container["env"]);
-    for (at, variable) in variables.iter().enumerate() {
+    let mut seen = HashSet::new();
+    for (at, variable) in elements(&container["env"]).iter().enumerate() {
         let (name, value) = (text(variable, "name"), text(variable, "value"));
         let before = format!("$({name})");
         let is_built_on = variable["valueFrom"].is_null() && value != before && value.contains(&before);
-        if !is_built_on && variables.iter().take(at).any(|other| text(other, "name") == name) {
+        if !seen.insert(name) && !is_built_on {
             let words = format!("hides previous definition of {name:?}, which may be dropped when using apply");
             warnings.push(format!("{path}.env[{at}]: {words}"));
         }

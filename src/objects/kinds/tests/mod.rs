@@ -1,8 +1,11 @@
 //! Tests of the declarations of kinds.
 
+mod cost;
 mod defaults;
 mod invalid_manifests;
 mod mistakes;
+mod places;
+mod round_trip;
 pub(crate) mod samples;
 mod strategy;
 mod tables;

@@ -4,6 +4,7 @@
 //! `pkg/registry/apps/statefulset/strategy.go`.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use serde_json::{Map, Value, json};
 
@@ -133,10 +134,13 @@ fn with_claims(spec: &Value) -> Cow<'_, Value> {
         template.remove("subdomain");
         let volumes = template.entry("volumes").or_insert(Value::Null);
         let mut all = volumes.as_array().cloned().unwrap_or_default();
+        let mut positions: HashMap<Value, usize> =
+            all.iter().enumerate().rev().map(|(at, one)| (one["name"].clone(), at)).collect();
         for (_, claim) in list("", &claims) {
             let name = &claim["metadata"]["name"];
             let volume = json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
-            match all.iter_mut().find(|volume| volume["name"] == *name) {
+            let at = *positions.entry(name.clone()).or_insert(all.len());
+            match all.get_mut(at) {
                 Some(own) => *own = volume,
                 None => all.push(volume),
             }
