@@ -12,7 +12,7 @@ use serde_json::Value;
 use state::{Event, EventKind, Revision, State, Stored};
 use tokio::sync::Mutex;
 
-use crate::custom_resources::{CustomResources, crd_key, crds};
+use crate::custom_resources::{CustomResources, Summary, crd_key, crds};
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::{delete_all, has_undeleted};
 use crate::{Context, Error};
@@ -50,12 +50,7 @@ impl CustomResourceDefinitions {
         let Some(stored) = state.get(key).filter(|stored| !stored.meta().deleting) else {
             return Ok(Requeue::Never);
         };
-        let value = value_of(stored)?;
-        let others: Vec<Value> = same_group(&state, key).map(|stored| value_of(stored)).collect::<Result<_, _>>()?;
-        let claims = TakenNames::of_others(&value, &others, kind::all().iter().map(AsRef::as_ref));
-        let Some(status) = definition::new_status(&value, &claims, base::clock::now()) else {
-            return Ok(Requeue::Never);
-        };
+        let Some(status) = new_status(&state, stored)? else { return Ok(Requeue::Never) };
         let mut draft = Draft::new();
         draft.edit(stored, |value| value["status"] = status)?;
         draft.commit(&self.context.store).await?;
@@ -99,6 +94,21 @@ impl CustomResourceDefinitions {
     }
 }
 
+/// The new status of a definition; `None` if it does not change. Every tenure asks this of all definitions, so the
+/// schemas are decoded only of one whose status does change. Validation has refused schemas that would change it.
+fn new_status(state: &State, stored: &Stored) -> Result<Option<Value>, Error> {
+    let own = stored.typed::<Summary>()?;
+    let others: Vec<Arc<Summary>> =
+        same_group(state, &stored.key).map(|other| other.typed()).collect::<Result<_, _>>()?;
+    let built_in = kind::all().iter().map(AsRef::as_ref);
+    let (taken, now) =
+        (TakenNames::of_others(&own.0, others.iter().map(|other| &other.0), built_in), base::clock::now());
+    if definition::new_status(&own.0, &taken, now).is_none() {
+        return Ok(None);
+    }
+    Ok(definition::new_status(&value_of(stored)?, &taken, now))
+}
+
 /// The other definitions of a definition's group, which is part of their names.
 fn same_group<'a>(state: &'a State, key: &'a Key) -> impl Iterator<Item = &'a Arc<Stored>> {
     let group = |key: &'a Key| key.name.split_once('.').map_or("", |(_, group)| group);
@@ -135,5 +145,52 @@ impl Controller for CustomResourceDefinitions {
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
         self.reconcile(key).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use objects::Object;
+    use serde_json::json;
+    use state::Change;
+    use store::testing::DirectProposer;
+
+    use super::*;
+    use crate::custom_resources;
+
+    /// An established definition whose schema is too deep to be decoded.
+    fn undecodable(plural: &str) -> Change {
+        let mut value = json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": format!("{plural}.example.com"), "uid": plural},
+            "spec": {"group": "example.com", "scope": "Cluster", "names": {"plural": plural, "kind": plural},
+                "versions": [{"name": "v1", "served": true}]},
+        });
+        value["status"] = definition::new_status(&value, &TakenNames::default(), base::clock::now()).unwrap();
+        let schema = (0..objects::json::DEPTH_MAX).fold(json!(1), |below, _| Value::Array(vec![below]));
+        value["spec"]["versions"][0]["schema"] = schema;
+        let object = Arc::new(Object::new(kind::by_resource(&crds()).unwrap(), &value).unwrap());
+        Change::Put { key: crd_key(&Resource::new("example.com", plural)), object }
+    }
+
+    #[tokio::test]
+    async fn a_new_tenure_decodes_no_established_definition() {
+        let (store, direct) = DirectProposer::start();
+        direct.write(vec![undecodable("widgets"), undecodable("gadgets")]);
+        let summaries_in_new_tenure = || {
+            direct.lead(1);
+            let state = store.current();
+            let mut summaries = Vec::new();
+            for stored in state.list(&crds()) {
+                assert!(value_of(stored).is_err());
+                assert_eq!(custom_resources::read(stored).unwrap().versions, ["v1"]);
+                assert_eq!(new_status(&state, stored).unwrap(), None);
+                summaries.push(stored.typed::<Summary>().unwrap());
+            }
+            summaries
+        };
+        let (first, second) = (summaries_in_new_tenure(), summaries_in_new_tenure());
+        assert_eq!(first.len(), 2);
+        assert!(first.iter().zip(&second).all(|(first, second)| Arc::ptr_eq(first, second)));
     }
 }

@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use objects::{Key, Resource};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use state::{Revision, State, Stored};
 
 /// The resource of CustomResourceDefinitions.
@@ -77,40 +78,56 @@ impl CustomResources {
     }
 }
 
+/// A definition without its schemas, which are most of it. It is the typed view of definitions, so each revision is
+/// decoded once for all controllers and all tenures of a master.
 #[derive(Deserialize)]
-struct Definition {
-    spec: Spec,
+#[serde(from = "Definition")]
+pub(crate) struct Summary(pub Value);
+
+impl From<Definition> for Summary {
+    fn from(Definition { metadata, spec, status }: Definition) -> Self {
+        Self(json!({"metadata": metadata, "spec": spec, "status": status}))
+    }
 }
 
 #[derive(Deserialize)]
+struct Definition {
+    metadata: Metadata,
+    spec: Spec,
+    #[serde(default)]
+    status: Value,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Metadata {
+    name: String,
+}
+
+#[derive(Deserialize, Serialize)]
 struct Spec {
     group: String,
     scope: String,
-    names: Names,
+    names: Value,
     #[serde(default)]
     versions: Vec<Version>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 struct Version {
     name: String,
     served: bool,
 }
 
-#[derive(Deserialize)]
-struct Names {
-    plural: String,
-    kind: String,
-}
-
 /// The custom resource of a definition; `None` if it cannot be decoded.
 pub(crate) fn read(stored: &Stored) -> Option<CustomResource> {
-    let Definition { spec } = serde_json::from_slice(stored.object.bytes()).ok()?;
+    let summary = stored.typed::<Summary>().ok()?;
+    let spec = &summary.0["spec"];
+    let served = spec["versions"].as_array()?.iter().filter(|version| version["served"] == true);
     Some(CustomResource {
-        resource: Resource::new(&spec.group, &spec.names.plural),
-        kind: spec.names.kind,
-        namespaced: spec.scope == "Namespaced",
-        versions: spec.versions.into_iter().filter(|version| version.served).map(|version| version.name).collect(),
+        resource: Resource::new(spec["group"].as_str()?, spec["names"]["plural"].as_str()?),
+        kind: spec["names"]["kind"].as_str()?.to_owned(),
+        namespaced: spec["scope"] == "Namespaced",
+        versions: served.filter_map(|version| Some(version["name"].as_str()?.to_owned())).collect(),
         since: stored.created,
     })
 }
