@@ -84,7 +84,8 @@ fn accepted(headers: &HeaderMap) {
 /// Whom a server behind the API sends to another of its pages finds it behind the API, and is sent there once.
 fn relocated(headers: &HeaderMap) {
     let (host, prefix) = BEHIND;
-    let moved = |location: &str| decoders::relocated(location, &[Some(host), None], prefix);
+    let links = decoders::Links { prefix: prefix.into(), servers: vec![host.into()], requested_host: None };
+    let moved = |location: &str| links.rewrite_url(location);
     if let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok()).and_then(moved) {
         assert!(location.strip_prefix(prefix).is_some_and(|path| path.starts_with('/')), "{location}");
         assert_eq!(moved(&location), None);

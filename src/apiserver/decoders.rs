@@ -34,10 +34,11 @@ pub use crate::outbound::agent::parse_error as refused;
 pub use crate::outbound::aggregation::discovery::Discovered;
 /// The headers that are forwarded to other servers.
 pub use crate::proxy::forward::forwarded_headers as passed;
+/// The redirects and pages of proxied servers.
+pub use crate::proxy::links::Links;
 /// The protocol of an upgrade request.
 pub use crate::proxy::upgrade::requested_protocol as becomes;
-/// The redirects of proxied servers.
-pub use crate::subresource::proxy::relocated;
+
 /// The responses of admission webhooks.
 pub use admission::webhooks;
 pub use registry::custom_resources::crd_cel::CEL;

@@ -2,5 +2,7 @@
 
 pub mod aggregated;
 pub mod forward;
+pub mod links;
+pub mod pages;
 pub mod pod_agent;
 pub mod upgrade;

@@ -8,6 +8,8 @@ use super::network::{DEADLINE, Served, served, text};
 use super::outbound::{Heads, in_pod, outside, place_pod, plain, relay, service, sized};
 use super::*;
 
+const LINK: &str = r#"<a href="/rewriteme">test</a>"#;
+
 fn answer(head: &str) -> String {
     let path = head.split(' ').nth(1).unwrap_or("");
     match path.split('?').next().unwrap_or("") {
@@ -16,6 +18,8 @@ fn answer(head: &str) -> String {
         "/unasked" => "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n".into(),
         "/socket" => "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n".into(),
         "/other" => "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: h2c\r\n\r\n".into(),
+        "/page" => sized("200 OK\r\ncontent-type: text/html; charset=utf-8", LINK),
+        "/text" => sized("200 OK\r\ncontent-type: text/plain", LINK),
         // A second answer hides behind the first.
         "/twice" => format!("{}{}", sized("200 OK", "once"), sized("200 OK", "smuggled")),
         _ => "HTTP/1.1 200 OK\r\nx-own: yes\r\nconnection: x-private\r\nx-private: 1\r\naccess-control-allow-origin: *\r\n\
@@ -269,4 +273,17 @@ async fn cluster_services_are_found_by_their_label() {
     let list = world.get(path).await.expect(200);
     let names: Vec<&Value> = list["items"].as_array().unwrap().iter().map(|one| &one["metadata"]["name"]).collect();
     assert_eq!(names, ["kube-dns"]);
+}
+
+#[tokio::test]
+async fn links_in_html_pages_lead_through_the_proxy() {
+    let (served, port, heads) = with_servers().await;
+    for place in [format!("namespaces/d/pods/p:{port}/proxy"), "namespaces/d/services/plain:https/proxy".into()] {
+        let page = text(served.over_http1(true, ask("GET", &format!("{place}/page"))).await).await;
+        assert_eq!(page, (200, format!(r#"<a href="/api/v1/{place}/rewriteme">test</a>"#)));
+        let head = heads.lock().unwrap().pop().unwrap();
+        assert!(head.contains(&format!("x-forwarded-uri: /api/v1/{place}/page\r\n")), "{head}");
+        let plain = text(served.over_http1(true, ask("GET", &format!("{place}/text"))).await).await;
+        assert_eq!(plain, (200, LINK.to_owned()));
+    }
 }

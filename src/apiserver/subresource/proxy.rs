@@ -1,13 +1,14 @@
 //! `/proxy` of pods, services and nodes: forwards HTTP requests of any method and path.
 //!
 //! Upstream: `ResourceLocation` in pkg/registry/core/{pod/strategy,service/storage/storage,node/strategy}.go, and
-//! apimachinery's pkg/util/proxy. Links in pages are not rewritten, as upstream does for browsers.
+//! apimachinery's pkg/util/proxy. Links in pages and redirects are rewritten to lead through the proxy.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::header::LOCATION;
-use http::{HeaderValue, Method, Uri};
+use http::header::{HOST, LOCATION};
+use http::uri::Authority;
+use http::{HeaderValue, Method};
 use identity::tls;
 use objects::Status;
 use serde_json::Value;
@@ -23,6 +24,8 @@ use crate::outbound::agent::AgentAddress;
 use crate::outbound::stream::Bytestream;
 use crate::outbound::{Endpoint, Fault, Port, endpoints_of, service_host};
 use crate::proxy::forward::{ClientStream, forward, forwarded_headers};
+use crate::proxy::links::Links;
+use crate::proxy::pages;
 use crate::route::split_proxied;
 use registry::Target;
 
@@ -50,19 +53,36 @@ pub async fn proxy(context: &RequestContext, target: &Target, stream: ClientStre
     }
     let target = Target { name: Some(wanted.name.to_owned()), ..target.clone() };
     let (_, object) = registry::read(context, &target).await?;
-    let (host, connection) = match &*target.kind.plural {
-        "pods" => wanted.pod(context, &target, &object).await?,
+    let (host, endpoints, connection) = match &*target.kind.plural {
         "services" => wanted.service(context, &target).await?,
-        _ => wanted.node(context, &object, path).await?,
+        plural => {
+            let (host, connection) = match plural {
+                "pods" => wanted.pod(context, &target, &object).await?,
+                _ => wanted.node(context, &object, path).await?,
+            };
+            (host, Vec::new(), connection)
+        }
     };
-    let mut response = forward(context, connection, &host, &uri, forwarded_headers(&context.headers), stream).await?;
-    let asked_for = context.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
-    let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-    let moved = location.and_then(|location| relocated(location, &[Some(host.as_str()), asked_for], prefix));
-    if let Some(location) = moved.and_then(|location| HeaderValue::from_str(&location).ok()) {
-        response.headers_mut().insert(LOCATION, location);
+    let mut headers = forwarded_headers(&context.headers);
+    headers.insert("x-forwarded-uri", HeaderValue::from_str(context.uri.path()).map_err(Status::internal)?);
+    let response = forward(context, connection, &host, &uri, headers, stream).await?;
+    if !pages::has_links(&response) {
+        return Ok(response);
     }
-    Ok(response)
+    pages::rewrite(response, links(context, prefix, host, &endpoints)).await
+}
+
+/// Where the links of a response have to lead. The server knows itself as `host`, or by the address of its pod.
+fn links(context: &RequestContext, prefix: &str, host: String, endpoints: &[Endpoint]) -> Links {
+    let state = context.api.store.current();
+    let pods = endpoints.iter().filter_map(|endpoint| match endpoint {
+        Endpoint::Pod { key, port } => Some(authority(state.get(key)?.meta().field("status.podIP"), *port)),
+        _ => None,
+    });
+    // HTTP/2 has the host in the URI.
+    let header = context.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let requested_host = header.or_else(|| context.uri.authority().map(Authority::as_str)).map(str::to_owned);
+    Links { prefix: prefix.to_owned(), servers: pods.chain([host]).collect(), requested_host }
 }
 
 /// The name in the path: `[SCHEME:]NAME[:PORT]`, as upstream's `SplitSchemeNamePort`.
@@ -109,7 +129,11 @@ impl<'a> ProxyName<'a> {
 
     /// Only endpoints that are pods are used: a user who may write EndpointSlices must not reach other addresses
     /// through a master.
-    async fn service(&self, context: &RequestContext, target: &Target) -> Result<(String, Bytestream), Status> {
+    async fn service(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+    ) -> Result<(String, Vec<Endpoint>, Bytestream), Status> {
         let port = self.port.parse().map_or_else(|_| Port::Name(self.port.to_owned()), Port::Number);
         let unavailable = |why: String| Status::new(503, "ServiceUnavailable", why);
         let mut endpoints = endpoints_of(&context.api.store.current(), &target.namespace, self.name, &port)
@@ -120,7 +144,7 @@ impl<'a> ProxyName<'a> {
         }
         let host = service_host(&target.namespace, self.name);
         let stream = self.connect(context, &endpoints, &host).await?;
-        Ok((host, stream))
+        Ok((host, endpoints, stream))
     }
 
     /// The agent of the node, or another port of the node.
@@ -195,14 +219,6 @@ fn redirect_to_folder(prefix: &str, query: Option<&str>) -> Result<Response, Sta
     Ok(response)
 }
 
-/// A redirect within the same server, with the path of the proxy in front; `None` for a redirect that stays unchanged.
-pub fn relocated(location: &str, hosts: &[Option<&str>], prefix: &str) -> Option<String> {
-    let uri: Uri = location.parse().ok()?;
-    let same = uri.authority().is_none_or(|authority| hosts.contains(&Some(authority.as_str())));
-    let path = uri.path_and_query()?.as_str();
-    (same && path.starts_with('/') && !path.starts_with(prefix)).then(|| format!("{prefix}{path}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -240,25 +256,6 @@ mod tests {
         }
         for text in ["p:0", "p:x", "p:70000"] {
             assert_eq!(ProxyName::read("pod", text).unwrap().number("pod").unwrap_err().code, 400, "{text}");
-        }
-    }
-
-    #[test]
-    fn redirects_within_a_server_stay_behind_the_proxy() {
-        let prefix = "/api/v1/namespaces/d/services/s/proxy";
-        let hosts = [Some("10.1.0.5:80"), Some("localhost:8001")];
-        for (location, expected) in [
-            ("/login?next=%2F", Some(format!("{prefix}/login?next=%2F"))),
-            ("http://10.1.0.5:80/a/", Some(format!("{prefix}/a/"))),
-            ("http://localhost:8001/a", Some(format!("{prefix}/a"))),
-            (&format!("{prefix}/a"), None),
-            ("https://elsewhere/a", None),
-            ("http://10.1.0.5:81/a", None),
-            ("login", None),
-            ("../a", None),
-            ("", None),
-        ] {
-            assert_eq!(relocated(location, &hosts, prefix), expected, "{location}");
         }
     }
 }
