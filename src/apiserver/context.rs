@@ -80,9 +80,17 @@ impl RequestContext {
     pub fn warn(&self, texts: impl IntoIterator<Item = String>) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         for text in texts {
-            if !warnings.contains(&text) {
+            if warnings.len() < reply::WARNINGS_MAX && !warnings.contains(&text) {
                 warnings.push(text);
             }
+        }
+    }
+
+    /// The response with an object that is not stored and has no table form, as a review.
+    pub fn reply_unstored(&self, code: u16, value: &serde_json::Value) -> Response {
+        match self.form {
+            Form::Metadata(version) => reply::value(code, &object::partial(version, value)),
+            Form::Object | Form::Table(_) => reply::value(code, value),
         }
     }
 

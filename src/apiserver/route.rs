@@ -5,7 +5,7 @@ use std::sync::Arc;
 use objects::{Kind, Status};
 
 use crate::describe::discovery;
-use crate::http::query::path_segment;
+use crate::http::query::{free_name, path_segment};
 use crate::outbound::aggregation::Delegate;
 use registry::Target;
 
@@ -100,12 +100,15 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         }
         _ => {}
     }
-    let segments: Vec<String> = path
-        .strip_prefix('/')
-        .ok_or_else(Status::no_such_path)?
-        .split('/')
-        .map(path_segment)
-        .collect::<Result<_, _>>()?;
+    let encoded: Vec<&str> = path.strip_prefix('/').ok_or_else(Status::no_such_path)?.split('/').collect();
+    let free_name_at = match encoded.as_slice() {
+        ["apis", "rbac.authorization.k8s.io", _, _, _]
+        | ["apis", "rbac.authorization.k8s.io", _, "namespaces", _, _, _] => Some(encoded.len() - 1),
+        _ => None,
+    };
+    let decode =
+        |(at, text): (usize, &&str)| if Some(at) == free_name_at { free_name(text) } else { path_segment(text) };
+    let segments: Vec<String> = encoded.iter().enumerate().map(decode).collect::<Result<_, _>>()?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     // Discovery answers with a trailing slash too, objects do not.
     let (group, version, rest) = match segments.as_slice() {

@@ -247,6 +247,9 @@ async fn dispatch(
             let target =
                 rbac::Target::Resource { group, resource: plural, subresource: "", namespace: &namespace, name: "" };
             context.authorize(&Attributes::new("create", target)).await?;
+            // A client that asks for protobuf alone gets JSON, which it decodes by its content type.
+            context.form = negotiate::form_without_table(&context.headers)
+                .or_else(|_| negotiate::refuse_conversions_only(&context.headers).map(|()| Form::Object))?;
             let _permit = api.acquire(RequestClass::Read, &context.caller)?;
             within(deadline, async {
                 let bytes = body::read(body, options.body_bytes_max).await?;
@@ -299,7 +302,9 @@ async fn resource(
     }
     // The handlers of streams choose the media type themselves.
     if !sub.is_some_and(Subresource::streams) {
-        context.form = negotiate::form(&context.headers)?;
+        let negotiate =
+            if sub.is_none_or(Subresource::has_table) { negotiate::form } else { negotiate::form_without_table };
+        context.form = negotiate(&context.headers)?;
     }
     let context = &*context;
     // In a box: the future that holds this one is moved several times.
@@ -340,7 +345,7 @@ fn verb(method: &Method, target: &Target, query: &Query) -> Result<Verb, Status>
         ("GET", None, _) if query.flag("watch")?.unwrap_or(false) => Ok(Verb::Watch),
         ("GET", None, _) => Ok(Verb::List),
         ("POST", None, _) if !everywhere => Ok(Verb::Create),
-        ("DELETE", None, _) if !everywhere => Ok(Verb::DeleteCollection),
+        ("DELETE", None, None) if !everywhere && target.kind.deletes_collection() => Ok(Verb::DeleteCollection),
         ("GET", Some(_), _) => Ok(Verb::Get),
         ("PUT", Some(_), _) => Ok(Verb::Update),
         ("PATCH", Some(_), _) => Ok(Verb::Patch),
@@ -395,6 +400,7 @@ fn needs_definitions(route: &Result<Route, Status>, path: &str, method: &Method)
 /// Answers discovery and OpenAPI.
 async fn document(context: &RequestContext) -> Result<Response, Status> {
     let (api, path) = (&context.api, context.uri.path());
+    negotiate::refuse_conversions_only(&context.headers)?;
     if path == "/openapi/v2" {
         return openapi::v2(&context.headers, api.custom_kinds()).await;
     }

@@ -281,7 +281,7 @@ impl AuditContext {
         if bytes.len() > BODY_BYTES_MAX {
             self.annotate("audit.k8s.io/truncated", "true");
         } else {
-            self.known().exchange.response = serde_json::from_slice(&bytes).unwrap_or_default();
+            self.known().exchange.response = objects::json::view(&bytes).unwrap_or_default();
         }
         Response::from_parts(parts, reply::full(bytes))
     }
@@ -381,9 +381,9 @@ pub fn addresses(headers: &HeaderMap, from: IpAddr) -> Vec<String> {
 fn decoded(headers: &HeaderMap, bytes: &[u8]) -> Option<Value> {
     match body::media_type(headers).as_str() {
         "application/apply-patch+yaml" => yaml::parse(bytes).ok().map(|(value, _)| value),
-        media if media.ends_with("+json") => serde_json::from_slice(bytes).ok(),
+        media if media.ends_with("+json") => objects::json::parse(bytes).ok(),
         _ => match body::encoding(headers).ok()? {
-            Encoding::Json => serde_json::from_slice(bytes).ok(),
+            Encoding::Json => objects::json::parse(bytes).ok(),
             Encoding::Yaml => yaml::parse(bytes).ok().map(|(value, _)| value),
             Encoding::Protobuf => objects::protobuf::decode(bytes).ok().map(|(value, _)| value),
         },

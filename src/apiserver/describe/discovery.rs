@@ -24,6 +24,7 @@ const AGGREGATED_V2BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2bet
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 /// The verbs of a custom resource whose definition is being deleted.
 const ENDING_VERBS: &[&str] = &["delete", "deletecollection", "get", "list", "watch"];
+const VERBS_WITHOUT_DELETE_COLLECTION: &[&str] = &["create", "delete", "get", "list", "patch", "update", "watch"];
 const STATUS_VERBS: &[&str] = &["get", "patch", "update"];
 
 /// Whether a kind of [`REVIEWS`] is namespaced; the others are cluster-scoped.
@@ -142,7 +143,13 @@ fn reviews_of<'a>(group: &'a str, version: &'a str) -> impl Iterator<Item = (&'s
 }
 
 fn verbs_of(kind: &Kind) -> &'static [&'static str] {
-    if kind.custom.as_ref().is_some_and(|custom| custom.is_terminating()) { ENDING_VERBS } else { VERBS }
+    if kind.custom.as_ref().is_some_and(|custom| custom.is_terminating()) {
+        ENDING_VERBS
+    } else if kind.deletes_collection() {
+        VERBS
+    } else {
+        VERBS_WITHOUT_DELETE_COLLECTION
+    }
 }
 
 /// The subresources of a kind besides status and scale.

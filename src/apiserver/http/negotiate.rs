@@ -20,16 +20,38 @@ pub enum Form {
 /// # Errors
 /// 406 when it accepts nothing that can be made.
 pub fn form(headers: &HeaderMap) -> Result<Form, Status> {
-    let offers: Vec<&str> = headers
-        .get_all(ACCEPT)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|text| text.split(','))
-        .collect();
+    best(headers, |_| true)
+}
+
+/// The same for a response that has no table form.
+///
+/// # Errors
+/// 406 when the request accepts nothing else.
+pub fn form_without_table(headers: &HeaderMap) -> Result<Form, Status> {
+    best(headers, |form| !matches!(form, Form::Table(_)))
+}
+
+/// Refuses a request that accepts only converted forms (`as=Table`) for a response that has just its own.
+///
+/// # Errors
+/// 406.
+pub fn refuse_conversions_only(headers: &HeaderMap) -> Result<(), Status> {
+    let offers = offers(headers);
+    let converts = |offer: &&str| read(offer).is_some_and(|(_, form)| form != Form::Object);
+    if !offers.is_empty() && offers.iter().all(converts) { Err(not_acceptable()) } else { Ok(()) }
+}
+
+fn offers(headers: &HeaderMap) -> Vec<&str> {
+    headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(',')).collect()
+}
+
+fn best(headers: &HeaderMap, exists: fn(Form) -> bool) -> Result<Form, Status> {
+    let offers = offers(headers);
     if offers.iter().all(|offer| offer.trim().is_empty()) {
         return Ok(Form::Object);
     }
-    let mut ranked: Vec<(f32, Form)> = offers.iter().filter_map(|offer| read(offer)).collect();
+    let mut ranked: Vec<(f32, Form)> =
+        offers.iter().filter_map(|offer| read(offer)).filter(|(_, form)| exists(*form)).collect();
     // Stable: among equals the first one named wins.
     ranked.sort_by(|left, right| right.0.total_cmp(&left.0));
     ranked.first().map(|(_, form)| *form).ok_or_else(not_acceptable)

@@ -99,6 +99,18 @@ pub fn path_segment(text: &str) -> Result<String, Status> {
     if canonical && segment.len() <= SEGMENT_BYTES_MAX { Ok(segment.into_owned()) } else { Err(Status::no_such_path()) }
 }
 
+/// Decodes the name of a role or a binding. Unlike other names it may be long, and contain backslashes (`DOMAIN\user`) and
+/// control characters.
+///
+/// # Errors
+/// As [`path_segment`].
+pub fn free_name(text: &str) -> Result<String, Status> {
+    match decode(text) {
+        Some(name) if name != "." && name != ".." && !name.contains(['/', '%']) => Ok(name.into_owned()),
+        _ => path_segment(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 pub type Response = http::Response<Body>;
 
 /// Most warnings in one response, and bytes of one; headers have limits of their own at clients.
-const WARNINGS_MAX: usize = 32;
+pub const WARNINGS_MAX: usize = 32;
 const WARNING_BYTES_MAX: usize = 256;
 
 /// A body of bytes.

@@ -39,8 +39,7 @@ pub async fn call(
     if !answer.status().is_success() {
         return Err(unexpected(answer.status().as_u16()));
     }
-    serde_json::from_slice(answer.body())
-        .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
+    objects::json::parse(answer.body()).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
 }
 
 /// The server and path of the webhook.

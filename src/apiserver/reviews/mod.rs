@@ -15,7 +15,7 @@ use crate::access::attributes::{Attributes, Decision};
 use crate::access::authorization::{is_superuser, rbac_user};
 use crate::context::RequestContext;
 use crate::http::body;
-use crate::http::reply::{self, Response};
+use crate::http::reply::Response;
 use crate::verbs::write_options;
 
 /// Why the rules of a node are incomplete, in upstream's words.
@@ -74,7 +74,7 @@ pub async fn answer(
     if kind != "SelfSubjectReview" {
         answer["spec"] = spec.clone();
     }
-    Ok(reply::value(201, &answer))
+    Ok(context.reply_unstored(201, &answer))
 }
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {

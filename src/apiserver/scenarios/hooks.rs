@@ -48,7 +48,7 @@ impl Hook {
                         let (notes, reply) = (Arc::clone(&notes), Arc::clone(&reply));
                         async move {
                             let bytes = request.into_body().collect().await.unwrap().to_bytes();
-                            let review: Value = serde_json::from_slice(&bytes).unwrap();
+                            let review = objects::json::parse(&bytes).unwrap();
                             notes.lock().unwrap().push(review["request"].clone());
                             let (code, body) = match reply(&review) {
                                 Reply::Say(answer) => (200, answer.to_string().into_bytes()),

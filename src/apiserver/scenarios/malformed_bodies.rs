@@ -222,16 +222,30 @@ async fn encodings_are_held_to_the_same_rules() {
     let unknown_inside = envelope("v1", "ConfigMap", &field(1, &[field(1, b"x"), vec![0x98, 0x06, 0x01]].concat()));
     let rows = vec![
         // Repeated keys.
-        row("POST", &strict, YAML, b"metadata: {name: x}\ndata:\n  a: b\n  a: c\n", BAD, "duplicate field \"data.a\""),
-        row("POST", &strict, YAML, b"metadata: {name: x, name: z}\n", BAD, "duplicate field \"metadata.name\""),
-        row("PUT", &strict_there, YAML, b"data: {}\ndata: {}\n", BAD, "duplicate field \"data\""),
+        row(
+            "POST",
+            &strict,
+            YAML,
+            b"metadata: {name: x}\ndata:\n  a: b\n  a: c\n",
+            BAD,
+            "line 4: key \"a\" already set in map",
+        ),
+        row("POST", &strict, YAML, b"metadata: {name: x, name: z}\n", BAD, "line 1: key \"name\" already set in map"),
+        row(
+            "PUT",
+            &strict_there,
+            YAML,
+            b"data: {}\ndata: {}\n",
+            BAD,
+            "yaml: unmarshal errors:\n  line 2: key \"data\" already set",
+        ),
         row(
             "PATCH",
             &apply_strict,
             APPLY,
             b"apiVersion: v1\nkind: ConfigMap\ndata:\n  a: b\n  a: c\n",
             BAD,
-            "duplicate field \"data.a\"",
+            "error converting YAML to JSON: yaml: unmarshal errors:\n  line 5: key \"a\" already set in map",
         ),
         row(
             "PATCH",
@@ -247,7 +261,7 @@ async fn encodings_are_held_to_the_same_rules() {
             APPLY,
             br#"{"apiVersion":"v1","kind":"ConfigMap","data":{"a":"2","a":"3"}}"#,
             BAD,
-            "strict decoding error: duplicate field \"data.a\"",
+            "line 1: key \"a\" already set in map",
         ),
         // Bytes that are no text.
         row("POST", CM, YAML, b"metadata: {name: x}\ndata: {a: \xff}\n", BAD, "byte 30 is not UTF-8"),

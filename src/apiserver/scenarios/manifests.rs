@@ -127,7 +127,7 @@ async fn oddities_are_told_in_the_order_of_the_body() {
 }
 
 #[tokio::test]
-async fn reviews_are_answered_whatever_form_is_asked_for() {
+async fn reviews_have_no_table_form() {
     let world = World::new().await;
     let about = json!({"verb": "get", "resource": "pods", "namespace": "d"});
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -152,12 +152,20 @@ async fn reviews_are_answered_whatever_form_is_asked_for() {
         ("authentication.k8s.io/v1/selfsubjectreviews", "SelfSubjectReview", json!(null)),
     ] {
         let body = if spec.is_null() { json!({}) } else { json!({ "spec": spec }) };
-        for accept in [table.to_owned(), format!("{table},application/json"), "application/json".into()] {
+        world
+            .send(admin(), "POST", &format!("/apis/{path}"), &[("accept", table)], body.to_string().as_bytes())
+            .await
+            .expect(406);
+        for accept in [
+            format!("{table},application/json"),
+            "application/json".into(),
+            "application/vnd.kubernetes.protobuf".into(),
+        ] {
             let headers = [("accept", accept.as_str())];
             let answer =
                 world.send(admin(), "POST", &format!("/apis/{path}"), &headers, body.to_string().as_bytes()).await;
             let answer = answer.expect(201);
-            // There are no columns for them, so that they come as they are.
+
             assert_eq!(answer["kind"], kind, "{accept}");
             assert!(answer["status"].is_object(), "{answer}");
         }

@@ -34,8 +34,10 @@ mod roles;
 mod sealed;
 mod services;
 mod sockets;
+mod stored_objects;
 mod streams;
 mod tokens;
+mod verbs;
 mod watching;
 mod webhooks;
 mod writes;
@@ -145,7 +147,7 @@ struct Answer {
 
 impl Answer {
     fn value(&self) -> Value {
-        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {}", self.text))
+        objects::json::parse(self.text.as_bytes()).unwrap_or_else(|error| panic!("{error}: {}", self.text))
     }
 
     /// The value, of an answer that must have this code.
@@ -363,7 +365,7 @@ impl Lines {
     async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some((line, rest)) = self.rest.split_once('\n') {
-                let event = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+                let event = objects::json::parse(line.as_bytes()).unwrap_or_else(|error| panic!("{error}: {line}"));
                 self.rest = rest.to_owned();
                 return Some(event);
             }

@@ -81,6 +81,11 @@ impl Subresource {
         }
     }
 
+    /// Whether the response has a table form.
+    pub fn has_table(self) -> bool {
+        matches!(self, Self::Status | Self::Scale | Self::Finalize)
+    }
+
     /// Whether the response is a stream of bytes.
     pub fn streams(self) -> bool {
         matches!(self, Self::Log | Self::Exec | Self::Attach | Self::PortForward | Self::Proxy)

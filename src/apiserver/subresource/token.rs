@@ -94,7 +94,7 @@ pub async fn issue(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
         .then(|| format!("requested expiration of {} seconds shortened to {} seconds", spec.life, life.as_secs()))
         .into_iter()
         .collect();
-    Ok(reply::warn(reply::value(201, &answer), &warnings))
+    Ok(reply::warn(context.reply_unstored(201, &answer), &warnings))
 }
 
 impl<'a> TokenSpec<'a> {

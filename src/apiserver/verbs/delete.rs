@@ -1,19 +1,23 @@
 //! DELETE of one object and of collections.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, BytesMut};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
 use objects::lifecycle::DeleteOptions;
 use objects::{Kind, Status};
+use serde_json::{Value, json};
 use state::Stored;
 
 use super::revision::{self, Consistency};
 use super::selection::Selection;
 use super::write_options;
 use crate::context::RequestContext;
-use crate::describe::object;
+use crate::describe::{object, table};
 use crate::http::body;
+use crate::http::negotiate::Form;
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
 use registry::Deleted;
@@ -52,6 +56,9 @@ pub async fn collection(context: &RequestContext, target: &Target, bytes: &[u8])
         deletions.push(Box::pin(delete_selected(context, target, &options, stored)));
     }
     stream::iter(deletions).buffer_unordered(CONCURRENT).try_collect::<()>().await?;
+    if let Some(converted) = converted_list(context, kind, &selected)? {
+        return Ok(reply::value(200, &converted));
+    }
     let head = format!(
         "{{\"kind\":\"{}\",\"apiVersion\":\"{}\",\"metadata\":{{\"resourceVersion\":\"{}\"}},\"items\":[",
         kind.list_kind,
@@ -71,6 +78,29 @@ pub async fn collection(context: &RequestContext, target: &Target, bytes: &[u8])
     }
     out.put_slice(b"]}");
     Ok(reply::json(200, out.freeze()))
+}
+
+/// The deleted objects as a table or as metadata, if the client asks for that.
+fn converted_list(context: &RequestContext, kind: &Kind, deleted: &[Arc<Stored>]) -> Result<Option<Value>, Status> {
+    let each = |convert: &dyn Fn(&Value) -> Value| -> Result<Vec<Value>, Status> {
+        deleted.iter().map(|stored| stored.to_value().map(|value| convert(&value)).map_err(Status::internal)).collect()
+    };
+    let metadata = json!({"resourceVersion": context.api.store.current().revision().to_string()});
+    Ok(match context.form {
+        Form::Object => None,
+        Form::Metadata(version) => {
+            let items = each(&|value| object::partial(version, value))?;
+            let api_version = format!("meta.k8s.io/{version}");
+            Some(
+                json!({"kind": "PartialObjectMetadataList", "apiVersion": api_version, "metadata": metadata, "items": items}),
+            )
+        }
+        Form::Table(version) => {
+            let include = table::Include::parse(&context.query)?;
+            let rows = each(&|value| table::row(kind, value, include, version))?;
+            Some(table::table(kind, version, metadata, rows, true))
+        }
+    })
 }
 
 /// Deletes a selected object. That it was deleted or replaced meanwhile is no error.

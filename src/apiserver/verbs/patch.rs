@@ -195,7 +195,12 @@ fn decoded(
     };
     let warnings: Vec<Warning> = odd.iter().cloned().chain(found).collect();
     match (options.validation, patch) {
-        (FieldValidation::Strict, Patch::Apply(..)) => {}
+        (FieldValidation::Strict, Patch::Apply(..)) => {
+            if let Some(errors) = canonical::yaml_errors(&warnings) {
+                let message = format!("error strict decoding YAML: error converting YAML to JSON: {errors}");
+                return Err(Status::bad_request(message));
+            }
+        }
         (FieldValidation::Strict, _) if !warnings.is_empty() => {
             let list: Vec<String> = warnings.iter().map(Warning::to_string).collect();
             return Err(unprocessable(kind, bytes, &format!("strict decoding error: {}", list.join(", "))));

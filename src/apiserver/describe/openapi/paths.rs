@@ -75,14 +75,14 @@ pub fn of(kind: &Kind) -> Map<String, Value> {
     };
     let options = || Some(body("application/json", DELETE_OPTIONS));
     let several = this("");
-    add(
-        collection.clone(),
-        json!({
-            "get": operation(&several, "list", &list, LISTING, None),
-            "post": operation(&several, "post", &own, WRITING, Some(body("application/json", &own))),
-            "delete": operation(&several, "deletecollection", STATUS, LISTING, options()),
-        }),
-    );
+    let mut operations = json!({
+        "get": operation(&several, "list", &list, LISTING, None),
+        "post": operation(&several, "post", &own, WRITING, Some(body("application/json", &own))),
+    });
+    if kind.deletes_collection() {
+        operations["delete"] = operation(&several, "deletecollection", STATUS, LISTING, options());
+    }
+    add(collection.clone(), operations);
     if kind.namespaced {
         let all = Of { what: format!("{}ForAllNamespaces", kind.kind), ..this("") };
         add(format!("{root}/{}", kind.plural), json!({"get": operation(&all, "list", &list, LISTING, None)}));
@@ -100,6 +100,9 @@ pub fn of(kind: &Kind) -> Map<String, Value> {
     }
     for extra in discovery::extras_of(kind) {
         add(format!("{item}/{}", extra.name), beside(this(&capitalized(extra.name)), &own, kind, extra));
+        if extra.name == "proxy" {
+            add(format!("{item}/proxy/{{path}}"), beside(this("ProxyWithPath"), &own, kind, extra));
+        }
     }
     if kind.custom.is_some() {
         for path in paths.values_mut() {
@@ -113,7 +116,11 @@ pub fn of(kind: &Kind) -> Map<String, Value> {
 
 /// Says what the braces in a path stand for.
 fn parameterize(path: &str, operations: &mut Value) {
-    let named = [("name", "Name of the object."), ("namespace", "Namespace of the object.")];
+    let named = [
+        ("name", "Name of the object."),
+        ("namespace", "Namespace of the object."),
+        ("path", "Path on the proxied server."),
+    ];
     let given: Vec<Value> = named
         .iter()
         .filter(|(name, _)| path.contains(&format!("{{{name}}}")))
@@ -172,8 +179,8 @@ fn beside(of: Of, own: &str, kind: &Kind, extra: &Subresource) -> Value {
                 one["operationId"] = json!(of.connecting(method));
                 one
             };
-            let methods = [("delete", "Delete"), ("get", "Get"), ("patch", "Patch"), ("post", "Post"), ("put", "Put")];
-            let operations = methods.map(|(key, method)| (key.to_owned(), connect(method)));
+            let methods = ["Delete", "Get", "Head", "Options", "Patch", "Post", "Put"];
+            let operations = methods.map(|method| (method.to_lowercase(), connect(method)));
             Value::Object(operations.into_iter().collect())
         }
         "approval" | "ephemeralcontainers" | "resize" => readable_and_writable(&of, own),

@@ -76,6 +76,11 @@ fn describe(schema: &mut Value) {
         let is_object = properties.get("metadata").is_some_and(|metadata| metadata["$ref"].is_string());
         for (name, property) in properties {
             if is_object && COMMON.contains(&name.as_str()) {
+                // Clients ignore whatever is next to a reference.
+                if property.get("$ref").is_some() {
+                    let reference = property.take();
+                    *property = json!({"allOf": [reference]});
+                }
                 property["description"] = PROPERTIES[name.as_str()]["description"].clone();
             } else {
                 describe(property);
@@ -248,7 +253,8 @@ fn list_of(kind: &Kind, component: &str) -> Value {
         "properties": {
             "apiVersion": {"type": "string", "description": "Version of this list's schema."},
             "kind": {"type": "string", "description": "Kind of this list."},
-            "metadata": reference("io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta"),
+            "metadata": {"allOf": [reference("io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta")],
+                "description": "Standard list metadata."},
             "items": {"type": "array", "description": format!("List of {}.", kind.plural), "items": reference(component)},
         },
         "x-kubernetes-group-version-kind":
@@ -281,5 +287,7 @@ mod tests {
             }
         }
         assert_eq!(spec["own"], own);
+        let metadata = &schema["properties"]["metadata"];
+        assert_eq!((&metadata["allOf"], metadata.get("$ref")), (&json!([{"$ref": "#/m"}]), None));
     }
 }

@@ -37,9 +37,13 @@ const TAGS: &str = "tag:yaml.org,2002:";
 pub fn parse(bytes: &[u8]) -> Result<(Value, Vec<Warning>), Status> {
     // Clients send JSON as YAML; some of its escapes are none in YAML.
     if bytes.trim_ascii_start().starts_with(b"{")
-        && let Ok(read) = canonical::parse(bytes)
+        && let Ok((value, duplicates)) = canonical::parse(bytes)
     {
-        return Ok(read);
+        // Only the YAML parser knows the lines of duplicate keys.
+        let text = std::str::from_utf8(bytes).ok().filter(|_| !duplicates.is_empty());
+        let with_lines =
+            text.and_then(|text| read(text).ok()).map(|(_, found)| found).filter(|found| !found.is_empty());
+        return Ok((value, with_lines.unwrap_or(duplicates)));
     }
     read(&text(bytes)?).map_err(|fault| Status::bad_request(format!("error decoding YAML: {fault}")))
 }
@@ -74,6 +78,7 @@ fn read(text: &str) -> Result<(Value, Vec<Warning>), String> {
         if reader.open.is_empty() {
             begin = span.start;
         }
+        reader.line = span.start.line();
         let Some(document) = reader.take(event).map_err(|fault| at(&span.start, fault))? else { continue };
         if !found.is_null() && !document.is_null() {
             return Err(at(&begin, "a second document begins here; send each in a request of its own"));
@@ -90,6 +95,8 @@ fn at(place: &Marker, fault: impl std::fmt::Display) -> String {
 /// A list or map that is not complete.
 struct Open {
     anchor: usize,
+    /// The line at which it begins.
+    line: usize,
     inside: Inside,
 }
 
@@ -105,7 +112,11 @@ enum Inside {
 }
 
 enum Key {
-    Name(String),
+    /// `is_text` is false for a number or a boolean, which messages show without quotes.
+    Name {
+        name: String,
+        is_text: bool,
+    },
     Merge,
 }
 
@@ -127,6 +138,8 @@ struct Reader {
     open: Vec<Open>,
     anchors: HashMap<usize, Anchored>,
     copied: usize,
+    /// The line at which the value begins that is read, or was just completed.
+    line: usize,
     warnings: Vec<Warning>,
 }
 
@@ -148,7 +161,7 @@ impl Reader {
                     if anchor != 0 {
                         self.name(anchor, &word.clone().value()?)?;
                     }
-                    self.key(Key::Name(key(word)?));
+                    self.key(key(word)?);
                     return Ok(None);
                 }
                 self.value(anchor, word.value()?)
@@ -164,7 +177,7 @@ impl Reader {
                 self.copied = copied(self.copied, *extent)?;
                 let value = value.clone();
                 if self.wants_key() {
-                    self.key(Key::Name(key(Word::from(value))?));
+                    self.key(key(Word::from(value))?);
                     return Ok(None);
                 }
                 self.value(0, value)
@@ -173,11 +186,14 @@ impl Reader {
             Event::MappingStart(_, anchor, _) => {
                 self.begin(anchor, Inside::Map { map: Map::new(), key: None, merged: BTreeSet::new() })
             }
-            Event::SequenceEnd | Event::MappingEnd => match self.open.pop() {
-                Some(Open { anchor, inside: Inside::List(items) }) => self.value(anchor, Value::Array(items)),
-                Some(Open { anchor, inside: Inside::Map { map, .. } }) => self.value(anchor, Value::Object(map)),
-                None => Ok(None),
-            },
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some(Open { anchor, line, inside }) = self.open.pop() else { return Ok(None) };
+                self.line = line;
+                match inside {
+                    Inside::List(items) => self.value(anchor, Value::Array(items)),
+                    Inside::Map { map, .. } => self.value(anchor, Value::Object(map)),
+                }
+            }
             _ => Ok(None),
         }
     }
@@ -186,7 +202,7 @@ impl Reader {
         if self.wants_key() {
             return Err("a list or map cannot be a key".into());
         }
-        self.open.push(Open { anchor, inside });
+        self.open.push(Open { anchor, line: self.line, inside });
         Ok(None)
     }
 
@@ -217,34 +233,17 @@ impl Reader {
             Inside::List(items) => items.push(value),
             Inside::Map { map, key, merged } => match key.take() {
                 Some(Key::Merge) => merge(map, merged, value)?,
-                Some(Key::Name(name)) => {
+                Some(Key::Name { name, is_text }) => {
                     let repeated = map.insert(name.clone(), value).is_some() && !merged.remove(&name);
                     if repeated && self.warnings.len() < WARNINGS_MAX {
-                        let path = self.path(&name);
-                        self.warnings.push(Warning::Duplicate(path));
+                        let key = if is_text { format!("{name:?}") } else { name };
+                        self.warnings.push(Warning::DuplicateInYaml { line: self.line, key });
                     }
                 }
                 None => return Err("a value has no key".into()),
             },
         }
         Ok(None)
-    }
-
-    /// The path of the key `last` in the map that is being read, as `spec.list[1].last`.
-    fn path(&self, last: &str) -> String {
-        let mut path = String::new();
-        for open in &self.open {
-            match &open.inside {
-                Inside::List(items) => path += &format!("[{}]", items.len()),
-                Inside::Map { key: Some(Key::Name(name)), .. } => {
-                    path += if path.is_empty() { "" } else { "." };
-                    path += name;
-                }
-                Inside::Map { .. } => {}
-            }
-        }
-        path += if path.is_empty() { "" } else { "." };
-        path + last
     }
 }
 
@@ -264,9 +263,10 @@ fn merge(map: &mut Map<String, Value>, merged: &mut BTreeSet<String>, value: Val
     Ok(())
 }
 
-fn key(word: Word) -> Result<String, String> {
+fn key(word: Word) -> Result<Key, String> {
+    let is_text = word.clone().value().is_ok_and(|value| value.is_string());
     let name = word.key().ok_or("null, a list or a map cannot be a key")?;
-    if name.len() > KEY_BYTES_MAX { Err("a key is longer than 64 KiB".into()) } else { Ok(name) }
+    if name.len() > KEY_BYTES_MAX { Err("a key is longer than 64 KiB".into()) } else { Ok(Key::Name { name, is_text }) }
 }
 
 /// How many bytes are copied once there is one more copy.

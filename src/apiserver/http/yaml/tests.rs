@@ -153,11 +153,22 @@ fn what_json_cannot_say_is_refused() {
 }
 
 #[test]
-fn repeated_keys_are_reported_by_their_path() {
+fn repeated_keys_are_reported_by_their_line() {
     let (value, odd) = parse(b"a:\n- {b: 1}\n- {b: 1, b: 2}\nc: {d: {e: 1, e: 2}}\nc: 3\n").unwrap();
     assert_eq!(value, json!({"a": [{"b": 1}, {"b": 2}], "c": 3}));
     let odd: Vec<String> = odd.iter().map(Warning::to_string).collect();
-    assert_eq!(odd, [r#"duplicate field "a[1].b""#, r#"duplicate field "c.d.e""#, r#"duplicate field "c""#]);
+    let lines = [(3, "b"), (4, "e"), (5, "c")];
+    assert_eq!(odd, lines.map(|(line, key)| format!("line {line}: key {key:?} already set in map")));
+    // As Kubernetes 1.34 reports them: by the line of the value, and inner keys first.
+    for (text, expected) in [
+        ("1: a\n1: b\nz: a\nz:\n  c\n", &[(2, "1"), (5, "\"z\"")][..]),
+        ("data:\n  a: b\ndata:\n  c: d\n  c: e\n", &[(5, "\"c\""), (4, "\"data\"")]),
+        ("{\"a\":\"b\",\n\"a\":\"c\"}", &[(2, "\"a\"")]),
+    ] {
+        let expected: Vec<Warning> =
+            expected.iter().map(|&(line, key)| Warning::DuplicateInYaml { line, key: key.into() }).collect();
+        assert_eq!(parse(text.as_bytes()).unwrap().1, expected, "{text}");
+    }
     // Entries of merged maps may be overridden.
     assert!(parse(b"a: &x {p: 1}\nb: {<<: *x, p: 2}\n").unwrap().1.is_empty());
 }
