@@ -51,6 +51,9 @@ pub trait Runtime: Send + Sync + 'static {
     /// What the engine and the machine are.
     fn info(&self) -> Answer<'_, Info>;
 
+    /// Whether the engine responds at all. A busy engine answers this while other calls time out.
+    fn ping(&self) -> Answer<'_, ()>;
+
     /// Whether the engine sees what this process mounts from now on, so that it may be sent there.
     fn shares_mounts(&self) -> Answer<'_, bool>;
 
@@ -65,7 +68,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`Error::Invalid`] on a processor architecture for which there is no sandbox program.
     fn ensure_sandbox_image(&self) -> Answer<'_, ()>;
 
-    /// Everything of this cluster and node, whatever its state.
+    /// Everything of this cluster and node, whatever its state. A container may be missing while a call of
+    /// [`start_container`](Self::start_container) for it is in progress.
     fn list(&self) -> Answer<'_, Listing>;
 
     /// Creates and starts a sandbox and returns it with its address. With an address of the caller's choice
@@ -136,7 +140,7 @@ pub trait Runtime: Send + Sync + 'static {
     fn logs<'a>(&'a self, id: &'a str, options: LogOptions) -> Answer<'a, OutputStream>;
 
     /// Runs a program in a running container. A program that cannot be found shows as exit code 126 or 127.
-    /// The engine offers no way to end it from outside: it goes on when the session is dropped.
+    /// It goes on when the session is dropped; [`SessionControl::kill`] ends it.
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::NotRunning`]; [`Error::Invalid`] for an empty command.

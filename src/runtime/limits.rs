@@ -38,6 +38,10 @@ pub const TERMINAL_CHUNK_BYTES: usize = 16 * 1024;
 /// How long an ended exec may take to be recorded with its exit code: the engine closes the output first.
 pub const EXIT_CODE_DEADLINE: Duration = Duration::from_secs(15);
 
+/// The first and the longest pause between two inspections of an exec that has not started yet. Most probes have ended
+/// before the first.
+pub const EXEC_START_POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+
 /// How often an open event stream is checked by a ping: a frozen engine keeps its socket open and says nothing.
 pub const EVENTS_PING_INTERVAL: Duration = Duration::from_secs(20);
 

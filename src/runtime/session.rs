@@ -135,6 +135,24 @@ impl SessionControl {
     pub async fn exit_code(&self) -> Result<i32> {
         self.inner.exit_code().await
     }
+
+    /// Waits until the engine has started the program, which takes a busy one seconds. `false` if it could not, as when
+    /// there is no such program.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] when the container is removed meanwhile.
+    pub async fn started(&self) -> Result<bool> {
+        self.inner.started().await
+    }
+
+    /// Kills the program of an exec that has started, with its process group. `false` if it had exited already.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] when this process cannot see it; [`Error::Invalid`] when it may not signal it, and for an
+    /// attach.
+    pub async fn kill(&self) -> Result<bool> {
+        self.inner.kill().await
+    }
 }
 
 impl fmt::Debug for SessionControl {
@@ -147,6 +165,14 @@ impl fmt::Debug for SessionControl {
 pub(crate) trait Control: Send + Sync + 'static {
     fn resize(&self, size: TerminalSize) -> Answer<'_, ()>;
     fn exit_code(&self) -> BoxFuture<'_, Result<i32>>;
+
+    fn started(&self) -> Answer<'_, bool> {
+        Box::pin(async { Ok(true) })
+    }
+
+    fn kill(&self) -> Answer<'_, bool> {
+        Box::pin(async { Err(Error::invalid("only the program of an exec can be killed")) })
+    }
 }
 
 /// Something that happened on this node's engine.

@@ -263,6 +263,23 @@ pub async fn exec_runs_beside_the_program(fixture: &Fixture) {
     assert_fails!(fixture.runtime.exec(&id, late).await, Error::NotRunning { .. });
 }
 
+pub async fn exec_can_be_killed(fixture: &Fixture) {
+    let id = fixture.run(SERVER).await;
+    let exec = async |command: &[&str]| {
+        let command = command.iter().map(|word| (*word).to_owned()).collect();
+        fixture.runtime.exec(&id, ExecSpec { command, ..Default::default() }).await.unwrap()
+    };
+    let hanging = exec(&["/bin/sh", "-c", "sleep 1000; true"]).await;
+    assert!(hanging.control.started().await.unwrap());
+    assert!(hanging.control.kill().await.unwrap());
+    let _ = read(hanging.output).await;
+    assert_eq!(in_time("the exit code", hanging.control.exit_code()).await.unwrap(), 137);
+    assert!(!hanging.control.kill().await.unwrap(), "it has exited");
+    assert!(fixture.find(&id).await.unwrap().state.is_running());
+    let absent = exec(&["/nonexistent/program"]).await;
+    assert!(!absent.control.started().await.unwrap());
+}
+
 pub async fn exec_has_an_input_and_an_end_of_it(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     let spec = ExecSpec { command: vec!["cat".to_owned()], stdin: true, ..Default::default() };

@@ -47,6 +47,7 @@ contract!(
     logs_keep_streams_apart_and_can_be_cut,
     a_followed_log_ends_with_its_container,
     exec_runs_beside_the_program,
+    exec_can_be_killed,
     exec_has_an_input_and_an_end_of_it,
     exec_with_a_terminal_can_be_resized,
     attach_joins_the_program,

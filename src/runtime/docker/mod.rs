@@ -2,13 +2,14 @@
 //!
 //! This file maps each call of [`Runtime`] to its module: `engine` holds the connection and sets deadlines, `convert`
 //! and `errors` convert values and errors (both pure), `pods` manages sandboxes and containers; `network`, `images`,
-//! `oom`, `streams`, `followed_log`, `terminal` and `port_forward` do the rest.
+//! `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and `port_forward` do the rest.
 //!
 //! Any engine from API 1.40 (Docker 19.03) on will do; the version is negotiated. Podman's Docker socket is not tested.
 
 mod convert;
 mod engine;
 mod errors;
+mod exec_control;
 #[cfg(test)]
 mod fake_engine;
 mod followed_log;
@@ -36,6 +37,10 @@ use std::time::Duration;
 impl Runtime for Docker {
     fn info(&self) -> Answer<'_, Info> {
         Box::pin(self.describe())
+    }
+
+    fn ping(&self) -> Answer<'_, ()> {
+        Box::pin(Docker::ping(self))
     }
 
     fn shares_mounts(&self) -> Answer<'_, bool> {

@@ -37,6 +37,8 @@ pub(super) struct CachedItem {
     item: Option<Item>,
     /// The exit that an out-of-memory kill caused: the engine forgets its events.
     oom_exit: Option<Exit>,
+    /// Whether this process is starting it. The engine answers no inspection until that is done.
+    starting: bool,
 }
 
 impl Docker {
@@ -85,6 +87,11 @@ impl Docker {
         {
             return Ok(cached.item.clone());
         }
+        // A list that waited for every start would fail just when the engine is busy.
+        let starting = |cached: &CachedItem| cached.starting && cached.at.elapsed() < START_DEADLINE;
+        if state == "created" && self.cache().get(&id).is_some_and(starting) {
+            return Ok(None);
+        }
         let known = self.cache().get(&id).and_then(|cached| cached.item.clone());
         match (self.inspect_item(&id).await, known) {
             // One container that hangs in the engine must not hide the others. One that this process changed has no
@@ -124,7 +131,8 @@ impl Docker {
         }
         let state = inspected.state.and_then(|state| state.status).map(|status| status.to_string());
         let full_id = inspected.id.unwrap_or_else(|| id.to_owned());
-        let cached = CachedItem { state: state.unwrap_or_default(), at, item: Some(item.clone()), oom_exit };
+        let state = state.unwrap_or_default();
+        let cached = CachedItem { state, at, item: Some(item.clone()), oom_exit, starting: false };
         self.cache().insert(full_id, cached);
         Ok(Some(item))
     }
@@ -192,7 +200,8 @@ impl Docker {
         let options = CreateContainerOptions { name: Some(name), ..Default::default() };
         let call = |client: bollard::Docker| async move { client.create_container(Some(options), body).await };
         let created = self.call("creating a container", CREATE_DEADLINE, call).await?;
-        let fresh = CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None };
+        let fresh =
+            CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None, starting: false };
         self.cache().insert(created.id.clone(), fresh);
         Ok(created.id)
     }
@@ -201,6 +210,9 @@ impl Docker {
         self.check_owned(id).await?;
         let call =
             |client: bollard::Docker| async move { client.start_container(id, None::<StartContainerOptions>).await };
+        if let Some(cached) = self.cache().get_mut(id) {
+            cached.starting = true;
+        }
         let outcome = self.call("starting a container", START_DEADLINE, call).await;
         self.invalidate(id);
         outcome.map_err(errors::start_failed)
@@ -317,6 +329,7 @@ impl Docker {
     fn invalidate(&self, id: &str) {
         if let Some(cached) = self.cache().get_mut(id) {
             cached.item = None;
+            cached.starting = false;
             cached.at = Instant::now();
         }
     }

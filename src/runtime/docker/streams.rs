@@ -3,12 +3,12 @@
 use super::convert::label_filter;
 use super::engine::Docker;
 use super::errors;
+use super::exec_control::ExecControl;
 use super::followed_log;
 use super::timestamps::TimestampFilter;
 use crate::labels::{CLUSTER, Identity, NODE};
 use crate::limits::{
-    EVENTS_PING_INTERVAL, EVENTS_REFUSAL, EVENTS_RETRY, EXIT_CODE_DEADLINE, LOG_END_MESSAGES, QUERY_DEADLINE,
-    START_DEADLINE,
+    EVENTS_PING_INTERVAL, EVENTS_REFUSAL, EVENTS_RETRY, LOG_END_MESSAGES, QUERY_DEADLINE, START_DEADLINE,
 };
 use crate::session::{Control, bounded};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 };
 use bollard::container::LogOutput;
 use bollard::errors::Error as Bollard;
-use bollard::exec::{ResizeExecOptions, StartExecOptions, StartExecResults};
+use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::{ContainerInspectResponse, EventMessage, ExecConfig};
 use bollard::query_parameters::{
     AttachContainerOptions, EventsOptions, LogsOptions, ResizeContainerTTYOptions, WaitContainerOptions,
@@ -25,7 +25,6 @@ use bollard::query_parameters::{
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use jiff::Timestamp;
-use std::time::Duration;
 use tracing::debug;
 
 impl Docker {
@@ -189,35 +188,6 @@ fn one_timestamp_per_line(output: OutputStream) -> OutputStream {
 fn output_of(output: LogOutput) -> Output {
     let source = if matches!(output, LogOutput::StdErr { .. }) { Source::Stderr } else { Source::Stdout };
     Output { source, bytes: output.into_bytes() }
-}
-
-struct ExecControl {
-    docker: Docker,
-    exec: String,
-}
-
-impl Control for ExecControl {
-    fn resize(&self, size: TerminalSize) -> Answer<'_, ()> {
-        let options = ResizeExecOptions { height: size.height, width: size.width };
-        let call = move |client: bollard::Docker| async move { client.resize_exec(&self.exec, options).await };
-        Box::pin(self.docker.call("resizing a terminal", QUERY_DEADLINE, call))
-    }
-
-    /// The engine offers no wait for an exec. While its output is open the caller knows that it runs; afterwards the
-    /// code is there within moments, so that asking again at growing intervals is cheap.
-    fn exit_code(&self) -> BoxFuture<'_, Result<i32>> {
-        Box::pin(async move {
-            let mut backoff = base::Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
-            loop {
-                let call = |client: bollard::Docker| async move { client.inspect_exec(&self.exec).await };
-                let state = self.docker.call("reading an exit code", EXIT_CODE_DEADLINE, call).await?;
-                if let (Some(false), Some(code)) = (state.running, state.exit_code) {
-                    return Ok(i32::try_from(code).unwrap_or(-1));
-                }
-                backoff.wait().await;
-            }
-        })
-    }
 }
 
 struct AttachControl {

@@ -12,8 +12,8 @@
 //!   program at any port.
 //! - With a folder, everything is kept on disk: an agent that starts anew finds its containers as far on as if they had
 //!   run meanwhile. Without one, they end with the [`Sim`].
-//! - Tests interfere by [`Sim::end`] (a container dies by itself), [`Sim::set_reachable`] (the engine goes away) and
-//!   [`Sim::serve`] (what listens at a port).
+//! - Tests interfere by [`Sim::end`] (a container dies by itself), [`Sim::set_reachable`] (the engine goes away),
+//!   [`Sim::set_busy`] (it is overloaded) and [`Sim::serve`] (what listens at a port).
 
 mod disk;
 mod exits;
@@ -99,6 +99,8 @@ struct Inner {
     records: BTreeMap<String, Record>,
     disk: Option<Disk>,
     reachable: bool,
+    /// Whether lists and execs time out.
+    busy: bool,
     // Addresses are handed out in turn, so that one just freed is not soon taken for its former owner.
     next_address: u32,
 }
@@ -136,7 +138,14 @@ impl Sim {
             options,
             clock: Clock { wall: base::clock::now(), instant: Instant::now() },
             first_address,
-            state: Mutex::new(Inner { served: BTreeMap::new(), records, disk, reachable: true, next_address: 2 }),
+            state: Mutex::new(Inner {
+                served: BTreeMap::new(),
+                records,
+                disk,
+                reachable: true,
+                busy: false,
+                next_address: 2,
+            }),
             changed: watch::Sender::new(0),
             events: broadcast::Sender::new(SIM_EVENTS_MAX),
         });
@@ -150,6 +159,13 @@ impl Sim {
         let (sender, receiver) = mpsc::channel(SIM_CONNECTIONS_WAITING);
         self.shared.inner().served.insert(port, sender);
         receiver
+    }
+
+    /// Makes lists and execs time out, as those of an overloaded engine do, or work again. Pings are answered.
+    pub fn set_busy(&self, busy: bool) {
+        self.shared.inner().busy = busy;
+        // Nobody listening is fine.
+        let _ = self.shared.events.send(Event::Resync);
     }
 
     /// Makes the engine unreachable or reachable again. Containers run on meanwhile, as with a real engine.
@@ -177,6 +193,11 @@ impl Shared {
             reason: "the simulated engine was made unreachable".to_owned(),
             remedy: "make it reachable again".to_owned(),
         })
+    }
+
+    /// Fails while the engine is busy.
+    fn check_idle(&self, what: &str) -> Result<()> {
+        if self.reach()?.busy { Err(Error::Timeout { what: what.to_owned(), after: Duration::ZERO }) } else { Ok(()) }
     }
 
     fn wake(&self) {
@@ -225,6 +246,10 @@ impl Runtime for Sim {
                 address_range: Some(format!("{first}/{RANGE_PREFIX}")),
             })
         })
+    }
+
+    fn ping(&self) -> Answer<'_, ()> {
+        Box::pin(async { self.shared.reach().map(drop) })
     }
 
     fn shares_mounts(&self) -> Answer<'_, bool> {

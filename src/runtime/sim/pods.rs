@@ -19,6 +19,7 @@ pub(super) fn is_missing(reference: &str) -> bool {
 
 impl Shared {
     pub(super) fn list(&self) -> Result<Listing> {
+        self.check_idle("listing containers")?;
         let inner = self.reach()?;
         let now = self.clock.now();
         let mut listing = Listing::default();

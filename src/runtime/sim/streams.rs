@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, DuplexStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 /// A line and when it was printed.
 type Line = (Timestamp, Source, String);
@@ -55,9 +55,13 @@ impl Shared {
         if spec.command.is_empty() {
             return Err(Error::invalid("there is no command to execute"));
         }
+        self.check_idle("starting a command")?;
+        let started;
         let timeline = {
             let record = self.running(id)?;
-            match program::parse(&spec.command, record.environment()) {
+            let program = program::parse(&spec.command, record.environment());
+            started = program.is_ok();
+            match program {
                 Ok(program) => {
                     let mut timeline = program.timeline();
                     // A server makes no sense here: say so, and succeed.
@@ -83,15 +87,18 @@ impl Shared {
         let (code, ended) = watch::channel(None);
         let id = id.to_owned();
         let tty = spec.tty;
+        let kill = Arc::new(Notify::new());
+        let control = SessionControl::new(ExecControl { ended, tty, started, kill: kill.clone() });
         base::task::spawn("simulated-exec", async move {
             let end = tokio::select! {
                 code = play(timeline, input, output, tty) => code,
                 // The container's end is the end of everything in it.
                 _ = self.wait_end(&id) => 137,
+                () = kill.notified() => 137,
             };
             code.send_replace(Some(end));
         });
-        Ok(Session { stdin, output: outputs(receiver), control: SessionControl::new(ExecControl { ended, tty }) })
+        Ok(Session { stdin, output: outputs(receiver), control })
     }
 
     pub(super) fn attach(self: Arc<Self>, id: &str, spec: AttachSpec) -> Result<Session> {
@@ -307,6 +314,9 @@ fn resized(tty: bool) -> Result<()> {
 struct ExecControl {
     ended: watch::Receiver<Option<i32>>,
     tty: bool,
+    /// Whether the program could be started.
+    started: bool,
+    kill: Arc<Notify>,
 }
 
 impl Control for ExecControl {
@@ -320,6 +330,16 @@ impl Control for ExecControl {
             let code = ended.wait_for(Option::is_some).await.map(|code| *code);
             code.ok().flatten().ok_or_else(|| Error::not_found("of the session"))
         })
+    }
+
+    fn started(&self) -> Answer<'_, bool> {
+        Box::pin(async { Ok(self.started) })
+    }
+
+    fn kill(&self) -> Answer<'_, bool> {
+        let runs = self.ended.borrow().is_none();
+        self.kill.notify_one();
+        Box::pin(async move { Ok(runs) })
     }
 }
 

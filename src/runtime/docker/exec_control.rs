@@ -1,0 +1,121 @@
+//! The process of an exec on a Docker engine: its start, its exit code, its terminal, and how it is killed.
+//!
+//! The engine has no call that waits for an exec or kills one. Its state is polled, and the process is signalled by its
+//! PID.
+
+use super::engine::Docker;
+use crate::limits::{EXEC_START_POLL, EXIT_CODE_DEADLINE, QUERY_DEADLINE, START_DEADLINE};
+use crate::session::Control;
+use crate::{Answer, Error, Result, TerminalSize};
+use bollard::exec::ResizeExecOptions;
+use bollard::models::ExecInspectResponse;
+use futures::future::BoxFuture;
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::unistd::{Pid, getpgid};
+use std::time::Duration;
+
+/// Controls one exec.
+pub(super) struct ExecControl {
+    pub docker: Docker,
+    /// The engine's id of the exec.
+    pub exec: String,
+}
+
+impl ExecControl {
+    async fn inspect(&self) -> Result<ExecInspectResponse> {
+        let call = |client: bollard::Docker| async move { client.inspect_exec(&self.exec).await };
+        self.docker.call("inspecting a command", EXIT_CODE_DEADLINE, call).await
+    }
+}
+
+impl Control for ExecControl {
+    fn resize(&self, size: TerminalSize) -> Answer<'_, ()> {
+        let options = ResizeExecOptions { height: size.height, width: size.width };
+        let call = move |client: bollard::Docker| async move { client.resize_exec(&self.exec, options).await };
+        Box::pin(self.docker.call("resizing a terminal", QUERY_DEADLINE, call))
+    }
+
+    /// While the output is open the caller knows that the process runs; afterwards the code is there within moments, so
+    /// that polling at growing intervals is cheap.
+    fn exit_code(&self) -> BoxFuture<'_, Result<i32>> {
+        Box::pin(async move {
+            let mut backoff = base::Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
+            loop {
+                if let Some(code) = exit_code(&self.inspect().await?) {
+                    return Ok(code);
+                }
+                backoff.wait().await;
+            }
+        })
+    }
+
+    fn started(&self) -> Answer<'_, bool> {
+        let polling = async move {
+            let mut backoff = base::Backoff::doubling(EXEC_START_POLL.0, EXEC_START_POLL.1);
+            loop {
+                backoff.wait().await;
+                let state = self.inspect().await?;
+                if pid(&state).is_some() || exit_code(&state).is_some() {
+                    return Ok::<_, Error>(pid(&state).is_some());
+                }
+            }
+        };
+        Box::pin(async move { base::within(START_DEADLINE, "starting a command", polling).await? })
+    }
+
+    fn kill(&self) -> Answer<'_, bool> {
+        Box::pin(async move {
+            let state = self.inspect().await?;
+            if exit_code(&state).is_some() {
+                return Ok(false);
+            }
+            let pid = pid(&state).ok_or_else(|| Error::invalid("the command has not started"))?;
+            kill_in_container(pid, &state.container_id.unwrap_or_default()).await.map(|()| true)
+        })
+    }
+}
+
+fn exit_code(state: &ExecInspectResponse) -> Option<i32> {
+    state.exit_code.filter(|_| state.running == Some(false)).map(|code| i32::try_from(code).unwrap_or(-1))
+}
+
+/// The PID in the engine's PID namespace; `None` until the process is started, and if that has failed.
+fn pid(state: &ExecInspectResponse) -> Option<Pid> {
+    state.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1).map(Pid::from_raw)
+}
+
+/// Kills a process and the process group that it leads. Outside the engine's PID namespace the PID means another
+/// process, so it must be in the container's cgroup.
+async fn kill_in_container(pid: Pid, container: &str) -> Result<()> {
+    let cgroups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await.unwrap_or_default();
+    if !is_in_container(&cgroups, container) {
+        return Err(Error::NotFound { what: format!("process {pid} of container {container}") });
+    }
+    let sent = if getpgid(Some(pid)) == Ok(pid) { killpg(pid, Signal::SIGKILL) } else { kill(pid, Signal::SIGKILL) };
+    match sent {
+        Ok(()) | Err(Errno::ESRCH) => Ok(()),
+        Err(errno) => Err(Error::invalid(format!("failed to kill process {pid} ({errno}): run the agent as root"))),
+    }
+}
+
+/// Whether the content of `/proc/PID/cgroup` names the container with this full id.
+fn is_in_container(cgroups: &str, container: &str) -> bool {
+    const ID_LENGTH: usize = 64;
+    container.len() == ID_LENGTH && cgroups.contains(container)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_processes_in_the_cgroup_of_the_container_count() {
+        let id = "ab".repeat(32);
+        assert!(is_in_container(&format!("4:memory:/docker/{id}\n"), &id));
+        assert!(is_in_container(&format!("0::/system.slice/docker-{id}.scope\n"), &id));
+        assert!(!is_in_container(&format!("0::/docker/{}\n", "cd".repeat(32)), &id));
+        assert!(!is_in_container("", &id));
+        assert!(!is_in_container("0::/user.slice\n", ""));
+    }
+}
