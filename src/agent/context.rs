@@ -78,6 +78,14 @@ struct PodEntry {
     uses_resources: bool,
     /// Set when the pod was evicted.
     eviction: Option<Failure>,
+    /// The id of the instance that the newest status has as each container's `lastState`, by name.
+    previous: BTreeMap<String, String>,
+}
+
+impl PodEntry {
+    fn new(pod: &Arc<Pod>, uses_resources: bool) -> Self {
+        Self { pod: pod.clone(), uses_resources, eviction: None, previous: BTreeMap::new() }
+    }
 }
 
 impl Context {
@@ -125,7 +133,7 @@ impl Context {
         match pods.get_mut(&uid) {
             Some(entry) => entry.pod = pod.clone(),
             None => {
-                pods.insert(uid, PodEntry { pod: pod.clone(), uses_resources: false, eviction: None });
+                pods.insert(uid, PodEntry::new(pod, false));
             }
         }
     }
@@ -139,7 +147,7 @@ impl Context {
             let others = pods.values().filter(|entry| entry.uses_resources).map(|entry| entry.pod.as_ref());
             admit(pod, others, &self.allocatable)?;
         }
-        pods.insert(uid, PodEntry { pod: pod.clone(), uses_resources: true, eviction: None });
+        pods.insert(uid, PodEntry::new(pod, true));
         Ok(())
     }
 
@@ -169,6 +177,18 @@ impl Context {
     /// Why a pod was evicted, if it was.
     pub fn eviction(&self, uid: &str) -> Option<Failure> {
         self.lock_pods().get(uid).and_then(|entry| entry.eviction.clone())
+    }
+
+    /// Records which instance each container of a pod has as its `lastState`.
+    pub fn set_previous_instances(&self, uid: &str, previous: BTreeMap<String, String>) {
+        if let Some(entry) = self.lock_pods().get_mut(uid) {
+            entry.previous = previous;
+        }
+    }
+
+    /// The id of the instance that a container has as its `lastState`.
+    pub fn previous_instance(&self, uid: &str, container: &str) -> Option<String> {
+        self.lock_pods().get(uid)?.previous.get(container).cloned()
     }
 
     /// Removes a pod and its tokens.
@@ -214,16 +234,13 @@ impl Context {
     }
 
     /// Records an event about a pod.
-    pub fn record_event(
-        &self,
-        pod: &PodRef,
-        container: Option<&str>,
-        warning: bool,
-        reason: &'static str,
-        message: String,
-    ) {
-        let container = container.map(str::to_owned);
-        self.events.record(AgentEvent { object: pod.clone().into(), container, warning, reason, message });
+    pub fn record_event(&self, pod: &PodRef, container: Option<&str>, warning: bool, reason: &str, message: String) {
+        let field_path = container.map(|name| {
+            let list = self.lock_pods().get(&pod.uid).map_or("containers", |entry| view::list_of(&entry.pod, name));
+            format!("spec.{list}{{{name}}}")
+        });
+        let (object, reason) = (pod.clone().into(), reason.to_owned());
+        self.events.record(AgentEvent { object, field_path, warning, reason, message });
     }
 
     fn lock_pods(&self) -> MutexGuard<'_, BTreeMap<String, PodEntry>> {

@@ -29,12 +29,12 @@ pub(crate) struct Involved {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct AgentEvent {
     pub object: Involved,
-    /// The container that the event is about, if it is about one.
-    pub container: Option<String>,
+    /// The container that the event is about, if it is about one, such as `spec.containers{web}`.
+    pub field_path: Option<String>,
     /// Whether its type is `Warning`, not `Normal`.
     pub warning: bool,
     /// One word, such as `Pulled` or `BackOff`.
-    pub reason: &'static str,
+    pub reason: String,
     pub message: String,
 }
 
@@ -97,7 +97,7 @@ pub(crate) async fn post_events(client: Arc<Client>, node: String, mut queue: mp
                 Err(error) if error.is_not_found() && posted.remove(&event).is_some() => {}
                 Err(error) if error.is_transient() => pause.wait().await,
                 Err(error) => {
-                    tracing::debug!(%error, reason = event.reason, "an event could not be posted");
+                    tracing::debug!(%error, reason = %event.reason, "an event could not be posted");
                     break;
                 }
             }
@@ -127,8 +127,8 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) ->
         "lastTimestamp": time::format(now),
         "count": 1,
     });
-    if let Some(container) = &event.container {
-        object["involvedObject"]["fieldPath"] = json!(format!("spec.containers{{{container}}}"));
+    if let Some(path) = &event.field_path {
+        object["involvedObject"]["fieldPath"] = json!(path);
     }
     object
 }
@@ -142,9 +142,9 @@ mod tests {
         let pod = PodRef { namespace: "ns".into(), name: "p".into(), uid: "u".into() };
         let event = AgentEvent {
             object: pod.into(),
-            container: Some("c".into()),
+            field_path: Some("spec.containers{c}".into()),
             warning: true,
-            reason: "BackOff",
+            reason: "BackOff".into(),
             message: "ü".repeat(900),
         };
         let object = event_object(&event, "n", "x", Timestamp::UNIX_EPOCH);

@@ -35,9 +35,19 @@ pub(crate) const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The first and longest pause after the runtime failed to list.
 pub(crate) const RELIST_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
-/// How long listing the containers may fail before the node is NotReady, as upstream's kubelet
+/// How long the engine may refuse connections before the node is NotReady, as upstream's kubelet
 /// (`baseRuntimeSyncThreshold` in pkg/kubelet/kubelet.go).
 pub(crate) const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long an engine that accepts connections may answer nothing, not even a ping, before the node is NotReady.
+pub(crate) const ENGINE_SILENCE_MAX: Duration = Duration::from_secs(120);
+
+/// How long an engine that answers pings may fail to list containers before the node is NotReady. Pods are evicted
+/// seconds later, so this is upstream's three minutes for a list plus its five minutes of toleration.
+pub(crate) const ENGINE_BUSY_MAX: Duration = Duration::from_secs(480);
+
+/// The waiting events of the runtime that one relist covers.
+pub(crate) const RELIST_EVENTS_MAX: usize = 1024;
 
 /// The queue of one pod worker for results of actions, and that for results of probes. Senders wait while it is full.
 pub(crate) const WORKER_QUEUE_MAX: usize = 64;
@@ -155,8 +165,14 @@ pub(crate) const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// The deadline for writing the final status of a pod, after which it is deleted without it.
 pub(crate) const FINAL_STATUS_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The shortest deadline for a lifecycle hook. With a longer grace period that one applies.
-pub(crate) const HOOK_DEADLINE: Duration = Duration::from_secs(30);
+/// The time between a container's stop signal and SIGKILL when nothing is left of its grace period, as upstream.
+pub(crate) const GRACE_MIN: Duration = Duration::from_secs(2);
+
+/// The grace period in seconds of a pod that was deleted by force: its replacement may be running already.
+pub(crate) const FORCED_GRACE_SECONDS: i64 = 2;
+
+/// The deadline for reading the Node to check a new pod's node affinity. Without an answer the pod is admitted.
+pub(crate) const AFFINITY_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The bytes read from the response to a probe.
 pub(crate) const PROBE_BYTES_MAX: usize = 10 * 1024;

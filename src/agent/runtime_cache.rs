@@ -3,10 +3,10 @@
 //! It is relisted on every event of the runtime, on request, and every few seconds in case an event was lost. A worker
 //! that has changed something requests a relist and waits for it: an older snapshot does not show the change.
 
-use crate::limits::{RELIST_INTERVAL, RELIST_PAUSE};
+use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_INTERVAL, RELIST_PAUSE};
 use crate::pod::observed::ObservedPod;
 use base::Backoff;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use runtime::{PodRef, Runtime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,24 +57,45 @@ impl RuntimeCache {
         self.snapshots.subscribe()
     }
 
-    /// Lists without end. The runtime counts as down when it cannot be listed for `timeout`.
+    /// Waits until none of these instances of a pod runs.
+    pub async fn until_exited(&self, uid: &str, ids: &[String]) {
+        let (needed, mut snapshots) = (self.request_relist(), self.subscribe());
+        let exited = |snapshot: &Arc<RuntimeSnapshot>| {
+            let mut instances = snapshot.pods.get(uid).into_iter().flat_map(|(_, pod)| &pod.containers);
+            snapshot.covers >= needed && !instances.any(|it| it.state.is_running() && ids.contains(&it.id))
+        };
+        // `self` keeps the sender.
+        let _ = snapshots.wait_for(exited).await;
+    }
+
+    /// Lists without end. The runtime counts as down when it refuses connections for `timeout`; one that is only slow
+    /// gets much longer.
     pub async fn run(&self, runtime: &dyn Runtime, timeout: Duration) {
         let mut events = runtime.events();
         let mut pause = Backoff::doubling(RELIST_PAUSE.0, RELIST_PAUSE.1);
-        let mut answered = None;
+        // The agent starts only when the runtime has answered.
+        let mut health = Health::listed(Instant::now());
         loop {
+            // One list covers all events that wait: a list for each would keep a busy engine busy.
+            for _ in 0..RELIST_EVENTS_MAX {
+                if events.next().now_or_never().flatten().is_none() {
+                    break;
+                }
+            }
             let covers = self.requested.load(Ordering::SeqCst);
             match runtime.list().await {
                 Ok(listing) => {
                     pause.reset();
-                    answered = Some(Instant::now());
+                    health = Health::listed(Instant::now());
                     let covers = covers.max(1);
                     let snapshot = RuntimeSnapshot { covers, pods: ObservedPod::group(listing), error: None };
                     self.snapshots.send_replace(Arc::new(snapshot));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the containers cannot be listed, retrying");
-                    let error = is_down(answered, Instant::now(), timeout).then(|| error.to_string());
+                    let ping = runtime.ping().await;
+                    health.pinged(&ping, Instant::now());
+                    let error = health.is_down(Instant::now(), timeout).then(|| error.to_string());
                     let last = self.snapshot();
                     let snapshot = RuntimeSnapshot { covers: last.covers, pods: last.pods.clone(), error };
                     self.snapshots.send_replace(Arc::new(snapshot));
@@ -91,21 +112,83 @@ impl RuntimeCache {
     }
 }
 
-/// Whether a runtime that does not answer counts as down: its last answer is older than `timeout`, or there was none.
-fn is_down(answered: Option<Instant>, now: Instant, timeout: Duration) -> bool {
-    answered.is_none_or(|last| now.saturating_duration_since(last) >= timeout)
+/// Tells a runtime that is down from one that is busy.
+#[derive(Debug, Clone, Copy)]
+struct Health {
+    /// The last successful list.
+    listed: Instant,
+    /// The last answer of any kind.
+    answered: Instant,
+    /// The last time that it accepted a connection.
+    connected: Instant,
+    /// Whether it was found to be down. Only a successful list ends that.
+    down: bool,
+}
+
+impl Health {
+    fn listed(now: Instant) -> Self {
+        Self { listed: now, answered: now, connected: now, down: false }
+    }
+
+    /// Records the result of the ping after a failed list.
+    fn pinged(&mut self, result: &runtime::Result<()>, now: Instant) {
+        match result {
+            Err(runtime::Error::EngineUnreachable { .. }) => {}
+            Err(runtime::Error::Timeout { .. }) => self.connected = now,
+            _ => (self.connected, self.answered) = (now, now),
+        }
+    }
+
+    fn is_down(&mut self, now: Instant, timeout: Duration) -> bool {
+        let limits = [(self.connected, timeout), (self.answered, ENGINE_SILENCE_MAX), (self.listed, ENGINE_BUSY_MAX)];
+        self.down |= limits.into_iter().any(|(last, limit)| now.saturating_duration_since(last) >= limit);
+        self.down
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::ENGINE_TIMEOUT;
+    use runtime::sim::{Sim, SimOptions};
+
+    /// The seconds until a runtime that lists nothing and answers pings like this is down.
+    fn seconds_until_down(ping: &runtime::Result<()>) -> Option<u64> {
+        let start = Instant::now();
+        let mut health = Health::listed(start);
+        (0..1000).find(|second| {
+            let now = start + Duration::from_secs(*second);
+            health.pinged(ping, now);
+            health.is_down(now, ENGINE_TIMEOUT)
+        })
+    }
 
     #[test]
-    fn a_runtime_is_down_after_the_timeout_or_without_any_answer() {
-        let (last, timeout) = (Instant::now(), Duration::from_secs(30));
-        assert!(is_down(None, last, timeout));
-        assert!(!is_down(Some(last), last, timeout));
-        assert!(!is_down(Some(last), last + timeout / 2, timeout));
-        assert!(is_down(Some(last), last + timeout, timeout));
+    fn a_busy_runtime_gets_more_time_than_a_silent_or_absent_one() {
+        let refused = runtime::Error::EngineUnreachable { reason: String::new(), remedy: String::new() };
+        let silent = runtime::Error::Timeout { what: String::new(), after: Duration::ZERO };
+        assert_eq!(seconds_until_down(&Err(refused)), Some(30));
+        assert_eq!(seconds_until_down(&Err(silent)), Some(120));
+        assert_eq!(seconds_until_down(&Ok(())), Some(480));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lists_that_time_out_do_not_make_the_runtime_down() {
+        let sim = Sim::open(runtime::Scope::new("c", "n").unwrap(), SimOptions::default()).unwrap();
+        // Also when the agent starts in the middle of it.
+        sim.set_busy(true);
+        let cache = RuntimeCache::new();
+        let watching = async {
+            let (start, mut snapshots) = (Instant::now(), cache.subscribe());
+            snapshots.wait_for(|snapshot| snapshot.error.is_some()).await.unwrap();
+            assert!(start.elapsed() >= ENGINE_BUSY_MAX, "{:?} on the paused clock", start.elapsed());
+            sim.set_busy(false);
+            snapshots.wait_for(|snapshot| snapshot.error.is_none()).await.unwrap();
+        };
+        tokio::select! {
+            biased;
+            () = watching => {}
+            () = cache.run(&sim, ENGINE_TIMEOUT) => unreachable!("it lists without end"),
+        }
     }
 }

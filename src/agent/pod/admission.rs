@@ -4,7 +4,7 @@
 use super::failure::Failure;
 use super::view;
 use fit::{Amounts, HostPort, port_conflict};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use objects::sysctls::SAFE;
 
 /// Decides whether `pod` may run beside `others`, which were admitted before, on a node with these `allocatable`
@@ -45,9 +45,41 @@ fn rejection(reason: String, message: &str) -> Failure {
     Failure { reason, message: format!("Pod was rejected: {message}") }
 }
 
-/// Rejects features that this node does not support: unsafe sysctls, except those in `allowed` (such as
-/// `net.core.somaxconn` or `kernel.msg*`), and `supplementalGroupsPolicy: Strict`.
+/// Whether the pod selects nodes by their labels or names.
+pub(crate) fn selects_nodes(pod: &Pod) -> bool {
+    let spec = view::spec(pod);
+    let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
+    spec.node_selector.as_ref().is_some_and(|it| !it.is_empty())
+        || affinity.is_some_and(|it| it.required_during_scheduling_ignored_during_execution.is_some())
+}
+
+/// Rejects a pod whose node selector or required node affinity excludes this node: one with `nodeName` has not passed
+/// the scheduler.
+pub(crate) fn check_affinity(pod: &Pod, node: &Node) -> Result<(), Failure> {
+    if fit::matches_node_affinity(view::spec(pod), node) {
+        return Ok(());
+    }
+    let message = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
+    Err(rejection("NodeAffinity".to_owned(), message))
+}
+
+/// Rejects a pod for another operating system than Linux.
+fn check_os(pod: &Pod) -> Result<(), Failure> {
+    if pod.metadata.labels.as_ref().and_then(|it| it.get("kubernetes.io/os")).is_some_and(|os| os != "linux") {
+        let message = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
+        return Err(rejection("PodOSSelectorNodeLabelDoesNotMatch".to_owned(), message));
+    }
+    if view::spec(pod).os.as_ref().is_some_and(|os| os.name != "linux") {
+        let message = "Failed to admit pod as the OS field doesn't match node OS";
+        return Err(rejection("PodOSNotSupported".to_owned(), message));
+    }
+    Ok(())
+}
+
+/// Rejects features that this node does not support: another operating system, unsafe sysctls, except those in `allowed`
+/// (such as `net.core.somaxconn` or `kernel.msg*`), and `supplementalGroupsPolicy: Strict`.
 pub(crate) fn check_supported(pod: &Pod, allowed: &[String]) -> Result<(), Failure> {
+    check_os(pod)?;
     let Some(context) = view::spec(pod).security_context.as_ref() else { return Ok(()) };
     let is_allowed = |name: &str| {
         let name = name.replace('/', ".");
@@ -132,6 +164,18 @@ mod tests {
             pod.spec.as_mut().unwrap().security_context = serde_json::from_value(context.clone()).unwrap();
             let outcome = check_supported(&pod, &["kernel.msg*".to_owned(), "net.core.rmem_max".to_owned()]);
             assert_eq!(outcome.err().map(|failure| failure.reason).unwrap_or_default(), expected, "{context}");
+        }
+    }
+
+    #[test]
+    fn pods_for_another_os_are_rejected() {
+        for (metadata, spec, expected) in [
+            (json!({"labels": {"kubernetes.io/os": "linux"}}), json!({"os": {"name": "linux"}}), ""),
+            (json!({}), json!({"os": {"name": "windows"}}), "PodOSNotSupported"),
+            (json!({"labels": {"kubernetes.io/os": "windows"}}), json!({}), "PodOSSelectorNodeLabelDoesNotMatch"),
+        ] {
+            let pod: Pod = serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
+            assert_eq!(check_supported(&pod, &[]).err().map(|failure| failure.reason).unwrap_or_default(), expected);
         }
     }
 

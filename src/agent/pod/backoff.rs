@@ -67,6 +67,11 @@ impl CrashLoopBackoff {
         self.since = Some(now);
     }
 
+    /// Forgets earlier crashes: the next restart is immediate.
+    pub fn reset(&mut self, now: Timestamp) {
+        *self = Self { delay_seconds: 0, since: Some(now) };
+    }
+
     /// The present delay, for the status.
     pub fn delay_seconds(&self, attempt: u32) -> i64 {
         if self.since.is_some() { self.delay_seconds } else { doubled(CRASH_SECONDS, attempt.saturating_sub(1)) }

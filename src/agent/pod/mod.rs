@@ -12,10 +12,13 @@ pub(crate) mod runtime_spec;
 pub(crate) mod service_env;
 pub(crate) mod status;
 pub(crate) mod sync;
+pub(crate) mod termination;
 pub(crate) mod view;
 
 #[cfg(test)]
 pub(crate) mod fixtures;
+#[cfg(test)]
+mod lifecycle_tests;
 #[cfg(test)]
 mod status_tests;
 #[cfg(test)]

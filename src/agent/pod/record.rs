@@ -4,9 +4,19 @@
 use super::backoff::{CrashLoopBackoff, RetryState};
 use super::failure::Failure;
 use super::resize::Allocation;
+use super::termination::{self, Stop, StopReason};
+use super::view::RestartPolicy;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Container as Wanted;
+use runtime::Container;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
+
+/// The key of the creation of a sandbox among the actions in progress.
+pub(crate) const SANDBOX: &str = "sandbox";
+
+/// The prefix of [`start_key`].
+const START: &str = "start ";
 
 /// The state of the image for the next start of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,25 +30,27 @@ pub(crate) enum ImageState {
 /// The record of one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ContainerRecord {
+    /// The image in the spec, which `image` and the back-offs are about.
+    pub image_name: Option<String>,
     pub image: Option<ImageState>,
     /// The last failed start: of the container itself, not of its program.
     pub start_retry: Option<RetryState>,
     /// The back-off after crashes.
     pub crash_backoff: CrashLoopBackoff,
-    /// The id of the instance that failed its liveness or startup probe.
-    pub unhealthy: Option<String>,
+    /// The id of the instance that failed its liveness probe, startup probe or postStart hook, and which of them.
+    pub unhealthy: Option<(String, StopReason)>,
     /// The id of the instance whose readiness probe succeeds.
     pub ready: Option<String>,
+    /// Whether `ready` is the result of a probe of this agent, not taken from the pod's status.
+    pub probed: bool,
     /// The id of the instance whose startup probe has succeeded.
     pub started: Option<String>,
-    /// The instances that are being stopped, by id, with the shortest grace period in seconds so far.
-    pub stopping: BTreeMap<String, i64>,
+    /// The instances that are being stopped or were stopped, by id, each with its last stop.
+    pub stopping: BTreeMap<String, Stop>,
     /// The termination messages of ended instances, by id.
     pub termination_messages: BTreeMap<String, String>,
     /// The last resize in place; its message is empty after a success.
     pub resize_retry: Option<RetryState>,
-    /// The id of the instance that was stopped to be restarted with other resources.
-    pub stopped_for_resize: Option<String>,
 }
 
 /// The record of one pod.
@@ -64,6 +76,8 @@ pub(crate) struct PodRecord {
     pub containers: BTreeMap<String, ContainerRecord>,
     /// The actions in progress, by [`super::sync::Action::key`].
     pub in_progress: BTreeSet<String>,
+    /// Whether it was deleted by force, without a grace period.
+    pub forced: bool,
     /// Whether its files on this node are deleted.
     pub cleaned_up: bool,
     /// Whether its deletion from the API was confirmed.
@@ -84,4 +98,38 @@ impl PodRecord {
     pub fn container_mut(&mut self, name: &str) -> &mut ContainerRecord {
         self.containers.entry(name.to_owned()).or_default()
     }
+
+    /// Whether the start of any container or of a sandbox is in progress.
+    pub fn is_starting(&self) -> bool {
+        self.in_progress.iter().any(|key| key.starts_with(START) || key == SANDBOX)
+    }
+
+    /// Which probe or hook the instance has failed, if any.
+    pub fn unhealthy(&self, instance: &Container) -> Option<StopReason> {
+        let (id, reason) = self.container(&instance.name)?.unhealthy.as_ref()?;
+        (*id == instance.id).then_some(*reason)
+    }
+
+    /// Whether the instance runs, and does not count as running because its postStart hook has not succeeded.
+    pub fn awaits_post_start(&self, container: &Wanted, instance: &Container) -> bool {
+        let pending = self.in_progress.contains(&start_key(&container.name))
+            || self.unhealthy(instance) == Some(StopReason::PostStartHook);
+        let has_hook = container.lifecycle.as_ref().is_some_and(|it| it.post_start.is_some());
+        has_hook && pending && instance.state.is_running()
+    }
+
+    /// Why the agent stopped the instance, if it did.
+    pub fn stop_reason(&self, instance: &Container) -> Option<StopReason> {
+        Some(self.container(&instance.name)?.stopping.get(&instance.id)?.reason)
+    }
+
+    /// Whether the instance has exited and is to be restarted.
+    pub fn restarts(&self, policy: RestartPolicy, instance: &Container) -> bool {
+        instance.state.exit().is_some_and(|exit| termination::restarts(policy, exit.code, self.stop_reason(instance)))
+    }
+}
+
+/// The key of the pull and the start of a container among the actions in progress. The start includes the postStart hook.
+pub(crate) fn start_key(container: &str) -> String {
+    format!("{START}{container}")
 }

@@ -8,10 +8,12 @@ use super::resize;
 use super::sync;
 use super::view::{self, RestartPolicy};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod, VolumeMount};
 use objects::time;
 use runtime::{Container, State};
 use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The input of [`status`].
@@ -43,8 +45,11 @@ const OWN_CONDITIONS: [&str; 6] =
 
 /// The pod's status as a merge patch: fields to be removed are null.
 pub(crate) fn status(input: &StatusInput<'_>) -> Value {
+    let running = input.observed.containers.iter().any(|container| container.state.is_running());
+    let shown = hide_pending_hooks(input);
+    let input = &StatusInput { observed: &shown, ..*input };
     let StatusInput { pod, observed, record, .. } = *input;
-    let phase = phase(input);
+    let phase = phase(input, running);
     let over = phase == "Succeeded" || phase == "Failed";
     let init: Vec<Value> =
         view::init_containers(pod).iter().map(|it| container_status(input, it, Role::Init, over)).collect();
@@ -91,6 +96,17 @@ pub(crate) fn status(input: &StatusInput<'_>) -> Value {
     status
 }
 
+/// The observed state, in which instances count as not started until their postStart hook has succeeded.
+fn hide_pending_hooks<'a>(input: &StatusInput<'a>) -> Cow<'a, ObservedPod> {
+    let mut shown = Cow::Borrowed(input.observed);
+    for (index, instance) in input.observed.containers.iter().enumerate() {
+        if view::container(input.pod, &instance.name).is_some_and(|it| input.record.awaits_post_start(&it, instance)) {
+            shown.to_mut().containers[index].state = State::Created;
+        }
+    }
+    shown
+}
+
 /// The addresses in the pod's last status.
 fn known_addresses(pod: &Pod) -> Vec<IpAddr> {
     let Some(status) = &pod.status else { return Vec::new() };
@@ -103,15 +119,14 @@ fn known_addresses(pod: &Pod) -> Vec<IpAddr> {
     all
 }
 
-/// The pod's phase, by the rules of upstream's `getPhase`.
-fn phase(input: &StatusInput<'_>) -> &'static str {
+/// The pod's phase, by the rules of upstream's `getPhase`. `running` says whether any container runs.
+fn phase(input: &StatusInput<'_>, running: bool) -> &'static str {
     let StatusInput { pod, observed, record, .. } = *input;
     match view::phase(pod) {
         "Succeeded" => return "Succeeded",
         "Failed" => return "Failed",
         _ => {}
     }
-    let running = observed.containers.iter().any(|container| container.state.is_running());
     if record.failure.is_some() {
         return if running { "Running" } else { "Failed" };
     }
@@ -121,16 +136,14 @@ fn phase(input: &StatusInput<'_>) -> &'static str {
             Some(false) => return "Failed",
             None => {}
         }
-        // Its containers have ended because it is being deleted: the phase follows their exit codes, as upstream.
-        if view::is_deleted(pod) && !observed.containers.is_empty() {
-            let codes =
-                view::spec(pod).containers.iter().map(|it| observed.latest(&it.name).and_then(|it| it.state.exit()));
-            let codes: Option<Vec<i32>> = codes.map(|exit| exit.map(|exit| exit.code)).collect();
-            match codes {
-                Some(codes) if codes.iter().all(|code| *code == 0) => return "Succeeded",
-                Some(_) => return "Failed",
-                None => {}
-            }
+        // No container will run again: the phase follows their exit codes, and one that never ran has failed, as upstream.
+        if view::is_deleted(pod) && !record.is_starting() {
+            let code = |it: &Wanted| Some(observed.latest(&it.name)?.state.exit()?.code);
+            return if view::spec(pod).containers.iter().all(|it| code(it) == Some(0)) {
+                "Succeeded"
+            } else {
+                "Failed"
+            };
         }
     }
     let has_started = |container: &Wanted| {
@@ -169,7 +182,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     };
     type Condition = (&'static str, bool, Option<(&'static str, String)>);
     let mut own: [Condition; 4] = [
-        ("PodReadyToStartContainers", observed.sandbox().is_some() && record.volumes_ready, None),
+        ("PodReadyToStartContainers", !completed && observed.sandbox().is_some() && record.volumes_ready, None),
         (
             "Initialized",
             initialized,
@@ -239,32 +252,63 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
 
 /// The status of one container. `over` says whether the pod has succeeded or failed.
 fn container_status(input: &StatusInput<'_>, wanted: &Wanted, role: Role, over: bool) -> Value {
+    let mut status = instance_status(input, wanted, role, over);
+    let mounts: Vec<Value> = wanted.volume_mounts.iter().flatten().map(mount_status).collect();
+    if !mounts.is_empty() {
+        status["volumeMounts"] = Value::Array(mounts);
+    }
+    status
+}
+
+fn mount_status(mount: &VolumeMount) -> Value {
+    let mut status = json!({"name": mount.name, "mountPath": mount.mount_path});
+    if mount.read_only == Some(true) {
+        status["readOnly"] = json!(true);
+        status["recursiveReadOnly"] = json!("Disabled");
+    }
+    status
+}
+
+/// The part of a container's status that is about its instances.
+fn instance_status(input: &StatusInput<'_>, wanted: &Wanted, role: Role, over: bool) -> Value {
     let StatusInput { pod, observed, record, .. } = *input;
     let name = wanted.name.as_str();
     let own = record.container(name);
     let last = view::container_status(pod, name);
     let Some(latest) = observed.latest(name) else {
         // Without an instance, the status of the last one is kept.
-        if let Some(last) = last.filter(|it| it.container_id.is_some()) {
+        let has_ended = |it: &ContainerStatus| it.state.as_ref().is_some_and(|state| state.terminated.is_some());
+        let message = "The container could not be located when the pod was terminated";
+        let unknown = json!({"terminated": {"exitCode": 137, "reason": "ContainerStatusUnknown", "message": message}});
+        if let Some(last) = last.filter(|it| it.container_id.is_some() || has_ended(it)) {
             let mut status = serde_json::to_value(last).unwrap_or_default();
-            if view::is_deleted(pod) || over {
+            // An init container that has completed stays ready.
+            if (view::is_deleted(pod) || over) && !has_ended(last) {
                 status["ready"] = json!(false);
+            }
+            if over && status["state"].get("running").is_some() {
+                (status["state"], status["started"]) = (unknown, json!(false));
             }
             return status;
         }
+        let state = if over && role != Role::Ephemeral && record.admitted && is_reached(input, wanted, role) {
+            unknown
+        } else {
+            json!({"waiting": waiting(input, wanted, own)})
+        };
         return json!({
             "name": name, "image": wanted.image.as_deref().unwrap_or_default(), "imageID": "", "restartCount": 0,
-            "ready": false, "started": false, "state": {"waiting": waiting(input, wanted, own)},
+            "ready": false, "started": false, "state": state,
         });
     };
     let message = |instance: &Container| {
         let read = own.and_then(|it| it.termination_messages.get(&instance.id)).cloned();
         read.or_else(|| last_message(last, &instance.id))
     };
-    let restarts = match (role, latest.state.exit()) {
-        (Role::Init, Some(exit)) => RestartPolicy::of(pod).for_init(wanted).restarts(exit.code),
-        (Role::Regular, Some(exit)) => RestartPolicy::of(pod).restarts(exit.code),
-        (Role::Ephemeral, _) | (_, None) => false,
+    let restarts = match role {
+        Role::Init => record.restarts(RestartPolicy::of(pod).for_init(wanted), latest),
+        Role::Regular => record.restarts(RestartPolicy::of(pod), latest),
+        Role::Ephemeral => false,
     };
     let will_restart = restarts && !over && record.failure.is_none() && !view::is_deleted(pod);
     let mut status = Map::new();
@@ -274,6 +318,10 @@ fn container_status(input: &StatusInput<'_>, wanted: &Wanted, role: Role, over: 
         State::Exited(_) if will_restart && is_waiting(input, name, own) => {
             previous = Some(latest);
             json!({"waiting": waiting(input, wanted, own)})
+        }
+        State::Exited(_) if will_restart && was_backing_off(last, latest) => {
+            previous = Some(latest);
+            json!(last.and_then(|it| it.state.as_ref()))
         }
         State::Exited(_) => json!({"terminated": terminated(latest, message(latest))}),
         State::Created => json!({"waiting": waiting(input, wanted, own)}),
@@ -328,6 +376,32 @@ fn is_waiting(input: &StatusInput<'_>, name: &str, record: Option<&ContainerReco
         || record.is_some_and(|it| it.start_retry.is_some() || matches!(it.image, Some(ImageState::Failed(_))))
 }
 
+/// Whether the last status shows the back-off after this instance. That stays until the next instance exists, so that
+/// `lastState` does not go back to an older one.
+fn was_backing_off(last: Option<&ContainerStatus>, instance: &Container) -> bool {
+    let last = last.filter(|it| it.container_id == Some(container_id(&instance.id)));
+    last.and_then(|it| it.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) == Some("CrashLoopBackOff")
+}
+
+/// Whether it was a container's turn to start: it is a regular one and the pod was initialized, or the next init container.
+fn is_reached(input: &StatusInput<'_>, wanted: &Wanted, role: Role) -> bool {
+    let is_done = |init: &Wanted| match input.observed.latest(&init.name) {
+        Some(instance) => view::is_sidecar(init) || instance.state.exit().is_some_and(|exit| exit.code == 0),
+        None => view::container_status(input.pod, &init.name).is_some_and(|it| it.ready),
+    };
+    view::init_containers(input.pod).iter().take_while(|it| role != Role::Init || it.name != wanted.name).all(is_done)
+}
+
+/// The id of the instance that each container of a status has as its `lastState`, by name.
+pub(crate) fn previous_instances(status: &Value) -> BTreeMap<String, String> {
+    let lists = ["initContainerStatuses", "containerStatuses"].into_iter();
+    let previous = |container: &Value| {
+        let (_, id) = container["lastState"]["terminated"]["containerID"].as_str()?.split_once("://")?;
+        Some((container["name"].as_str()?.to_owned(), id.to_owned()))
+    };
+    lists.filter_map(|list| status[list].as_array()).flatten().filter_map(previous).collect()
+}
+
 /// The waiting state of a container, with its reason.
 fn waiting(input: &StatusInput<'_>, wanted: &Wanted, record: Option<&ContainerRecord>) -> Value {
     let StatusInput { pod, observed, now, .. } = *input;
@@ -367,15 +441,16 @@ fn waiting(input: &StatusInput<'_>, wanted: &Wanted, record: Option<&ContainerRe
 /// The terminated state of a container.
 fn terminated(instance: &Container, message: Option<String>) -> Value {
     let Some(exit) = instance.state.exit() else { return Value::Null };
-    let reason = match exit {
-        exit if exit.oom_killed => "OOMKilled",
-        exit if exit.started.is_none() && exit.code != 0 => "ContainerCannotRun",
-        exit if exit.code == 0 => "Completed",
-        _ => "Error",
+    let (reason, code) = match exit {
+        exit if exit.oom_killed => ("OOMKilled", exit.code),
+        // As a kubelet with containerd reports it; Docker has 126 and 127 too.
+        exit if exit.started.is_none() && exit.code != 0 => ("StartError", 128),
+        exit if exit.code == 0 => ("Completed", 0),
+        _ => ("Error", exit.code),
     };
     let created = instance.created;
     let mut value = json!({
-        "exitCode": exit.code,
+        "exitCode": code,
         "reason": reason,
         "startedAt": exit.started.or(created).map(time::format),
         "finishedAt": exit.finished.or(created).map(time::format),

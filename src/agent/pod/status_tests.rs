@@ -9,13 +9,13 @@ use super::status::{StatusInput, equal_except_times, status};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-fn status_of(pod: &Pod, observed: &ObservedPod, record: &PodRecord, backing_off: &[&str]) -> Value {
+pub(super) fn status_of(pod: &Pod, observed: &ObservedPod, record: &PodRecord, backing_off: &[&str]) -> Value {
     let backing_off: Vec<String> = backing_off.iter().map(|it| (*it).to_owned()).collect();
     let hosts = ["192.168.0.1".parse().unwrap()];
     status(&StatusInput { pod, observed, record, backing_off: &backing_off, hosts: &hosts, now: at(100) })
 }
 
-fn condition<'a>(status: &'a Value, name: &str) -> &'a str {
+pub(super) fn condition<'a>(status: &'a Value, name: &str) -> &'a str {
     let list = status["conditions"].as_array().unwrap();
     list.iter().find(|it| it["type"] == name).unwrap()["status"].as_str().unwrap()
 }

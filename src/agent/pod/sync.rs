@@ -4,16 +4,14 @@
 
 use super::failure::Failure;
 use super::observed::ObservedPod;
-use super::record::{ImageState, PodRecord};
+use super::record::{ImageState, PodRecord, SANDBOX, start_key};
 use super::resize;
+use super::termination::{self, Stop, StopReason};
 use super::view::{self, RestartPolicy};
-use crate::limits::INSTANCES_MAX;
+use crate::limits::{FORCED_GRACE_SECONDS, INSTANCES_MAX};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, EphemeralContainer, Pod};
 use runtime::{Container, State};
-
-/// The key of the creation of a sandbox.
-const SANDBOX: &str = "sandbox";
 
 /// One action. Actions run concurrently, except those with the same [`Action::key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,33 +24,19 @@ pub(crate) enum Action {
     RemoveSandbox { id: String },
     /// Pull a container's image, if its policy or its absence requires it.
     PullImage { container: String, attempt: u32 },
-    /// Create and start a container. `target` is the id of the container whose process namespace it joins.
+    /// Create and start a container, and run its postStart hook. `target` is the id of the container whose process
+    /// namespace it joins.
     Start { container: String, attempt: u32, sandbox_id: String, target: Option<String> },
     /// Give a running container the resources that are allocated to it.
     Resize { container: String, id: String },
     /// Stop a container, and kill it after the grace period.
-    Stop { container: String, id: String, grace_seconds: i64, reason: StopReason },
+    Stop(Stop),
     /// Remove a container that does not run.
     Remove { container: String, id: String },
     /// Delete the pod's volumes and its other files on this node.
     CleanUp,
     /// Delete the terminated pod from the API.
     Finalize,
-}
-
-/// Why a container is stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StopReason {
-    /// Its pod is being deleted, or is unknown to the API.
-    Deleted,
-    /// Its pod has succeeded or failed.
-    Ended,
-    /// It failed a liveness or startup probe, and will be restarted.
-    Unhealthy,
-    /// Its sandbox does not run any longer.
-    SandboxGone,
-    /// Its resize policy requires a restart.
-    Resized,
 }
 
 impl Action {
@@ -65,7 +49,7 @@ impl Action {
             Action::RemoveSandbox { id } => format!("sandbox {id}"),
             Action::PullImage { container, .. } | Action::Start { container, .. } => start_key(container),
             Action::Resize { id, .. } => format!("resize {id}"),
-            Action::Stop { id, grace_seconds, .. } => format!("stop {id} {grace_seconds}"),
+            Action::Stop(stop) => stop_key(stop),
             Action::Remove { id, .. } => format!("remove {id}"),
             Action::Finalize => "finalize".to_owned(),
         }
@@ -83,6 +67,8 @@ pub(crate) struct Plan {
     pub failure: Option<Failure>,
     /// The containers whose restart waits for the back-off.
     pub backing_off: Vec<String>,
+    /// Whether the pod's containers are stopped for good: it has ended or is being deleted.
+    pub terminating: bool,
     /// Whether the pod is gone everywhere, so that the worker may end.
     pub finished: bool,
 }
@@ -101,7 +87,7 @@ pub(crate) struct SyncInput<'a> {
 
 /// Decides on the next actions.
 pub(crate) fn sync(input: &SyncInput<'_>) -> Plan {
-    let mut planner = Planner { input: *input, plan: Plan::default() };
+    let mut planner = Planner { input: *input, plan: Plan::default(), held: false };
     match input.pod {
         Some(pod) if !input.gone && !view::is_deleted(pod) => planner.sync_pod(pod),
         pod => planner.sync_deleted_pod(pod),
@@ -135,7 +121,7 @@ pub(crate) fn has_succeeded(pod: &Pod, observed: &ObservedPod, record: &PodRecor
     for container in &view::spec(pod).containers {
         let instance = observed.latest(&container.name)?;
         let exit = instance.state.exit()?;
-        if policy.restarts(exit.code) || stopped_for_resize(record, instance) {
+        if record.restarts(policy, instance) {
             return None;
         }
         success &= exit.code == 0;
@@ -155,12 +141,9 @@ fn next_attempt(pod: &Pod, observed: &ObservedPod, name: &str) -> u32 {
 struct Planner<'a> {
     input: SyncInput<'a>,
     plan: Plan,
-}
-
-/// Whether the containers after an init container may start.
-enum InitState {
-    Done,
-    Waiting,
+    /// Whether an earlier container of the spec is being started. Containers start one after the other, as upstream, so
+    /// that a postStart hook holds back those after it.
+    held: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -207,73 +190,80 @@ impl<'a> Planner<'a> {
         let sandbox_id = sandbox.id.clone();
         for one in view::ephemeral_containers(pod) {
             self.sync_ephemeral(pod, one, &sandbox_id);
+            self.held = false;
         }
-        let regular_started =
-            view::spec(pod).containers.iter().any(|container| self.instance_in(&sandbox_id, &container.name).is_some());
-        for init in view::init_containers(pod) {
-            if !view::is_sidecar(init) && regular_started {
-                continue;
-            }
-            if matches!(self.sync_init(pod, init, &sandbox_id), InitState::Waiting) && !regular_started {
-                return;
-            }
+        // What comes before a container that was created has been initialized, even if it is a sidecar that is down now.
+        let created = |container: &Wanted| self.instance_in(&sandbox_id, &container.name).is_some();
+        let inits = view::init_containers(pod);
+        let reached = if view::spec(pod).containers.iter().any(created) {
+            inits.len()
+        } else {
+            inits.iter().rposition(created).unwrap_or(0)
+        };
+        let (initialized, rest) = inits.split_at(reached);
+        for sidecar in initialized.iter().filter(|it| view::is_sidecar(it)) {
+            self.sync_container(pod, sidecar, RestartPolicy::Always, &sandbox_id);
         }
-        for container in &view::spec(pod).containers {
-            self.sync_regular(pod, container, &sandbox_id);
+        if rest.iter().all(|init| self.sync_init(pod, init, &sandbox_id)) {
+            for container in &view::spec(pod).containers {
+                self.sync_container(pod, container, RestartPolicy::of(pod), &sandbox_id);
+            }
         }
     }
 
-    fn sync_init(&mut self, pod: &'a Pod, init: &'a Wanted, sandbox_id: &str) -> InitState {
-        let sidecar = view::is_sidecar(init);
-        let Some(instance) = self.instance_in(sandbox_id, &init.name) else {
+    /// Returns whether the containers after this init container may start.
+    fn sync_init(&mut self, pod: &'a Pod, init: &'a Wanted, sandbox_id: &str) -> bool {
+        let record = self.input.record;
+        let policy = RestartPolicy::of(pod).for_init(init);
+        let instance = self.instance_in(sandbox_id, &init.name);
+        if view::is_sidecar(init) {
+            self.sync_container(pod, init, policy, sandbox_id);
+            return instance.is_some_and(|instance| {
+                let started = record.container(&init.name).and_then(|it| it.started.as_ref()) == Some(&instance.id);
+                instance.state.is_running()
+                    && !record.awaits_post_start(init, instance)
+                    && (started || init.startup_probe.is_none())
+            });
+        }
+        let Some(instance) = instance else {
             self.start(pod, &init.name, sandbox_id, None);
-            return InitState::Waiting;
+            return false;
         };
-        if instance.state.is_running() {
-            if !sidecar {
-                return InitState::Waiting;
-            }
-            self.stop_if_unhealthy(pod, init, instance);
-            self.resize(pod, init, instance);
-            let waiting = init.startup_probe.is_some()
-                && self.input.record.container(&init.name).and_then(|it| it.started.as_deref()) != Some(&instance.id);
-            return if waiting { InitState::Waiting } else { InitState::Done };
+        match &instance.state {
+            State::Created => self.act(Action::Remove { container: init.name.clone(), id: instance.id.clone() }),
+            State::Exited(exit) if exit.code == 0 => return true,
+            State::Exited(exit) if policy.restarts(exit.code) => self.restart(pod, init, instance, sandbox_id),
+            State::Exited(_) | State::Running { .. } => {}
         }
-        let Some(exit) = instance.state.exit() else {
-            self.act(Action::Remove { container: init.name.clone(), id: instance.id.clone() });
-            return InitState::Waiting;
-        };
-        if exit.code == 0 && !sidecar {
-            return InitState::Done;
-        }
-        if RestartPolicy::of(pod).for_init(init).restarts(exit.code) {
-            self.restart(pod, init, instance, sandbox_id);
-        }
-        InitState::Waiting
+        false
     }
 
-    fn sync_regular(&mut self, pod: &'a Pod, container: &'a Wanted, sandbox_id: &str) {
+    /// For a regular container or a sidecar.
+    fn sync_container(&mut self, pod: &'a Pod, container: &'a Wanted, policy: RestartPolicy, sandbox_id: &str) {
+        let SyncInput { observed, record, .. } = self.input;
         let Some(instance) = self.instance_in(sandbox_id, &container.name) else {
             // A container that ended for good in an earlier sandbox is not started again.
-            let last_exit = self.input.observed.latest(&container.name).and_then(|instance| instance.state.exit());
-            if last_exit.is_none_or(|exit| RestartPolicy::of(pod).restarts(exit.code) || exit.code == 137) {
+            let last_exit = observed.latest(&container.name).and_then(|instance| instance.state.exit());
+            if last_exit.is_none_or(|exit| policy.restarts(exit.code) || exit.code == 137) {
                 self.start(pod, &container.name, sandbox_id, None);
             }
             return;
         };
-        if instance.state.is_running() {
-            self.stop_if_unhealthy(pod, container, instance);
-            return self.resize(pod, container, instance);
-        }
-        match instance.state.exit() {
-            None => self.act(Action::Remove { container: container.name.clone(), id: instance.id.clone() }),
-            Some(_) if stopped_for_resize(self.input.record, instance) => {
-                self.start(pod, &container.name, sandbox_id, None)
+        match &instance.state {
+            State::Created => {
+                self.held = true;
+                self.act(Action::Remove { container: container.name.clone(), id: instance.id.clone() });
             }
-            Some(exit) if RestartPolicy::of(pod).restarts(exit.code) => {
-                self.restart(pod, container, instance, sandbox_id)
+            State::Running { .. } => {
+                self.held |= record.awaits_post_start(container, instance);
+                let changed = termination::image_changed(container, instance).then_some(StopReason::ImageChanged);
+                match changed.or_else(|| record.unhealthy(instance)) {
+                    Some(why) => self.stop(Stop::of(instance, termination::grace_seconds(pod, container, why), why)),
+                    None => self.resize(pod, container, instance),
+                }
             }
-            Some(_) => {}
+            State::Exited(_) if record.restarts(policy, instance) => self.restart(pod, container, instance, sandbox_id),
+            State::Exited(_) => {}
         }
     }
 
@@ -282,7 +272,10 @@ impl<'a> Planner<'a> {
         let finished = exit.and_then(|exit| exit.finished).or(instance.created).unwrap_or(self.input.now);
         let record = self.input.record.container(&container.name);
         let at = record.map(|it| it.crash_backoff.clone()).unwrap_or_default().restart_at(finished, instance.attempt);
-        if at > self.input.now {
+        // Crashes of another image say nothing about this one.
+        let replaced = termination::image_changed(container, instance)
+            || self.input.record.stop_reason(instance) == Some(StopReason::Resized);
+        if at > self.input.now && !replaced {
             self.plan.backing_off.push(container.name.clone());
             return self.wake_at(at);
         }
@@ -324,20 +317,14 @@ impl<'a> Planner<'a> {
             // The pod may have been given another image meanwhile.
             Some(ImageState::Ready(ready, image)) if *ready == attempt && *image == view::image(pod, container) => {
                 let (container, sandbox_id) = (container.to_owned(), sandbox_id.to_owned());
-                self.act(Action::Start { container, attempt, sandbox_id, target });
+                if !self.held {
+                    self.act(Action::Start { container, attempt, sandbox_id, target });
+                }
             }
-            Some(ImageState::Failed(retry)) if !retry.is_due(now) => self.wake_at(retry.retry_at),
+            Some(ImageState::Failed(retry)) if !retry.is_due(now) => return self.wake_at(retry.retry_at),
             _ => self.act(Action::PullImage { container: container.to_owned(), attempt }),
         }
-    }
-
-    fn stop_if_unhealthy(&mut self, pod: &Pod, container: &Wanted, instance: &Container) {
-        let record = self.input.record.container(&container.name);
-        if record.and_then(|it| it.unhealthy.as_deref()) == Some(&instance.id) {
-            let probes = [&container.liveness_probe, &container.startup_probe];
-            let of_probe = probes.into_iter().flatten().find_map(|probe| probe.termination_grace_period_seconds);
-            self.stop(instance, of_probe.unwrap_or_else(|| view::grace_seconds(pod)), StopReason::Unhealthy);
-        }
+        self.held = true;
     }
 
     /// Resizes a running container in place, or by a restart where its resize policy requires that.
@@ -347,7 +334,7 @@ impl<'a> Planner<'a> {
             return;
         }
         if resize::requires_restart(container, instance) {
-            return self.stop(instance, view::grace_seconds(pod), StopReason::Resized);
+            return self.stop(Stop::of(instance, view::grace_seconds(pod), StopReason::Resized));
         }
         match record.container(&container.name).and_then(|it| it.resize_retry.as_ref()) {
             Some(retry) if !retry.is_due(now) => self.wake_at(retry.retry_at),
@@ -361,7 +348,7 @@ impl<'a> Planner<'a> {
         let orphans: Vec<&Container> = observed.containers.iter().filter(|it| it.state.is_running()).collect();
         if !orphans.is_empty() {
             for container in orphans {
-                self.stop(container, 2, StopReason::SandboxGone);
+                self.stop(Stop::of(container, 2, StopReason::SandboxGone));
             }
             return;
         }
@@ -384,30 +371,27 @@ impl<'a> Planner<'a> {
             self.act(Action::RemoveSandbox { id: sandbox.id.clone() });
         }
         self.remove_old_instances();
-        if !self.input.record.cleaned_up && !self.is_starting() {
+        // A start in progress could still create a container, and may need the volumes.
+        if !self.input.record.cleaned_up && !self.input.record.is_starting() {
             self.act(Action::CleanUp);
         }
-    }
-
-    /// Whether the start of a container or a sandbox is in progress: it could still create one, and may need the
-    /// volumes.
-    fn is_starting(&self) -> bool {
-        self.input.record.in_progress.iter().any(|key| key.starts_with("start ") || key == "sandbox")
     }
 
     /// For a pod that is being deleted, or is unknown to the API.
     fn sync_deleted_pod(&mut self, pod: Option<&'a Pod>) {
         let SyncInput { observed, record, gone, .. } = self.input;
         let grace = match pod {
-            // It was deleted by force during its grace period.
-            Some(pod) if gone && view::is_deleted(pod) => 2.min(view::grace_seconds(pod)),
+            // It was deleted by force, before or during its grace period.
+            Some(pod) if gone && (record.forced || view::is_deleted(pod)) => {
+                FORCED_GRACE_SECONDS.min(view::grace_seconds(pod))
+            }
             Some(pod) => view::grace_seconds(pod),
             None => 30,
         };
         if self.stop_running(pod, grace, StopReason::Deleted) {
             return;
         }
-        if self.is_starting() {
+        if record.is_starting() {
             return;
         }
         if !observed.is_empty() {
@@ -429,30 +413,22 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Stops the running containers, sidecars last, and returns whether any was running.
+    /// Stops the running containers for good, and returns whether any was running.
     fn stop_running(&mut self, pod: Option<&Pod>, grace: i64, reason: StopReason) -> bool {
-        let observed = self.input.observed;
-        let sidecar =
-            |name: &str| pod.and_then(|pod| view::container(pod, name)).is_some_and(|it| view::is_sidecar(&it));
-        let running: Vec<&Container> = observed.containers.iter().filter(|it| it.state.is_running()).collect();
-        let only_sidecars = running.iter().all(|container| sidecar(&container.name));
-        for container in running.iter().filter(|container| only_sidecars || !sidecar(&container.name)) {
-            self.stop(container, grace, reason);
-        }
-        !running.is_empty()
+        self.plan.terminating = true;
+        let stops = termination::stop_all(pod, self.input.observed, grace, reason);
+        let any = !stops.is_empty();
+        stops.into_iter().for_each(|stop| self.stop(stop));
+        any
     }
 
-    fn stop(&mut self, container: &Container, grace_seconds: i64, reason: StopReason) {
-        let record = self.input.record.container(&container.name);
-        let earlier = record.and_then(|it| it.stopping.get(&container.id)).copied();
-        let stopping = earlier.is_some_and(|grace| {
-            let key =
-                Action::Stop { container: String::new(), id: container.id.clone(), grace_seconds: grace, reason }.key();
-            grace <= grace_seconds && self.input.record.in_progress.contains(&key)
-        });
-        if !stopping {
-            let (name, id) = (container.name.clone(), container.id.clone());
-            self.act(Action::Stop { container: name, id, grace_seconds, reason });
+    /// Plans a stop, unless one with the same or a shorter grace period is in progress.
+    fn stop(&mut self, stop: Stop) {
+        let record = self.input.record;
+        let earlier = record.container(&stop.container).and_then(|it| it.stopping.get(&stop.id));
+        let covers = |it: &Stop| it.grace_seconds <= stop.grace_seconds && record.in_progress.contains(&stop_key(it));
+        if !earlier.is_some_and(covers) {
+            self.act(Action::Stop(stop));
         }
     }
 
@@ -476,7 +452,7 @@ impl<'a> Planner<'a> {
         for sandbox in observed.sandboxes.iter().filter(|sandbox| sandbox.id != current) {
             let mut left = observed.containers.iter().filter(|it| it.sandbox_id == sandbox.id && it.state.is_running());
             match left.next() {
-                Some(container) => self.stop(container, 2, StopReason::SandboxGone),
+                Some(container) => self.stop(Stop::of(container, 2, StopReason::SandboxGone)),
                 None => self.act(Action::RemoveSandbox { id: sandbox.id.clone() }),
             }
         }
@@ -496,16 +472,11 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether an instance was stopped to be restarted with other resources.
-fn stopped_for_resize(record: &PodRecord, instance: &Container) -> bool {
-    record.container(&instance.name).and_then(|it| it.stopped_for_resize.as_deref()) == Some(&instance.id)
-}
-
 /// Whether the status in the API says that the container has run.
 fn has_run(status: &ContainerStatus) -> bool {
     status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
 }
 
-fn start_key(container: &str) -> String {
-    format!("start {container}")
+fn stop_key(stop: &Stop) -> String {
+    format!("stop {} {}", stop.id, stop.grace_seconds)
 }

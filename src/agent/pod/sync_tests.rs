@@ -6,15 +6,16 @@ use super::fixtures::*;
 use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord};
 use super::sync::{Action, Plan, SyncInput, sync};
+use super::termination::{Stop, StopReason};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-fn decide(pod: Option<&Pod>, gone: bool, observed: &ObservedPod, record: &PodRecord, second: i64) -> Plan {
+pub(super) fn decide(pod: Option<&Pod>, gone: bool, observed: &ObservedPod, record: &PodRecord, second: i64) -> Plan {
     sync(&SyncInput { pod, gone, observed, record, now: at(second) })
 }
 
 /// The actions as short texts.
-fn short(plan: &Plan) -> Vec<String> {
+pub(super) fn short(plan: &Plan) -> Vec<String> {
     let word = |action: &Action| match action {
         Action::SetUpVolumes => "volumes".to_owned(),
         Action::CreateSandbox { attempt } => format!("sandbox:{attempt}"),
@@ -27,7 +28,10 @@ fn short(plan: &Plan) -> Vec<String> {
             format!("start:{container}:{attempt} joining {id}")
         }
         Action::Resize { id, .. } => format!("resize:{id}"),
-        Action::Stop { id, grace_seconds, .. } => format!("stop:{id}:{grace_seconds}"),
+        Action::Stop(Stop { id, grace_seconds, after, .. }) if after.is_empty() => format!("stop:{id}:{grace_seconds}"),
+        Action::Stop(Stop { id, grace_seconds, after, .. }) => {
+            format!("stop:{id}:{grace_seconds} after {}", after.join(" "))
+        }
         Action::Remove { id, .. } => format!("remove:{id}"),
         Action::CleanUp => "clean".to_owned(),
         Action::Finalize => "finalize".to_owned(),
@@ -165,7 +169,7 @@ fn a_running_container_gets_the_allocated_resources() {
     // It is restarted although it ended successfully.
     let ended = observed(up(), vec![container("a", 0, 0, exited(0, 6))]);
     let mut record = with_images(&[("a", 1)]);
-    record.container_mut("a").stopped_for_resize = Some("a0".into());
+    record.container_mut("a").stopping.insert("a0".into(), Stop::of(&ended.containers[0], 7, StopReason::Resized));
     assert_eq!(short(&decide(Some(&anew), false, &ended, &record, 6)), ["start:a:1@s0"]);
     assert_eq!(short(&decide(Some(&anew), false, &ended, &admitted(), 6)), ["remove-sandbox:s0", "clean"]);
 }
@@ -200,7 +204,7 @@ fn a_deleted_pod_goes_step_by_step() {
     let mut record = admitted();
     let step = |record: &PodRecord, observed: &ObservedPod| short(&decide(Some(&pod), false, observed, record, 60));
     let both = observed(up(), vec![container("a", 0, 0, running(1)), container("side", 0, 0, running(1))]);
-    assert_eq!(step(&record, &both), ["stop:a0:20"]);
+    assert_eq!(step(&record, &both), ["stop:a0:20", "stop:side0:20 after a0"]);
     let side = observed(up(), vec![container("a", 0, 0, exited(143, 61)), container("side", 0, 0, running(1))]);
     assert_eq!(step(&record, &side), ["stop:side0:20"]);
     let ended = observed(up(), vec![container("a", 0, 0, exited(143, 61)), container("side", 0, 0, exited(143, 62))]);
@@ -238,11 +242,11 @@ fn a_forced_deletion_shortens_the_grace_period() {
     pod.metadata.deletion_grace_period_seconds = Some(600);
     let seen = observed(up(), vec![container("a", 0, 0, running(1))]);
     let mut record = admitted();
-    record.container_mut("a").stopping.insert("a0".into(), 600);
+    record.container_mut("a").stopping.insert("a0".into(), Stop::of(&seen.containers[0], 600, StopReason::Deleted));
     record.in_progress.insert("stop a0 600".into());
     assert!(short(&decide(Some(&pod), false, &seen, &record, 60)).is_empty());
     assert_eq!(short(&decide(Some(&pod), true, &seen, &record, 60)), ["stop:a0:2"]);
-    record.container_mut("a").stopping.insert("a0".into(), 2);
+    record.container_mut("a").stopping.insert("a0".into(), Stop::of(&seen.containers[0], 2, StopReason::Deleted));
     record.in_progress.insert("stop a0 2".into());
     assert!(short(&decide(Some(&pod), true, &seen, &record, 60)).is_empty());
 }
@@ -259,7 +263,7 @@ fn unknown_pods_are_stopped_gracefully_and_removed() {
 fn probes_deadlines_failures_and_retries() {
     let seen = observed(up(), vec![container("a", 0, 0, running(1))]);
     let mut unhealthy = admitted();
-    unhealthy.container_mut("a").unhealthy = Some("a0".into());
+    unhealthy.container_mut("a").unhealthy = Some(("a0".into(), StopReason::LivenessProbe));
     assert_eq!(short(&decide(Some(&one()), false, &seen, &unhealthy, 60)), ["stop:a0:30"]);
 
     let late = pod(json!({"activeDeadlineSeconds": 50, "containers": [{"name": "a"}]}));

@@ -41,6 +41,17 @@ pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<Cow<'a, Containe
     })
 }
 
+/// The field of the spec that lists the container of this name.
+pub(crate) fn list_of(pod: &Pod, name: &str) -> &'static str {
+    if init_containers(pod).iter().any(|it| it.name == name) {
+        "initContainers"
+    } else if ephemeral_containers(pod).iter().any(|it| it.name == name) {
+        "ephemeralContainers"
+    } else {
+        "containers"
+    }
+}
+
 /// The image of a container by its name; empty without one.
 pub(crate) fn image(pod: &Pod, name: &str) -> String {
     container(pod, name).and_then(|container| container.image.clone()).unwrap_or_default()

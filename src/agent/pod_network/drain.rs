@@ -6,7 +6,7 @@
 
 use super::check::routers;
 use super::{Mode, PodNetwork, Routed, echo, v4};
-use crate::pod::sync::StopReason;
+use crate::pod::termination::StopReason;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use network::{Endpoint, View};
@@ -262,7 +262,7 @@ mod tests {
             (&deleted, 10, StopReason::Deleted, true),
             (&deleted, 2, StopReason::Deleted, false),
             (&deleted, 0, StopReason::Deleted, false),
-            (&deleted, 10, StopReason::Unhealthy, false),
+            (&deleted, 10, StopReason::LivenessProbe, false),
             (&kept, 30, StopReason::Deleted, false),
         ] {
             assert_eq!(must_drain(pod, grace, reason), expected, "{grace} {reason:?}");

@@ -18,6 +18,6 @@ pub(super) async fn report(
     };
     let uid = service["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
     let object = Involved { kind: "Service", namespace: namespace.to_owned(), name: name.to_owned(), uid };
-    context.events.record(AgentEvent { object, container: None, warning: true, reason, message });
+    context.events.record(AgentEvent { object, field_path: None, warning: true, reason: reason.to_owned(), message });
     true
 }

@@ -226,7 +226,12 @@ impl Dispatcher {
                 self.context.lease_due.notify_one();
                 continue;
             }
-            handle.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.gone, true));
+            // Pods that went while the agent was away, or that the cluster has forgotten, keep their grace period.
+            let forgotten = self.ending.contains_key(&uid);
+            handle.desired.send_if_modified(|desired| {
+                desired.forced = !desired.from_disk && !forgotten;
+                !std::mem::replace(&mut desired.gone, true)
+            });
         }
         for (uid, (_, observed)) in &snapshot.pods {
             if self.handles.contains_key(uid) || pods.contains_key(uid) || unknown.contains_key(uid) {
@@ -234,7 +239,7 @@ impl Dispatcher {
             }
             if let Some(pod_ref) = observed.pod_ref() {
                 tracing::info!(pod = %pod_ref, "stopping a pod that the cluster does not have");
-                self.start_worker(pod_ref.clone(), DesiredPod { pod: None, gone: true, from_disk: false });
+                self.start_worker(pod_ref.clone(), DesiredPod { gone: true, ..DesiredPod::default() });
             }
         }
         self.ending.retain(|uid, _| self.handles.contains_key(uid));
@@ -290,7 +295,7 @@ impl Dispatcher {
             tracing::info!(pod = %pod_ref, "a pod is taken up again from disk");
         }
         self.context.update_pod(&pod);
-        let desired = DesiredPod { pod: Some(pod), gone: false, from_disk };
+        let desired = DesiredPod { pod: Some(pod), from_disk, ..DesiredPod::default() };
         match self.handles.get(&pod_ref.uid) {
             Some(handle) if !handle.desired.is_closed() => {
                 handle.desired.send_replace(desired);

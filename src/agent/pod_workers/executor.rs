@@ -1,27 +1,27 @@
 //! The execution of the actions that `sync` returns, one function for each. The worker gets the outcome.
 
+use super::lifecycle::{self, Stopper};
 use crate::blocking::blocking;
 use crate::config::{env_references, volume_references};
 use crate::context::Context;
 use crate::images;
-use crate::limits::{CONFIG_AGE, HOOK_DEADLINE};
+use crate::limits::CONFIG_AGE;
 use crate::mounts::SubpathMounts;
 use crate::pod::dns::{self, RESOLV_CONF};
 use crate::pod::env::environment;
 use crate::pod::resize;
 use crate::pod::runtime_spec::{self, LaunchContext};
 use crate::pod::service_env::service_environment;
-use crate::pod::sync::{Action, StopReason};
+use crate::pod::sync::Action;
 use crate::pod::view;
-use crate::pod_network;
-use crate::probes::{self, Target, http_get};
 use crate::volumes;
-use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use runtime::{Image, PodRef};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// The addresses of names, on the node and in a pod.
 const HOSTS: &str = "/etc/hosts";
@@ -47,6 +47,12 @@ pub(crate) enum Outcome {
     },
     Started {
         container: String,
+    },
+    /// The container was started, and its postStart hook failed.
+    PostStartFailed {
+        container: String,
+        id: String,
+        message: String,
     },
     /// A resize in place has ended, with its error if it failed.
     Resized {
@@ -79,6 +85,8 @@ pub(crate) struct Executor {
     pub stamp: String,
     /// Ends when the image that the action pulls is not needed any longer.
     pub image_needless: images::Needless,
+    /// Set once the preStop hook of the instance that the action stops has run.
+    pub pre_stop: Arc<OnceCell<()>>,
 }
 
 impl Executor {
@@ -96,8 +104,10 @@ impl Executor {
                 self.with_pod(|pod| self.start(pod, container, attempt, &sandbox_id, target)).await
             }
             Action::Resize { container, id } => self.with_pod(|pod| self.resize(pod, container, id)).await,
-            Action::Stop { container, id, grace_seconds, reason } => {
-                self.stop(&container, &id, grace_seconds, reason).await
+            Action::Stop(stop) => {
+                let Self { context, pod_ref, pod, address, pre_stop, .. } = self;
+                let stopper = Stopper { context, pod_ref, pod: pod.as_ref(), address: *address, pre_stop };
+                completed(stopper.stop(&stop).await)
             }
             Action::Remove { id, .. } => completed(self.context.runtime.remove_container(&id).await),
             Action::CleanUp => {
@@ -226,7 +236,7 @@ impl Executor {
         }
         // An agent that has just started does not know yet that the pod is on its router. Others start meanwhile.
         self.context.network.settled().await;
-        let Ok(_permit) = self.context.starts.acquire().await else { return Outcome::Completed };
+        let Ok(permit) = self.context.starts.acquire().await else { return Outcome::Completed };
         let failed = |reason: &'static str, message: String| {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             Outcome::ContainerFailed { container: name.clone(), reason, message }
@@ -263,14 +273,12 @@ impl Executor {
         // The engine has mounted the volumes.
         drop(subpath_mounts);
         self.record_event(Some(&name), false, "Started", format!("Container started: {name}"));
-        if let Some(hook) = container.lifecycle.as_ref().and_then(|it| it.post_start.as_ref())
-            && let Err(reason) = self.hook(pod, &container, &id, hook).await
-        {
-            self.record_event(Some(&name), true, "FailedPostStartHook", format!("PostStartHook failed: {reason}"));
-            let grace = Duration::from_secs(u64::try_from(view::grace_seconds(pod)).unwrap_or(0));
-            return completed(self.context.runtime.stop_container(&id, grace).await);
+        // A hook may take long, and must not keep other pods from starting.
+        drop(permit);
+        match lifecycle::post_start(&self.context, pod, &container, &id).await {
+            Ok(()) => Outcome::Started { container: name },
+            Err(message) => Outcome::PostStartFailed { container: name, id, message },
         }
-        Outcome::Started { container: name }
     }
 
     async fn container_spec(
@@ -362,68 +370,6 @@ impl Executor {
             self.record_event(Some(&name), true, "ResizeError", format!("Error resizing container {name}: {error}"));
         }
         Outcome::Resized { container: name, error }
-    }
-
-    async fn stop(&self, name: &str, id: &str, grace_seconds: i64, reason: StopReason) -> Outcome {
-        let message = match reason {
-            StopReason::Unhealthy => format!("Container {name} failed a probe, will be restarted"),
-            StopReason::Resized => format!("Container {name} resize requires restart"),
-            _ => format!("Stopping container {name}"),
-        };
-        self.record_event(Some(name), false, "Killing", message);
-        let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-        let container = self.pod.as_ref().and_then(|pod| Some((pod, view::container(pod, name)?)));
-        let hook = container.as_ref().and_then(|(pod, container)| {
-            Some((*pod, &**container, container.lifecycle.as_ref().and_then(|it| it.pre_stop.as_ref())?))
-        });
-        let hooked = async {
-            let wanted = hook.filter(|_| !grace.is_zero() && reason != StopReason::SandboxGone);
-            let Some((pod, container, hook)) = wanted else { return grace };
-            let started = tokio::time::Instant::now();
-            let hook_result = tokio::time::timeout(grace, self.hook(pod, container, id, hook)).await;
-            if let Ok(Err(error)) = hook_result {
-                self.record_event(Some(name), true, "FailedPreStopHook", format!("PreStopHook failed: {error}"));
-            }
-            // At least two seconds are left after the hook, as upstream.
-            grace.saturating_sub(started.elapsed()).max(Duration::from_secs(2))
-        };
-        let drained = async {
-            if self.pod.as_ref().is_some_and(|pod| pod_network::must_drain(pod, grace_seconds, reason)) {
-                self.context.network.drain(&self.context.options.node, &self.pod_ref, self.address).await;
-            }
-        };
-        // The wait for other nodes does not count as part of the grace period.
-        let (grace, ()) = tokio::join!(hooked, drained);
-        completed(self.context.runtime.stop_container(id, grace).await)
-    }
-
-    /// Runs a lifecycle hook.
-    async fn hook(
-        &self,
-        pod: &Arc<Pod>,
-        container: &Container,
-        id: &str,
-        hook: &LifecycleHandler,
-    ) -> Result<(), String> {
-        let target =
-            Target { context: self.context.clone(), pod: pod.clone(), container: container.clone(), id: id.to_owned() };
-        let running = async {
-            if let Some(action) = &hook.exec {
-                probes::exec(&target, action).await
-            } else if let Some(action) = &hook.http_get {
-                // The response does not matter, as upstream (`pkg/kubelet/lifecycle/handlers.go`).
-                http_get(&target, action).await.map(drop)
-            } else if let Some(action) = &hook.sleep {
-                tokio::time::sleep(Duration::from_secs(u64::try_from(action.seconds).unwrap_or(0))).await;
-                Ok(())
-            } else {
-                Ok(())
-            }
-        };
-        let deadline = Duration::from_secs(u64::try_from(view::grace_seconds(pod)).unwrap_or(0)).max(HOOK_DEADLINE);
-        tokio::time::timeout(deadline, running)
-            .await
-            .unwrap_or_else(|_| Err(format!("it did not end within {deadline:?}")))
     }
 
     async fn finalize(&self) -> Outcome {

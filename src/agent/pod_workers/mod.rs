@@ -2,6 +2,7 @@
 
 mod dispatcher;
 mod executor;
+mod lifecycle;
 mod status_writer;
 mod termination_message;
 mod worker;

@@ -8,25 +8,30 @@ use crate::blocking::blocking;
 use crate::config::volume_references;
 use crate::context::Context;
 use crate::limits::{
-    BACKOFF_EVENTS_MAX, CONFIG_AGE, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS, WORKER_QUEUE_MAX,
+    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, CONFIG_AGE, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS,
+    WORKER_QUEUE_MAX,
 };
+use crate::pod::admission::{check_affinity, selects_nodes};
 use crate::pod::backoff::RetryState;
+use crate::pod::failure::Failure;
 use crate::pod::observed::ObservedPod;
 use crate::pod::record::{ImageState, PodRecord};
 use crate::pod::resize;
-use crate::pod::status::{StatusInput, status};
-use crate::pod::sync::{Action, Plan, StopReason, SyncInput, sync};
+use crate::pod::status::{StatusInput, previous_instances, status};
+use crate::pod::sync::{Action, Plan, SyncInput, sync};
+use crate::pod::termination::{StopReason, image_changed};
 use crate::pod::view;
-use crate::probes::{ProbeKind, ProbeResult, Probes, probe_of};
+use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
 use crate::runtime_cache::RuntimeSnapshot;
 use crate::volumes;
 use futures::FutureExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use runtime::PodRef;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OnceCell, mpsc, watch};
 
 /// The prefix of the keys of recorded `BackOff` events. No id of a container begins with it.
 const BACKOFF_EVENT: &str = "backoff ";
@@ -40,6 +45,8 @@ pub(crate) struct DesiredPod {
     pub gone: bool,
     /// Whether the pod was read from disk and has not been in a list since, so that its status is outdated.
     pub from_disk: bool,
+    /// Whether the pod is `gone` because it was deleted by force.
+    pub forced: bool,
 }
 
 /// An action that has ended.
@@ -68,6 +75,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         restored: false,
         volumes_refreshed: tokio::time::Instant::now(),
         handled: Vec::new(),
+        pre_stops: BTreeMap::new(),
     };
     worker.run(finished_actions, results).await;
 }
@@ -84,11 +92,13 @@ struct Worker {
     probe_results: mpsc::Sender<ProbeResult>,
     /// The number of the last requested relist. Older snapshots do not show all that this worker has done.
     needed: u64,
-    /// Whether the record was restored from the pod's status.
+    /// Whether the record was restored from the pod's status in the API.
     restored: bool,
     volumes_refreshed: tokio::time::Instant,
     /// The ids of ended instances whose termination message was read, and the keys of recorded back-off events.
     handled: Vec<String>,
+    /// For each instance that is being stopped, by id: set once its preStop hook has run.
+    pre_stops: BTreeMap<String, Arc<OnceCell<()>>>,
 }
 
 impl Worker {
@@ -126,8 +136,9 @@ impl Worker {
         let mut desired = self.desired.borrow_and_update().clone();
         let now = base::clock::now();
         if let Some(pod) = &desired.pod {
-            self.restore_record(pod);
-            self.admit(pod, observed, now);
+            self.restore_record(pod, observed, desired.from_disk);
+            self.admit(pod, observed, now).await;
+            self.forget_failures_of_old_images(pod);
             self.end_if_evicted(pod);
             self.read_termination_messages(pod, observed).await;
         }
@@ -136,17 +147,19 @@ impl Worker {
             (self.record.address, self.record.ipv6) = (Some(address), ipv6);
         }
         self.remove_old_instances(observed);
+        self.record.forced = desired.forced;
         let pod = desired.pod.as_deref();
         let plan = sync(&SyncInput { pod, gone: desired.gone, observed, record: &self.record, now });
         if let Some(failure) = &plan.failure {
-            self.context.record_event(&self.pod_ref, None, true, "Failed", failure.message.clone());
+            self.context.record_event(&self.pod_ref, None, false, &failure.reason, failure.message.clone());
             self.record.failure = Some(failure.clone());
         }
         if let Some(pod) = &desired.pod {
             if !desired.gone && !desired.from_disk {
                 self.write_status(pod, observed, &plan, now);
             }
-            self.update_probes(pod, observed, desired.gone);
+            let wanted = wanted_probes(pod, observed, &self.record, plan.terminating);
+            self.probes.update(&self.context, pod, &wanted, &self.probe_results);
             self.refresh_volumes(pod);
         }
         // A pod from disk has no up-to-date status, so its final status cannot be written yet.
@@ -158,43 +171,57 @@ impl Worker {
     }
 
     /// Restores the start time and the results of probes from the pod's status, so that no pod becomes unready by a
-    /// restart of the agent.
-    fn restore_record(&mut self, pod: &Pod) {
-        if std::mem::replace(&mut self.restored, true) {
+    /// restart of the agent. The status of a pod from disk is outdated, so this is repeated with the first from the API.
+    fn restore_record(&mut self, pod: &Pod, observed: &ObservedPod, from_disk: bool) {
+        if std::mem::replace(&mut self.restored, !from_disk) {
             return;
         }
-        self.record.start_time = view::start_time(pod);
-        let statuses = pod
-            .status
-            .iter()
-            .flat_map(|it| it.container_statuses.iter().flatten().chain(it.init_container_statuses.iter().flatten()));
-        for status in statuses {
-            let id = status.container_id.as_deref().and_then(|id| id.split_once("://")).map(|(_, id)| id.to_owned());
-            let Some(id) = id else { continue };
-            let record = self.record.container_mut(&status.name);
-            if status.ready {
-                record.ready = Some(id.clone());
+        self.record.start_time = view::start_time(pod).or(self.record.start_time);
+        for instance in observed.containers.iter().filter(|it| it.state.is_running()) {
+            let Some(status) = view::container_status(pod, &instance.name) else { continue };
+            let id = status.container_id.as_deref().and_then(|id| id.split_once("://")).map(|(_, id)| id);
+            if id != Some(&instance.id) {
+                continue;
+            }
+            let record = self.record.container_mut(&instance.name);
+            if !record.probed {
+                record.ready = status.ready.then(|| instance.id.clone());
             }
             if status.started == Some(true) {
-                record.started = Some(id);
+                record.started = Some(instance.id.clone());
+            }
+        }
+    }
+
+    /// Ends the back-offs of pulls and starts of containers that were given another image.
+    fn forget_failures_of_old_images(&mut self, pod: &Pod) {
+        for container in view::init_containers(pod).iter().chain(&view::spec(pod).containers) {
+            let record = self.record.container_mut(&container.name);
+            if record.image_name != container.image {
+                record.image_name.clone_from(&container.image);
+                (record.image, record.start_retry) = (None, None);
             }
         }
     }
 
     /// Admits or rejects a new pod.
-    fn admit(&mut self, pod: &Arc<Pod>, observed: &ObservedPod, now: Timestamp) {
+    async fn admit(&mut self, pod: &Arc<Pod>, observed: &ObservedPod, now: Timestamp) {
         self.context.update_pod(pod);
         if self.record.admitted || self.record.failure.is_some() || view::is_terminal(pod) || view::is_deleted(pod) {
             return;
         }
-        match self.context.admit(pod, !observed.is_empty()) {
+        let is_new = observed.is_empty() && self.record.start_time.is_none();
+        let selected =
+            if is_new && selects_nodes(pod) { Box::pin(check_node(&self.context, pod)).await } else { Ok(()) };
+        match selected.and_then(|()| self.context.admit(pod, !observed.is_empty())) {
             Ok(()) => {
                 self.record.admitted = true;
                 self.record.start_time.get_or_insert(now);
             }
             Err(failure) => {
                 tracing::info!(pod = %self.pod_ref, reason = failure.reason, "a pod was rejected");
-                self.context.record_event(&self.pod_ref, None, true, "FailedAdmission", failure.message.clone());
+                let message = failure.message.trim_start_matches("Pod was rejected: ").to_owned();
+                self.context.record_event(&self.pod_ref, None, true, &failure.reason, message);
                 self.record.start_time.get_or_insert(now);
                 self.record.failure = Some(failure);
             }
@@ -255,46 +282,28 @@ impl Worker {
         if matches!(status["phase"].as_str(), Some("Succeeded" | "Failed")) {
             self.context.release_resources(&self.pod_ref.uid);
         }
-        // Not before the pod was admitted or rejected.
-        if self.record.admitted || self.record.failure.is_some() || !observed.is_empty() {
+        self.context.set_previous_instances(&self.pod_ref.uid, previous_instances(&status));
+        // Not before the pod was admitted or rejected, unless it is deleted before that and needs its final phase.
+        let never_started = view::is_deleted(pod) && !view::is_terminal(pod);
+        if self.record.admitted || self.record.failure.is_some() || !observed.is_empty() || never_started {
             self.status_writer.write(status, pod);
         }
     }
 
-    /// Starts and ends probes, so that those of the running containers run.
-    fn update_probes(&mut self, pod: &Arc<Pod>, observed: &ObservedPod, gone: bool) {
-        let mut wanted: Vec<(String, &Container, ProbeKind)> = Vec::new();
-        let runs = !gone && !view::is_deleted(pod) && self.record.failure.is_none();
-        let sidecars = view::init_containers(pod).iter().filter(|it| view::is_sidecar(it));
-        for container in view::spec(pod).containers.iter().chain(sidecars).filter(|_| runs) {
-            let Some(instance) = observed.latest(&container.name).filter(|it| it.state.is_running()) else { continue };
-            let record = self.record.container(&container.name);
-            let started =
-                container.startup_probe.is_none() || record.and_then(|it| it.started.as_ref()) == Some(&instance.id);
-            let unhealthy = record.and_then(|it| it.unhealthy.as_ref()) == Some(&instance.id);
-            let kinds: &[ProbeKind] =
-                if started { &[ProbeKind::Readiness, ProbeKind::Liveness] } else { &[ProbeKind::Startup] };
-            for kind in kinds.iter().filter(|kind| !unhealthy && probe_of(container, **kind).is_some()) {
-                wanted.push((instance.id.clone(), container, *kind));
-            }
-        }
-        self.probes.update(&self.context, pod, &wanted, &self.probe_results);
-    }
-
     fn record_probe(&mut self, result: ProbeResult) {
         let ProbeResult { container, id, kind, healthy, message } = result;
-        if !message.is_empty() {
-            let text = format!("{} probe failed: {message}", kind.name());
-            self.context.record_event(&self.pod_ref, Some(&container), true, "Unhealthy", text);
+        if let Some(message) = message {
+            self.context.record_event(&self.pod_ref, Some(&container), true, "Unhealthy", message);
         }
         let record = self.record.container_mut(&container);
         match (kind, healthy) {
-            (_, None) => {}
-            (ProbeKind::Readiness, Some(true)) => record.ready = Some(id),
-            (ProbeKind::Readiness, Some(false)) => record.ready = None,
+            (_, None) | (ProbeKind::Liveness, Some(true)) => {}
+            (ProbeKind::Readiness, Some(ready)) => (record.ready, record.probed) = (ready.then_some(id), true),
             (ProbeKind::Startup, Some(true)) => record.started = Some(id),
-            (ProbeKind::Liveness, Some(true)) => {}
-            (ProbeKind::Startup | ProbeKind::Liveness, Some(false)) => record.unhealthy = Some(id),
+            // The status in the API may have shown meanwhile that it passed this probe under an earlier agent.
+            (ProbeKind::Startup, Some(false)) if record.started.as_ref() == Some(&id) => {}
+            (ProbeKind::Startup, Some(false)) => record.unhealthy = Some((id, StopReason::StartupProbe)),
+            (ProbeKind::Liveness, Some(false)) => record.unhealthy = Some((id, StopReason::LivenessProbe)),
         }
     }
 
@@ -303,21 +312,22 @@ impl Worker {
         tracing::debug!(pod = %self.pod_ref, ?action, "starting an action");
         let key = action.key();
         self.record.in_progress.insert(key.clone());
+        let mut pre_stop = Arc::default();
         match &action {
             Action::Start { container, attempt, .. } => {
-                if let Some(finished) =
-                    observed.latest(container).and_then(|it| it.state.exit()).and_then(|it| it.finished)
+                if let Some(last) = observed.latest(container)
+                    && let Some(finished) = last.state.exit().and_then(|it| it.finished)
                 {
                     let backoff = &mut self.record.container_mut(container).crash_backoff;
+                    if pod.and_then(|pod| view::container(pod, container)).is_some_and(|it| image_changed(&it, last)) {
+                        backoff.reset(now);
+                    }
                     backoff.restarted(finished, attempt - 1.min(*attempt), now);
                 }
             }
-            Action::Stop { container, id, grace_seconds, reason } => {
-                let record = self.record.container_mut(container);
-                record.stopping.insert(id.clone(), *grace_seconds);
-                if *reason == StopReason::Resized {
-                    record.stopped_for_resize = Some(id.clone());
-                }
+            Action::Stop(stop) => {
+                self.record.container_mut(&stop.container).stopping.insert(stop.id.clone(), stop.clone());
+                pre_stop = self.pre_stops.entry(stop.id.clone()).or_default().clone();
             }
             _ => {}
         }
@@ -336,6 +346,7 @@ impl Worker {
             ipv6: self.record.ipv6,
             stamp: stamp(now),
             image_needless: needless.shared(),
+            pre_stop,
         };
         let final_status =
             matches!(action, Action::Finalize).then(|| self.status_writer.wait_until_written(FINAL_STATUS_DEADLINE));
@@ -392,6 +403,18 @@ impl Worker {
                 container.image = Some(ImageState::Failed(retry));
             }
             Outcome::Started { container } => record.container_mut(&container).start_retry = None,
+            Outcome::PostStartFailed { container: name, id, message } => {
+                let container = record.container_mut(&name);
+                // A hook fails, too, when its container is stopped under it.
+                if !container.stopping.contains_key(&id) {
+                    let message = format!("PostStartHook failed: {message}");
+                    self.context.record_event(&self.pod_ref, Some(&name), true, "FailedPostStartHook", message.clone());
+                    let previous = container.start_retry.as_ref();
+                    container.start_retry =
+                        Some(RetryState::after(previous, "PostStartHookError", message, now, RETRY_SECONDS));
+                }
+                container.unhealthy = Some((id, StopReason::PostStartHook));
+            }
             Outcome::Resized { container, error } => {
                 let container = record.container_mut(&container);
                 // After a success too: if the runtime still reports other resources, the next resize comes after a
@@ -431,6 +454,7 @@ impl Worker {
             container.stopping.retain(|id, _| exists(id));
             container.termination_messages.retain(|id, _| exists(id));
         }
+        self.pre_stops.retain(|id, _| exists(id));
         self.handled.retain(|key| key.starts_with(BACKOFF_EVENT) || exists(key));
         let events = self.handled.iter().filter(|key| key.starts_with(BACKOFF_EVENT)).count();
         if events > BACKOFF_EVENTS_MAX {
@@ -468,6 +492,13 @@ impl Worker {
             }
         });
     }
+}
+
+/// Checks a pod's node affinity against the Node as it is now: a cached one may lack a label that was just added.
+async fn check_node(context: &Context, pod: &Pod) -> Result<(), Failure> {
+    let call = client::Call::get(format!("/api/v1/nodes/{}", context.options.node)).deadline(AFFINITY_DEADLINE);
+    let node = context.client.json(call).await.ok().and_then(|node| serde_json::from_value::<Node>(node).ok());
+    node.map_or(Ok(()), |node| check_affinity(pod, &node))
 }
 
 /// Waits until a pod is deleted or has ended, or its container is to have another image: a pull may take an hour.

@@ -1,6 +1,6 @@
 //! gRPC probes: gRPC's health checking protocol (`grpc.health.v1`).
 
-use super::target::{Target, USER_AGENT, error_text};
+use super::target::{CheckError, Target, USER_AGENT, error_text};
 use crate::limits::PROBE_BYTES_MAX;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::GRPCAction;
 const SERVING: [u8; 7] = [0, 0, 0, 0, 2, 0x08, 0x01];
 
 /// Checks the health of a service.
-pub(super) async fn check(target: &Target, action: &GRPCAction) -> Result<(), String> {
+pub(super) async fn check(target: &Target, action: &GRPCAction) -> Result<(), CheckError> {
     let port = u16::try_from(action.port).map_err(error_text)?;
     let host = target.address()?;
     let Some(stream) = target.connect(None, port).await? else {
@@ -34,7 +34,7 @@ pub(super) async fn check(target: &Target, action: &GRPCAction) -> Result<(), St
     };
     let outcome = outcome.await;
     driver.abort();
-    outcome
+    outcome.map_err(CheckError::Failed)
 }
 
 /// A `HealthCheckRequest` as gRPC sends it: not compressed, its length in four bytes, then the message, whose field 1

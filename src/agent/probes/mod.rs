@@ -6,17 +6,20 @@ mod grpc;
 mod http_get;
 mod target;
 
-pub(crate) use exec::exec;
-pub(crate) use http_get::http_get;
+pub(crate) use exec::exec_hook;
+pub(crate) use http_get::http_hook;
 pub(crate) use target::Target;
 
 use crate::context::Context;
+use crate::pod::observed::ObservedPod;
+use crate::pod::record::PodRecord;
 use crate::pod::view;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe, TCPSocketAction};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use target::port_number;
+use target::{CheckError, USER_AGENT, port_number};
 use tokio::sync::mpsc;
 
 /// The three kinds of probes.
@@ -45,10 +48,48 @@ pub(crate) struct ProbeResult {
     /// The id of the container's instance.
     pub id: String,
     pub kind: ProbeKind,
-    /// `None` after a failure below the threshold.
+    /// `None` after a failure below the threshold, and when the probe could not be run.
     pub healthy: Option<bool>,
-    /// The error; empty after a success.
-    pub message: String,
+    /// The message of the `Unhealthy` event; `None` after a success.
+    pub message: Option<String>,
+}
+
+/// A probe that is to run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WantedProbe<'a> {
+    pub container: &'a Container,
+    pub instance: &'a runtime::Container,
+    pub kind: ProbeKind,
+}
+
+/// The probes that are to run: the startup probe until it succeeds, then the others. A container that is being stopped
+/// keeps only its readiness probe, by which it says whether it still serves.
+pub(crate) fn wanted_probes<'a>(
+    pod: &'a Pod,
+    observed: &'a ObservedPod,
+    record: &PodRecord,
+    terminating: bool,
+) -> Vec<WantedProbe<'a>> {
+    let mut wanted = Vec::new();
+    let sidecars = view::init_containers(pod).iter().filter(|it| view::is_sidecar(it));
+    for container in view::spec(pod).containers.iter().chain(sidecars) {
+        let Some(instance) = observed.latest(&container.name) else { continue };
+        if !instance.state.is_running() || record.awaits_post_start(container, instance) {
+            continue;
+        }
+        let started = container.startup_probe.is_none()
+            || record.container(&container.name).and_then(|it| it.started.as_ref()) == Some(&instance.id);
+        let stopping = terminating || record.unhealthy(instance).or(record.stop_reason(instance)).is_some();
+        let kinds: &[ProbeKind] = match (started, stopping) {
+            (true, false) => &[ProbeKind::Readiness, ProbeKind::Liveness],
+            (true, true) => &[ProbeKind::Readiness],
+            (false, false) => &[ProbeKind::Startup],
+            (false, true) => &[],
+        };
+        let defined = kinds.iter().filter(|kind| probe_of(container, **kind).is_some());
+        wanted.extend(defined.map(|kind| WantedProbe { container, instance, kind: *kind }));
+    }
+    wanted
 }
 
 /// The running probes of one pod, which end when this is dropped.
@@ -58,28 +99,28 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// Starts and ends probes until exactly the wanted ones run. Each is given by the id of the instance, the container
-    /// and the kind.
+    /// Starts and ends probes until exactly the wanted ones run.
     pub fn update(
         &mut self,
         context: &Arc<Context>,
         pod: &Arc<Pod>,
-        wanted: &[(String, &Container, ProbeKind)],
+        wanted: &[WantedProbe<'_>],
         results: &mpsc::Sender<ProbeResult>,
     ) {
         self.running.retain(|(id, kind), task| {
-            let stays = wanted.iter().any(|(wanted, _, of)| wanted == id && of == kind);
+            let stays = wanted.iter().any(|it| it.instance.id == *id && it.kind == *kind);
             if !stays {
                 task.abort();
             }
             stays
         });
-        for (id, container, kind) in wanted {
-            let key = (id.clone(), *kind);
-            let Some(probe) = probe_of(container, *kind).filter(|_| !self.running.contains_key(&key)) else { continue };
-            let target =
-                Target { context: context.clone(), pod: pod.clone(), container: (*container).clone(), id: id.clone() };
-            let task = run(target, *kind, probe.clone(), results.clone());
+        for &WantedProbe { container, instance, kind } in wanted {
+            let key = (instance.id.clone(), kind);
+            let Some(probe) = probe_of(container, kind).filter(|_| !self.running.contains_key(&key)) else { continue };
+            let (context, pod, id) = (context.clone(), pod.clone(), instance.id.clone());
+            let target = Target { context, pod, container: container.clone(), id };
+            let delay = initial_delay(probe, &instance.state, base::clock::now());
+            let task = run(target, kind, probe.clone(), delay, results.clone());
             self.running.insert(key, tokio::spawn(task));
         }
     }
@@ -94,7 +135,7 @@ impl Drop for Probes {
 }
 
 /// The container's probe of this kind.
-pub(crate) fn probe_of(container: &Container, kind: ProbeKind) -> Option<&Probe> {
+fn probe_of(container: &Container, kind: ProbeKind) -> Option<&Probe> {
     match kind {
         ProbeKind::Startup => container.startup_probe.as_ref(),
         ProbeKind::Readiness => container.readiness_probe.as_ref(),
@@ -102,11 +143,22 @@ pub(crate) fn probe_of(container: &Container, kind: ProbeKind) -> Option<&Probe>
     }
 }
 
-async fn run(target: Target, kind: ProbeKind, probe: Probe, results: mpsc::Sender<ProbeResult>) {
-    let seconds = |value: Option<i32>, default: u64| {
-        Duration::from_secs(value.and_then(|value| u64::try_from(value).ok()).unwrap_or(default))
+fn seconds(value: Option<i32>, default: u64) -> Duration {
+    Duration::from_secs(value.and_then(|value| u64::try_from(value).ok()).unwrap_or(default))
+}
+
+/// What is left of a probe's initial delay, which counts from the start of the container: not from the success of its
+/// startup probe, nor from the start of the agent.
+fn initial_delay(probe: &Probe, state: &runtime::State, now: Timestamp) -> Duration {
+    let age = match state {
+        runtime::State::Running { started: Some(started) } => Duration::try_from(now.duration_since(*started)).ok(),
+        _ => None,
     };
-    tokio::time::sleep(seconds(probe.initial_delay_seconds, 0)).await;
+    seconds(probe.initial_delay_seconds, 0).saturating_sub(age.unwrap_or_default())
+}
+
+async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, results: mpsc::Sender<ProbeResult>) {
+    tokio::time::sleep(delay).await;
     let period = seconds(probe.period_seconds.filter(|it| *it > 0), 10);
     let timeout = seconds(probe.timeout_seconds.filter(|it| *it > 0), 1);
     let mut counter = Counter::new(&probe);
@@ -114,14 +166,16 @@ async fn run(target: Target, kind: ProbeKind, probe: Probe, results: mpsc::Sende
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let outcome = match tokio::time::timeout(timeout, check(&target, kind, &probe)).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(format!("it did not answer within {timeout:?}")),
+        let name = kind.name();
+        let (healthy, message) = match check(&target, kind, &probe, timeout).await {
+            Ok(()) => (counter.count(true), None),
+            Err(CheckError::Failed(reason)) => (counter.count(false), Some(format!("{name} probe failed: {reason}"))),
+            Err(CheckError::Unknown(reason)) => {
+                (None, Some(format!("{name} probe errored and resulted in unknown state: {reason}")))
+            }
         };
-        let healthy = counter.count(outcome.is_ok());
         let (container, id) = (target.container.name.clone(), target.id.clone());
-        let message = outcome.err().unwrap_or_default();
-        let news = healthy.is_some() || !message.is_empty();
+        let news = healthy.is_some() || message.is_some();
         if news && results.send(ProbeResult { container, id, kind, healthy, message }).await.is_err() {
             return;
         }
@@ -159,11 +213,17 @@ impl Counter {
     }
 }
 
-async fn check(target: &Target, kind: ProbeKind, probe: &Probe) -> Result<(), String> {
+async fn check(target: &Target, kind: ProbeKind, probe: &Probe, timeout: Duration) -> Result<(), CheckError> {
     if let Some(action) = &probe.exec {
-        exec(target, action).await
-    } else if let Some(action) = &probe.http_get {
-        let response = http_get(target, action).await?;
+        return exec::exec_probe(target, action, timeout).await;
+    }
+    let answer = tokio::time::timeout(timeout, check_port(target, kind, probe)).await;
+    answer.unwrap_or_else(|_| Err(CheckError::Failed(format!("it did not answer within {timeout:?}"))))
+}
+
+async fn check_port(target: &Target, kind: ProbeKind, probe: &Probe) -> Result<(), CheckError> {
+    if let Some(action) = &probe.http_get {
+        let response = http_get::http_get(target, action, USER_AGENT).await?;
         match response.status {
             200..300 => Ok(()),
             // A redirect to another host, or without a target: a success with a warning, as upstream.
@@ -177,7 +237,7 @@ async fn check(target: &Target, kind: ProbeKind, probe: &Probe) -> Result<(), St
                 target.context.record_event(&pod, Some(&target.container.name), true, "ProbeWarning", message);
                 Ok(())
             }
-            status => Err(format!("HTTP probe failed with statuscode: {status}")),
+            status => Err(CheckError::Failed(format!("HTTP probe failed with statuscode: {status}"))),
         }
     } else if let Some(action) = &probe.tcp_socket {
         tcp(target, action).await
@@ -188,7 +248,7 @@ async fn check(target: &Target, kind: ProbeKind, probe: &Probe) -> Result<(), St
     }
 }
 
-async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), String> {
+async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), CheckError> {
     let port = port_number(&target.container, &action.port)?;
     target.connect(action.host.as_deref(), port).await.map(drop)
 }
@@ -196,6 +256,38 @@ async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pod::fixtures::{admitted, at, container, observed, pod, running};
+    use crate::pod::termination::StopReason;
+    use serde_json::json;
+
+    #[test]
+    fn the_initial_delay_counts_from_the_start_of_the_container() {
+        let probe = Probe { initial_delay_seconds: Some(30), ..Probe::default() };
+        let left = [-5, 0, 20, 100].map(|now| initial_delay(&probe, &running(0), at(now)).as_secs());
+        assert_eq!(left, [30, 30, 10, 0]);
+    }
+
+    #[test]
+    fn probes_wait_for_post_start_and_only_readiness_goes_on_during_a_stop() {
+        let probe = json!({"exec": {"command": ["true"]}});
+        let pod = pod(json!({"containers": [{"name": "a", "lifecycle": {"postStart": probe},
+            "startupProbe": probe, "readinessProbe": probe, "livenessProbe": probe}]}));
+        let seen = observed(vec![], vec![container("a", 0, 0, running(1))]);
+        let kinds = |record: &PodRecord, terminating| -> Vec<&str> {
+            wanted_probes(&pod, &seen, record, terminating).iter().map(|it| it.kind.name()).collect()
+        };
+        let mut record = admitted();
+        record.in_progress.insert("start a".into());
+        assert!(kinds(&record, false).is_empty());
+        record.in_progress.clear();
+        assert_eq!(kinds(&record, false), ["Startup"]);
+        assert!(kinds(&record, true).is_empty());
+        record.container_mut("a").started = Some("a0".into());
+        assert_eq!(kinds(&record, false), ["Readiness", "Liveness"]);
+        assert_eq!(kinds(&record, true), ["Readiness"]);
+        record.container_mut("a").unhealthy = Some(("a0".into(), StopReason::LivenessProbe));
+        assert_eq!(kinds(&record, false), ["Readiness"]);
+    }
 
     #[test]
     fn thresholds_count_results_in_a_row() {

@@ -10,6 +10,32 @@ use tokio::net::TcpStream;
 /// The `User-Agent` header of probes.
 pub(super) const USER_AGENT: &str = "kube-probe/1.37";
 
+/// Why a probe or a hook did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum CheckError {
+    /// The container gave a wrong answer, or none.
+    #[error("{0}")]
+    Failed(String),
+    /// The container could not be asked, as when the engine is busy. That does not count as a failure of a probe.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl From<String> for CheckError {
+    fn from(message: String) -> Self {
+        Self::Failed(message)
+    }
+}
+
+impl From<runtime::Error> for CheckError {
+    fn from(error: runtime::Error) -> Self {
+        match error {
+            runtime::Error::PortClosed { .. } => Self::Failed(error.to_string()),
+            _ => Self::Unknown(error.to_string()),
+        }
+    }
+}
+
 /// The container that a probe or a lifecycle hook is about.
 pub(crate) struct Target {
     pub context: Arc<Context>,
@@ -22,34 +48,36 @@ pub(crate) struct Target {
 impl Target {
     /// Connects to `host` where the probe names one, otherwise through the runtime to the pod. `None` when a simulated
     /// program has answered already.
-    pub(super) async fn connect(&self, host: Option<&str>, port: u16) -> Result<Option<Connection>, String> {
+    pub(super) async fn connect(&self, host: Option<&str>, port: u16) -> Result<Option<Connection>, CheckError> {
         if let Some(host) = host.filter(|host| !host.is_empty()) {
             let stream =
                 TcpStream::connect((host, port)).await.map_err(|error| format!("dial tcp {host}:{port}: {error}"))?;
             return Ok(Some(Box::pin(stream)));
         }
         let sandbox = self.sandbox()?;
-        match self.context.runtime.probe(&sandbox, self.context.options.address, port).await.map_err(error_text)? {
+        match self.context.runtime.probe(&sandbox, self.context.options.address, port).await? {
             ProbeOutcome::Open(stream) => Ok(Some(stream)),
             ProbeOutcome::Healthy => Ok(None),
         }
     }
 
     /// The address at which [`Self::connect`] reaches the pod, for the host of a request.
-    pub(super) fn address(&self) -> Result<String, String> {
+    pub(super) fn address(&self) -> Result<String, CheckError> {
         let sandbox = self.sandbox()?;
         let address = if sandbox.host_network { Some(self.context.options.address) } else { sandbox.address };
-        address.map(|address| address.to_string()).ok_or_else(|| "the pod has no address".to_owned())
+        address
+            .map(|address| address.to_string())
+            .ok_or_else(|| CheckError::Unknown("the pod has no address".to_owned()))
     }
 
-    fn sandbox(&self) -> Result<Sandbox, String> {
+    fn sandbox(&self) -> Result<Sandbox, CheckError> {
         let uid = self.pod.metadata.uid.as_deref().unwrap_or_default();
-        self.context.sandbox(uid).ok_or_else(|| "the pod is not running".to_owned())
+        self.context.sandbox(uid).ok_or_else(|| CheckError::Unknown("the pod is not running".to_owned()))
     }
 }
 
 /// The number of a port that is given by number or by name.
-pub(super) fn port_number(container: &Container, port: &IntOrString) -> Result<u16, String> {
+pub(super) fn port_number(container: &Container, port: &IntOrString) -> Result<u16, CheckError> {
     let number = match port {
         IntOrString::Int(number) => Some(*number),
         IntOrString::String(name) => {
@@ -60,7 +88,7 @@ pub(super) fn port_number(container: &Container, port: &IntOrString) -> Result<u
     number
         .and_then(|number| u16::try_from(number).ok())
         .filter(|number| *number > 0)
-        .ok_or_else(|| "the port is not known".to_owned())
+        .ok_or_else(|| CheckError::Unknown(format!("container {} has no port with that name", container.name)))
 }
 
 /// For `map_err`.

@@ -6,6 +6,7 @@ mod docker;
 mod drivers;
 mod fake_cluster;
 mod health;
+mod lifecycle;
 mod masters;
 mod nfs;
 mod probes;

@@ -43,11 +43,13 @@ async fn open(context: &Context, path: &ContainerPath, query: &str) -> Result<ru
     let options = log_options(&query, base::clock::now()).map_err(Status::bad_request)?;
     let (pod, instances) = find_container(context, path)?;
     let instance = if is_set(&query, &["previous"]) {
-        instances.get(1).ok_or_else(|| {
+        // The run that the status shows as `lastState`: during a back-off that is the newest one.
+        let id = context.previous_instance(pod.metadata.uid.as_deref().unwrap_or_default(), container);
+        instances.iter().find(|it| Some(&it.id) == id.as_ref()).or(instances.get(1)).ok_or_else(|| {
             Status::bad_request(format!("previous terminated container \"{container}\" in pod \"{name}\" not found"))
         })?
     } else {
-        instances.first().filter(|it| !matches!(it.state, runtime::State::Created)).ok_or_else(|| {
+        instances.iter().find(|it| !matches!(it.state, runtime::State::Created)).ok_or_else(|| {
             let status =
                 view::container_status(&pod, container).and_then(|status| status.state.as_ref()?.waiting.as_ref());
             let reason = status.and_then(|waiting| waiting.reason.as_deref()).unwrap_or("ContainerCreating");

@@ -246,7 +246,7 @@ pub(super) fn record(
         name: text(claim.name),
         uid: text(claim.uid),
     };
-    context.events.record(AgentEvent { object, container: None, warning, reason, message });
+    context.events.record(AgentEvent { object, field_path: None, warning, reason: reason.to_owned(), message });
 }
 
 /// Sends a round to another node, and waits until it has the data on its disk.

@@ -1,0 +1,113 @@
+//! The rules for stopping containers: why, with which grace period, in which order, and whether they are restarted.
+//! Pure.
+
+use super::observed::ObservedPod;
+use super::view::{self, RestartPolicy};
+use k8s_openapi::api::core::v1::{Container as Wanted, Pod};
+use runtime::Container;
+
+/// Why a container is stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopReason {
+    /// Its pod is being deleted, or is unknown to the API.
+    Deleted,
+    /// Its pod has succeeded or failed.
+    Ended,
+    /// It failed its liveness probe.
+    LivenessProbe,
+    /// It failed its startup probe.
+    StartupProbe,
+    /// Its postStart hook failed.
+    PostStartHook,
+    /// Its sandbox does not run any longer.
+    SandboxGone,
+    /// Its resize policy requires a restart.
+    Resized,
+    /// Its pod names another image for it.
+    ImageChanged,
+}
+
+/// The stop of one instance of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stop {
+    pub container: String,
+    pub id: String,
+    /// The time for its preStop hook, the wait for `after`, and its own exit together.
+    pub grace_seconds: i64,
+    pub reason: StopReason,
+    /// The ids of the instances that exit before this one gets its signal.
+    pub after: Vec<String>,
+}
+
+impl Stop {
+    /// A stop that waits for no other.
+    pub fn of(instance: &Container, grace_seconds: i64, reason: StopReason) -> Self {
+        Self { container: instance.name.clone(), id: instance.id.clone(), grace_seconds, reason, after: Vec::new() }
+    }
+
+    /// The message of the `Killing` event, as upstream.
+    pub fn message(&self, pod: Option<&Pod>) -> String {
+        let name = &self.container;
+        let cause = match self.reason {
+            StopReason::LivenessProbe => "failed liveness probe",
+            StopReason::StartupProbe => "failed startup probe",
+            StopReason::ImageChanged => "definition changed",
+            StopReason::Resized => return format!("Container {name} resize requires restart"),
+            StopReason::PostStartHook => return "FailedPostStartHook".to_owned(),
+            StopReason::Deleted | StopReason::Ended | StopReason::SandboxGone => {
+                return format!("Stopping container {name}");
+            }
+        };
+        if pod.is_some_and(|pod| view::init_containers(pod).iter().any(|it| it.name == *name)) {
+            return format!("Init container {name} {cause}");
+        }
+        let restarted = pod.is_some_and(|pod| restarts(RestartPolicy::of(pod), 0, Some(self.reason)));
+        format!("Container {name} {cause}{}", if restarted { ", will be restarted" } else { "" })
+    }
+}
+
+/// The stops of all running containers of a pod, which begin together. A sidecar gets its signal after the regular
+/// containers and the sidecars that were started after it have exited.
+pub(crate) fn stop_all(pod: Option<&Pod>, observed: &ObservedPod, grace_seconds: i64, reason: StopReason) -> Vec<Stop> {
+    let running = || observed.containers.iter().filter(|it| it.state.is_running());
+    let stop = |instance: &Container| {
+        let first = pod.map(|pod| exit_before(pod, &instance.name)).unwrap_or_default();
+        let after = running().filter(|it| first.contains(&it.name.as_str())).map(|it| it.id.clone()).collect();
+        Stop { after, ..Stop::of(instance, grace_seconds, reason) }
+    };
+    running().map(stop).collect()
+}
+
+/// The names of the containers that may depend on this one; none unless it is a sidecar.
+fn exit_before<'a>(pod: &'a Pod, name: &str) -> Vec<&'a str> {
+    let mut sidecars = view::init_containers(pod).iter().filter(|it| view::is_sidecar(it));
+    if !sidecars.any(|it| it.name == name) {
+        return Vec::new();
+    }
+    sidecars.chain(&view::spec(pod).containers).map(|it| it.name.as_str()).collect()
+}
+
+/// The grace period of a container that is stopped while its pod goes on: that of the probe that failed, if it has one.
+pub(crate) fn grace_seconds(pod: &Pod, container: &Wanted, reason: StopReason) -> i64 {
+    let probe = match reason {
+        StopReason::LivenessProbe => container.liveness_probe.as_ref(),
+        StopReason::StartupProbe => container.startup_probe.as_ref(),
+        _ => None,
+    };
+    probe.and_then(|probe| probe.termination_grace_period_seconds).unwrap_or_else(|| view::grace_seconds(pod))
+}
+
+/// Whether a container that exited with `code` is restarted; `stopped` says why the agent stopped it, if it did.
+pub(crate) fn restarts(policy: RestartPolicy, code: i32, stopped: Option<StopReason>) -> bool {
+    match stopped {
+        Some(StopReason::Resized | StopReason::ImageChanged) => true,
+        // A failed probe is a failure even if the program handles its signal and exits with 0.
+        Some(StopReason::LivenessProbe | StopReason::StartupProbe) => policy != RestartPolicy::Never,
+        _ => policy.restarts(code),
+    }
+}
+
+/// Whether the pod names another image than the one that the instance was created from.
+pub(crate) fn image_changed(container: &Wanted, instance: &Container) -> bool {
+    !instance.image.is_empty() && container.image.as_ref().is_some_and(|image| *image != instance.image)
+}
