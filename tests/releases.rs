@@ -1,8 +1,11 @@
 //! Compatibility with earlier releases: their data folders open with all objects, and their masters and agents work
 //! beside today's.
 //!
-//! `tests/released` holds, for each, the folder of a stopped local cluster and a list of the objects in it. The
+//! `tests/released` holds, for each, the folder of a stopped local cluster, a list of the objects in it, the flags of
+//! its commands, and a backup with its keys if it could make one. The
 //! programs are too large for that: `BARQUE_RELEASED` names a folder that has them as `RELEASE/barque.xz`.
+
+mod deployed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,6 +16,7 @@ use chaos::figures::longest;
 use chaos::{Cluster, Master, Probe, Shape};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use testkit::until;
 
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,19 +46,29 @@ fn chain(cluster: &Cluster) -> String {
     agreed[0]["chain"].as_str().expect("a chain").to_owned()
 }
 
-#[test]
-fn the_folder_of_release_8ca99da_opens_whole() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/8ca99da.tar.xz");
+/// A file in `tests/released`.
+fn released(release: &str, extension: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.{extension}"))
+}
+
+/// Starts the cluster in the folder that a release has left.
+fn open_folder(release: &str) -> Cluster {
+    let archive = released(release, "tar.xz");
     let unpack = |dir: &Path| {
         // Certificates of agents end some day, so these join anew; the other test opens their folders.
         let members = ["--strip-components=1", "--exclude=c/node-*"];
         run(Command::new("tar").arg("-xJf").arg(archive).args(members).arg("-C").arg(dir));
         Ok(())
     };
-    let cluster = Cluster::start_in(Path::new(BARQUE), SHAPE, unpack).expect("it starts");
+    Cluster::start_in(Path::new(BARQUE), SHAPE, unpack).expect("it starts")
+}
 
+/// Asserts that a cluster has the objects of a release, and that its Secret can be decrypted.
+fn assert_has_objects(release: &str, kubeconfig: &Path) {
+    let kubectl = |line: &str| until(line, || deployed::kubectl(kubeconfig, line));
+    let objects = std::fs::read_to_string(released(release, "txt")).expect("a list");
     let mut wanted: BTreeMap<&str, BTreeSet<(&str, &str, &str)>> = BTreeMap::new();
-    for line in include_str!("released/8ca99da.txt").lines() {
+    for line in objects.lines() {
         let [resource, namespace, name, uid] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         if !PASSING.contains(&resource) && !name.starts_with("join-token-") {
             wanted.entry(resource).or_default().insert((namespace, name, uid));
@@ -62,30 +76,65 @@ fn the_folder_of_release_8ca99da_opens_whole() {
     }
     assert!(wanted.len() > 20);
     for (resource, wanted) in wanted {
-        let list = cluster.kubectl(&["get", resource, "--all-namespaces", "-o", "json"]).expect(resource);
-        let list: Value = serde_json::from_str(&list).expect("JSON");
-        let text = |object: &Value, key: &str| object["metadata"][key].as_str().unwrap_or("-").to_owned();
-        let found: BTreeSet<_> = list["items"]
-            .as_array()
-            .expect("items")
-            .iter()
-            .map(|object| (text(object, "namespace"), text(object, "name"), text(object, "uid")))
-            .collect();
-        for (namespace, name, uid) in wanted {
-            let one = (namespace.to_owned(), name.to_owned(), uid.to_owned());
-            assert!(found.contains(&one), "{resource}: {one:?} is not among {found:?}");
+        let list: Value = serde_json::from_str(&kubectl(&format!("get {resource} -A -o json"))).expect("JSON");
+        let items = list["items"].as_array().expect("items").iter();
+        let identity = |object| ["namespace", "name", "uid"].map(|key| metadata(object, key));
+        let found: BTreeSet<[&str; 3]> = items.map(identity).collect();
+        for one in wanted {
+            assert!(found.contains(&<[&str; 3]>::from(one)), "{resource}: {one:?} is not among {found:?}");
         }
     }
-    let password = cluster.kubectl(&[
-        "get",
-        "secret",
-        "login",
-        "-n",
-        "shop",
-        "-o",
-        "go-template={{.data.password | base64decode}}",
-    ]);
-    assert_eq!(password.expect("the Secret opens"), "pä$$ wörd");
+    assert_eq!(kubectl("get secret login -n shop -o go-template={{.data.password|base64decode}}"), "pä$$ wörd");
+}
+
+fn metadata<'a>(object: &'a Value, key: &str) -> &'a str {
+    object["metadata"][key].as_str().unwrap_or("-")
+}
+
+#[test]
+fn commands_and_flags_of_earlier_releases_exist() {
+    for release in ["8ca99da", "ea3a773"] {
+        for line in std::fs::read_to_string(released(release, "commands")).expect("a list").lines() {
+            let (command, flags) = line.split_once(':').expect(line);
+            let help = deployed::barque(&command.split(' ').skip(1).chain(["-h"]).collect::<Vec<_>>());
+            // Flags stand before their descriptions, which may name other flags.
+            let listed = help.lines().map(str::trim).filter(|line| line.starts_with('-'));
+            let known: Vec<&str> = listed.flat_map(|line| line.split([' ', ',']).take(3)).collect();
+            for flag in flags.split_whitespace() {
+                assert!(known.contains(&flag), "{command} {flag} of release {release} is gone");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_folder_of_release_ea3a773_opens_whole() {
+    let cluster = open_folder("ea3a773");
+    assert_has_objects("ea3a773", &cluster.kubeconfig());
+    cluster.kubectl(&["rollout", "status", "deployment", "--namespace=shop", "--timeout=60s"]).expect("its pods run");
+    chain(&cluster);
+}
+
+#[test]
+fn the_backup_of_release_ea3a773_is_restored() {
+    testkit::require!(testkit::precondition::is_root(), "root");
+    let folder = tempfile::tempdir().expect("a folder");
+    let place = deployed::Place::make(folder.path(), "m", "127.0.0.1", None);
+    let [backup, keys] = ["backup", "keys"].map(|extension| released("ea3a773", extension));
+    run(Command::new(BARQUE).args(["backup", "verify"]).arg(&backup).arg("--keys").arg(&keys));
+    // Without a network: a restore probes the addresses in the backup, and other tests may listen there.
+    let restore = ["--net", BARQUE, "master", "restore", "--config", place.arguments()[2]];
+    run(Command::new("unshare").args(restore).arg("--backup").arg(&backup).arg("--keys").arg(&keys));
+    let _master = place.start_ready();
+    let kubeconfig = folder.path().join("kubeconfig");
+    place.kubeconfig(&kubeconfig, &[&place.api]);
+    assert_has_objects("ea3a773", &kubeconfig);
+}
+
+#[test]
+fn the_folder_of_release_8ca99da_opens_whole() {
+    let cluster = open_folder("8ca99da");
+    assert_has_objects("8ca99da", &cluster.kubeconfig());
     cluster
         .kubectl(&["rollout", "status", "deployment", "--namespace", "shop", "--timeout=60s"])
         .expect("its pods run");
@@ -252,6 +301,54 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
         });
         one_runs.expect("its Deployment has one replica");
     }
+}
+
+fn master_pid(cluster: &Cluster, name: &str) -> i32 {
+    until(name, || cluster.masters().ok()?.into_iter().find(|master| master.name == name && master.pid != 0)).pid
+}
+
+#[test]
+fn masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program("ea3a773", folder.path()), "BARQUE_RELEASED");
+    let new = Path::new(BARQUE);
+    let cluster = Cluster::for_failover(&old, Shape { nodes: 2, ..SHAPE }).expect("a cluster of that release");
+    let load = Load::start(&cluster);
+    // A master is replaced by one with an empty folder, which runs the cluster's program.
+    let rejoin = |cluster: &Cluster, name: &str| {
+        let pid = master_pid(cluster, name);
+        cluster.signal(pid, Signal::SIGTERM).expect("a signal");
+        cluster.ended(pid).expect("its end");
+        std::fs::remove_dir_all(cluster.dir().join(name)).expect("its folder");
+        cluster.up().expect("it joins");
+        until("three masters again", || cluster.masters().is_ok_and(|masters| masters.len() == 3));
+        cluster.tolerates(1).expect("it votes");
+    };
+
+    // A new master joins two old ones, and one agent is new.
+    let cluster = cluster.with_program(new);
+    rejoin(&cluster, "master-3");
+    replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
+    write(&cluster, "one");
+    chain(&cluster);
+
+    // All masters are new, and then an old one joins them.
+    for name in ["master-1", "master-2"] {
+        replace(&cluster, master_pid(&cluster, name));
+    }
+    let cluster = cluster.with_program(&old);
+    rejoin(&cluster, "master-2");
+    write(&cluster, "two");
+    chain(&cluster);
+
+    // The way back, on what the new ones have written.
+    for name in ["master-1", "master-3"] {
+        replace(&cluster, master_pid(&cluster, name));
+    }
+    replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
+    write(&cluster, "back");
+    load.end(&cluster);
+    chain(&cluster);
 }
 
 /// The same program as a later release, which knows one more level and a command of it.
