@@ -2,7 +2,8 @@
 //!
 //! openraft 0.9 lets a leader that has lost its quorum go on leading, so its role alone is not enough. A tenure begins
 //! when the entry [`Command::Lead`] of this process is applied here, and ends when openraft's vote or role changes, or
-//! when the lease of the quorum, measured here, has expired. A later tenure has a new fencing token.
+//! when the lease of the quorum, measured here, has expired. A later tenure has a new fencing token. The only voter is its
+//! own quorum and needs no lease, however slow it is.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -77,6 +78,11 @@ impl QuorumLease {
         }
     }
 
+    /// Grants the whole lease from now on, also after a freeze.
+    fn restart(&mut self, now: Instant) {
+        (self.deadline, self.checked) = (Some(now + self.duration), now);
+    }
+
     fn is_valid(&self, now: Instant) -> bool {
         self.deadline.is_some_and(|deadline| deadline > now)
     }
@@ -112,13 +118,13 @@ async fn follow(inner: &Inner) -> Option<Vote> {
     let mut lease = QuorumLease::new(inner.timers.grace(), inner.timers.election_max, Instant::now());
     let mut without_quorum: Option<(Vote, Instant)> = None;
     loop {
-        let (leader, led) = {
+        let (leader, led, alone) = {
             let seen = metrics.borrow_and_update();
             lease.renew(seen.millis_since_quorum_ack, Instant::now());
-            (seen.current_leader, leads(&seen))
+            (seen.current_leader, leads(&seen), is_only_voter(&seen))
         };
         match led {
-            Some(vote) if lease.is_valid(Instant::now()) => return Some(vote),
+            Some(vote) if alone || lease.is_valid(Instant::now()) => return Some(vote),
             // Without a quorum, though openraft has not noticed.
             Some(vote) => {
                 inner.set_leadership(Leadership::Follower { leader: None });
@@ -159,6 +165,11 @@ fn leads(metrics: &Metrics) -> Option<Vote> {
     (metrics.state == ServerState::Leader && metrics.running_state.is_ok()).then_some(metrics.vote)
 }
 
+/// Whether no other master votes, so that none can take over.
+fn is_only_voter(metrics: &Metrics) -> bool {
+    metrics.membership_config.membership().voter_ids().eq([metrics.id])
+}
+
 /// Commits the first entry of a tenure and returns its fencing token.
 async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
     let command = Command::lead(inner.replica.current().level(), inner.id, inner.incarnation);
@@ -185,6 +196,9 @@ async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
             _ = over => None,
         }
     };
+    if is_only_voter(&inner.raft.metrics().borrow()) {
+        return begun.await;
+    }
     let begun = timeout(BEGIN_DEADLINE, begun).await;
     if begun.is_err() {
         step_down(inner, vote, "the first entry of its tenure was not committed in time").await;
@@ -241,7 +255,11 @@ async fn watch_tenure(inner: &Inner, vote: Vote) -> &'static str {
             if leads(&seen) != Some(vote) {
                 return "openraft no longer leads in this term";
             }
-            lease.renew(seen.millis_since_quorum_ack, now);
+            if is_only_voter(&seen) {
+                lease.restart(now);
+            } else {
+                lease.renew(seen.millis_since_quorum_ack, now);
+            }
         }
         if !lease.is_valid(now) {
             return "no quorum answers";
