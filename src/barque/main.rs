@@ -50,8 +50,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// Stack of a worker thread: addresses, of which only what is used takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Exit code of a master that was removed: its service is not to be started again (config/barque-master.service).
-const REMOVED: u8 = 3;
+/// Exit code of a master that was removed, has diverged or is a clone: its service is not to be started again
+/// (config/barque-master.service).
+const NO_RESTART: u8 = 3;
 
 fn main() -> ExitCode {
     // clap itself ends with 2 on wrong usage, as the contract wants.
@@ -76,7 +77,7 @@ fn main() -> ExitCode {
             logging::report_failure(&error);
             match error {
                 Error::Usage(_) => ExitCode::from(2),
-                Error::Master(::master::Error::Removed(_)) => ExitCode::from(REMOVED),
+                Error::Master(error) if error.forbids_restart() => ExitCode::from(NO_RESTART),
                 _ => ExitCode::FAILURE,
             }
         }

@@ -18,8 +18,10 @@ use tracing::warn;
 use crate::counters::Counters;
 use crate::leadership::leader_contact::LeaderContact;
 use crate::leadership::{Leadership, Tenure, election, tenure, transfer};
-use crate::network::peer::{Caller, Peer};
+use crate::network::message::Process;
+use crate::network::peer::{CLONE_MARK, Caller, Peer};
 use crate::network::raft::Network;
+use crate::network::refill::{APPEND_ENTRIES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_DEADLINE};
 use crate::network::server::{self, Server};
 use crate::network::{Peers, handler};
 use crate::options::Announced;
@@ -31,15 +33,10 @@ use crate::raft_storage::log_store::LogStore;
 use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
+use crate::rollback::{Halt, Handles, Monitor};
 use crate::types::{LogId, Payload, Raft};
 use crate::{Error, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
-/// Most entries in one append; `log_store` bounds their bytes.
-const APPEND_ENTRIES_MAX: u64 = 64;
-/// Size of one chunk of a snapshot.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
-/// Deadline for one chunk of a snapshot; the last one includes writing the whole state.
-const SNAPSHOT_CHUNK_DEADLINE: Duration = Duration::from_secs(60);
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -58,6 +55,9 @@ pub struct Inner {
     pub timers: Timers,
     pub raft: Raft,
     pub peers: Arc<Peers>,
+    pub monitor: Arc<Monitor>,
+    /// Since its start this master has tried to reach every member.
+    pub members_tried: AtomicBool,
     pub applied: watch::Receiver<u64>,
     pub replica: Arc<Replica>,
     /// Time of the log (see `log_time`).
@@ -97,7 +97,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Timers`]; [`Error::Storage`], [`Error::State`] and [`Error::Record`] when the data on disk is damaged;
-    /// [`Error::Stopped`] when openraft does not start.
+    /// [`Error::Stopped`] when openraft does not start; [`Error::Cloned`] when this master runs elsewhere.
     pub async fn start(
         options: Options,
         storage: Storage,
@@ -139,12 +139,15 @@ impl Consensus {
         let (machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("loading the state: {error}")))??;
         let time_ms = machine.time_ms();
-        let log = LogStore::new(options.id, storage, writer, Arc::clone(&durability));
+        let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
+        let log = LogStore::new(options.id, storage, writer.clone(), Arc::clone(&durability));
         let caller = Caller {
             cluster: options.cluster.clone(),
             id: options.id,
             tls: Arc::clone(&options.tls_client),
             removed: watch::channel(false).0,
+            process: Process { incarnation: options.incarnation, address: options.member.peer.clone() },
+            monitor: Arc::clone(&monitor),
         };
         let peers = Peers::new(caller, scope.stopping());
         let network = Network {
@@ -153,11 +156,23 @@ impl Consensus {
             durability,
             backoff: options.timers.heartbeat,
             append_deadline: options.timers.grace(),
+            monitor: Arc::clone(&monitor),
+            followers: Arc::default(),
+            stopping: scope.stopping(),
         };
         let config = raft_config(&options)?;
-        let raft = Raft::new(options.id, Arc::new(config), network, log, machine)
+        let raft = Raft::new(options.id, Arc::new(config), network, log.clone(), machine)
             .await
             .map_err(|error| Error::Stopped(error.to_string()))?;
+        // Once openraft has answered, its metrics show what is on disk.
+        raft.with_raft_state(|_| ()).await.map_err(|error| Error::Stopped(error.to_string()))?;
+        if let Err(error) = check_not_cloned(&raft, &peers, &monitor).await {
+            // It has no work under way that could fail.
+            let _ = timeout(STOP_DEADLINE, raft.shutdown()).await;
+            return Err(error);
+        }
+        let handles = Arc::new(Handles { raft: raft.clone(), log, writer });
+        monitor.attach(&handles);
         let (reads, reads_queue) = Reads::new();
         let (forwarder, forward_queue) = Forwarder::new();
         let contact_grace = options.timers.grace();
@@ -167,6 +182,8 @@ impl Consensus {
             timers: options.timers,
             raft,
             peers,
+            monitor,
+            members_tried: AtomicBool::default(),
             applied,
             replica: Arc::clone(&replica),
             time_ms,
@@ -197,6 +214,7 @@ impl Consensus {
             id: options.id,
             tls: options.tls_server,
             handler: Arc::new(move |from, request| Box::pin(handler::handle(handling.clone(), from, request))),
+            peers: Arc::clone(&inner.peers),
             is_removed: Box::new(move |id| asked.upgrade().is_some_and(|inner| is_removed(&inner, id))),
         });
         let fatal = options.fatal;
@@ -205,6 +223,7 @@ impl Consensus {
             .within(&scope.stopping())
             .on_fatal(move |name, ending| on_fatal(format!("{name}: {ending:?}")));
         tasks.spawn_critical("peers", server::serve(server, options.listener));
+        tasks.spawn_critical("rollback", Arc::clone(&inner.monitor).run(handles));
         tasks.spawn_critical("leadership", tenure::run(Arc::clone(&inner)));
         tasks.spawn_critical("heartbeats", tenure::heartbeats(Arc::clone(&inner)));
         tasks.spawn_critical("election", election::run(Arc::clone(&inner)));
@@ -258,6 +277,23 @@ impl Consensus {
         if removal.wait_for(|removed| *removed).await.is_err() {
             // Consensus has ended.
             std::future::pending().await
+        }
+    }
+
+    /// Waits until this master must stop with its data unchanged: [`Error::Diverged`] or [`Error::Cloned`].
+    pub async fn halted(&self) -> Error {
+        let mut halted = self.inner.monitor.halted();
+        let halt = halted.wait_for(Option::is_some).await.ok().and_then(|halt| (*halt).clone());
+        match halt {
+            Some(Halt::Clone(refusal)) => Error::Cloned(refusal),
+            Some(Halt::Diverged) => {
+                let others = self.status().members.into_iter().filter(|member| member.id != self.inner.id);
+                let mut names: Vec<String> = others.map(|member| member.name).collect();
+                names.sort();
+                Error::Diverged(names)
+            }
+            // Consensus has ended.
+            None => std::future::pending().await,
         }
     }
 
@@ -429,13 +465,22 @@ impl Inner {
     pub fn missing_quorum(&self) -> Option<String> {
         let leaderless = matches!(*self.leadership.borrow(), Leadership::Follower { leader: None });
         let (answering, voters) = if leaderless { self.answering() } else { return None };
-        quorum::missing(answering, voters)
+        quorum::missing(answering, voters).or_else(|| self.missing_after_rollback(answering, voters))
+    }
+
+    fn missing_after_rollback(&self, answering: usize, voters: usize) -> Option<String> {
+        let members = self.raft.metrics().borrow().membership_config.clone();
+        let answers = |id: &u64| *id == self.id || self.peers.is_alive(*id);
+        let abstaining =
+            members.membership().voter_ids().filter(|id| answers(id) && self.monitor.condition(*id).rolled_back);
+        quorum::missing_after_rollback(answering, abstaining.count(), voters)
     }
 
     /// Why no leader is known, for whoever waits for one.
     pub fn why_no_leader(&self) -> String {
         let (answering, voters) = self.answering();
-        quorum::why_no_leader(answering, voters)
+        let missing = quorum::missing(answering, voters).or_else(|| self.missing_after_rollback(answering, voters));
+        quorum::why_no_leader(missing)
     }
 
     /// Log id of the last entry, as openraft last reported it.
@@ -451,6 +496,20 @@ impl Inner {
             tenure.coalescer.close("this master is stopping");
         }
     }
+}
+
+/// Fails if the log has another address for this master, and it still runs there. To be called before this process accepts
+/// connections, so that whoever answers is another one.
+async fn check_not_cloned(raft: &Raft, peers: &Peers, monitor: &Monitor) -> Result<(), Error> {
+    let seen = raft.metrics().borrow().clone();
+    let in_log = seen.membership_config.membership().get_node(&seen.id);
+    let Some(original) = in_log.filter(|member| member.peer != peers.process().address) else { return Ok(()) };
+    // An older release accepts the connection; a newer one refuses it, and so learns of the clone.
+    let accepted = peers.reach(seen.id, &original.peer).await.is_ok();
+    if accepted || monitor.halted().borrow().is_some() {
+        return Err(Error::Cloned(format!("{CLONE_MARK} at {} ({})", original.peer, original.name)));
+    }
+    Ok(())
 }
 
 /// Whether a master is removed and no longer a member: until then its vote may be needed.

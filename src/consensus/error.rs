@@ -32,6 +32,24 @@ pub enum Error {
     /// The membership change would do harm.
     #[error("{0}")]
     Refused(String),
+    /// The others were rolled back while this master was away, and went on. With the names of all other masters.
+    #[error(
+        "the other masters have lost committed entries that this master has. To keep them, stop the others and run \
+         `barque master rebuild --config FILE{}` here; that discards what the others have written since. To give them \
+         up instead, empty this master's folder and join it again. Its data are unchanged",
+        lost_flags(.0)
+    )]
+    Diverged(Vec<String>),
+    /// Another process runs under the id of this master.
+    #[error(
+        "{0}. To add a master, empty this folder and join with a token and a name of its own; to move that master here, \
+         stop it first"
+    )]
+    Cloned(String),
+}
+
+fn lost_flags(names: &[String]) -> String {
+    names.iter().map(|name| format!(" --lost {name}")).collect()
 }
 
 impl From<Error> for store::Error {

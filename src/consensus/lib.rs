@@ -11,6 +11,7 @@
 //! - `network`: connections between masters over mutual TLS.
 //! - `replacement`: dead masters whose place another one of their name takes.
 //! - `removal`: masters that leave for good, and are refused from then on.
+//! - `rollback`: masters whose disk went back in time.
 //! - `search`: masters that have moved, all at once.
 //! - `recovery`: goes on with a cluster from the state of one master.
 //! - `backup`: the file of a backup.
@@ -39,6 +40,7 @@ mod recent_syncs;
 mod recovery;
 mod removal;
 mod replacement;
+mod rollback;
 mod search;
 mod status;
 mod types;

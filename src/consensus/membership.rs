@@ -17,7 +17,9 @@ use tracing::{info, warn};
 
 use crate::consensus::Inner;
 use crate::leadership::{Leadership, transfer};
+use crate::network::peer::CLONE_MARK;
 use crate::network::{CallError, Request, Response};
+use crate::rollback::Halt;
 use crate::types::Metrics;
 use crate::{Error, Member, removal, replacement};
 
@@ -174,6 +176,7 @@ fn view(inner: &Inner, metrics: &Metrics) -> View {
     let caught_up = alive
         .iter()
         .filter(|id| **id == inner.id || matched(id).is_some_and(|matched| matched.index + LAG_MAX >= last))
+        .filter(|id| !inner.monitor.condition(**id).rolled_back)
         .copied()
         .collect();
     View {
@@ -308,11 +311,20 @@ pub async fn update_own_address(inner: &Inner, id: u64, member: Member) -> Resul
     add_member(inner, id, member).await
 }
 
-/// Connects to a master at another address than that in the log; its certificate proves its id.
+/// Connects to a master at another address than that in the log; its certificate proves its id. It has not moved while
+/// another process answers at the address in the log.
 async fn verify_address(inner: &Inner, id: u64, place: &str) -> Result<(), Error> {
     if inner.peers.moved_to(id).is_none_or(|known| known != place) {
         let reached = inner.peers.reach(id, place).await;
-        reached.map_err(|error| Error::Refused(format!("master {id} is not reached at {place}: {error}")))?;
+        let process =
+            reached.map_err(|error| Error::Refused(format!("master {id} is not reached at {place}: {error}")))?;
+        // Two processes of an older release cannot be told apart.
+        if let Some(known) = member_in_log(inner, id).filter(|known| known.peer != place)
+            && inner.peers.reach(id, &known.peer).await.is_ok_and(|original| original.is_none() || original != process)
+        {
+            warn!(id, name = %known.name, original = %known.peer, clone = place, "refused a clone of a running master");
+            return Err(Error::Refused(inner.peers.refuse_clone(id, &known.peer, place)));
+        }
         inner.peers.moved(id, place);
     }
     Ok(())
@@ -384,7 +396,12 @@ async fn announce_to_others(inner: &Inner, own: Member) -> Result<(), Error> {
     for answer in futures::future::join_all(asked).await {
         match answer {
             Ok(Response::Done) => return Ok(()),
-            Ok(Response::Refused(reason)) => refused = Some(reason),
+            Ok(Response::Refused(reason)) => {
+                if reason.starts_with(CLONE_MARK) {
+                    inner.monitor.halt(Halt::Clone(reason.clone()));
+                }
+                refused = Some(reason);
+            }
             Ok(Response::Unavailable(reason)) => waiting = waiting.max(Some(reason)),
             Ok(_) => {}
             Err(reason) => silent.push(reason),

@@ -1,19 +1,32 @@
 //! Whether enough masters answer for a quorum, in words for clients, logs and the status. Pure.
 
-/// Why there is no leader: `answering` of `voters` masters with a vote answer, this one included.
-pub fn why_no_leader(answering: usize, voters: usize) -> String {
-    match missing(answering, voters) {
+/// Why there is no leader; `missing` says that there is no quorum.
+pub fn why_no_leader(missing: Option<String>) -> String {
+    match missing {
         Some(reason) => format!("there is no leader, because there is {reason}"),
         None => "there is no leader: an election is under way".to_owned(),
     }
 }
 
-/// That there is no quorum, if there is none. A master that has just joined knows no voters yet.
+/// That there is no quorum, if there is none: `answering` of `voters` masters with a vote answer, this one included.
+/// A master that has just joined knows no voters yet.
 pub fn missing(answering: usize, voters: usize) -> Option<String> {
     let needed = voters / 2 + 1;
     let verb = if answering == 1 { "answers" } else { "answer" };
     (voters > 0 && answering < needed)
         .then(|| format!("no quorum: {answering} of {voters} masters {verb}, {needed} are needed"))
+}
+
+/// That there is no quorum although enough masters answer, because `abstaining` of them were rolled back and others are
+/// away.
+pub fn missing_after_rollback(answering: usize, abstaining: usize, voters: usize) -> Option<String> {
+    let needed = voters / 2 + 1;
+    (abstaining > 0 && answering < voters && answering.saturating_sub(abstaining) < needed).then(|| {
+        format!(
+            "no quorum: {answering} of {voters} masters answer, {abstaining} of them rolled back and without a vote until \
+             all answer; {needed} votes are needed"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -25,7 +38,12 @@ mod tests {
         assert_eq!(missing(1, 3).as_deref(), Some("no quorum: 1 of 3 masters answers, 2 are needed"));
         assert_eq!(missing(2, 5).as_deref(), Some("no quorum: 2 of 5 masters answer, 3 are needed"));
         assert_eq!([missing(2, 3), missing(1, 1), missing(0, 0)], [None, None, None]);
-        assert!(why_no_leader(1, 3).starts_with("there is no leader, because there is no quorum"));
-        assert!(why_no_leader(2, 3).contains("an election is under way"));
+        assert!(why_no_leader(missing(1, 3)).starts_with("there is no leader, because there is no quorum"));
+        assert!(missing_after_rollback(2, 1, 3).is_some_and(|reason| reason.contains("1 of them rolled back")));
+        assert_eq!(
+            [(3, 2, 3), (4, 1, 5), (2, 0, 3)].map(|(a, b, c)| missing_after_rollback(a, b, c)),
+            [None, None, None]
+        );
+        assert!(why_no_leader(missing(2, 3)).contains("an election is under way"));
     }
 }

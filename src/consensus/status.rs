@@ -129,6 +129,7 @@ pub fn status(inner: &Inner) -> Status {
                 None => None,
             };
             let answered = inner.peers.last_response(*id).map(|at| at.elapsed());
+            let condition = inner.monitor.condition(*id);
             MemberStatus {
                 id: *id,
                 name: member.name.clone(),
@@ -143,9 +144,9 @@ pub fn status(inner: &Inner) -> Status {
                     answered.and_then(|ago| u64::try_from(ago.as_millis()).ok())
                 },
                 moved_to: inner.peers.moved_to(*id),
-                rolled_back: false,
-                diverged: false,
-                refused_clone: None,
+                rolled_back: condition.rolled_back,
+                diverged: condition.diverged,
+                refused_clone: condition.refused_clone,
             }
         })
         .collect();
@@ -161,7 +162,7 @@ pub fn status(inner: &Inner) -> Status {
         members,
         changing: membership.get_joint_config().len() > 1,
         outdated_address: inner.outdated_address.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-        rolled_back: false,
+        rolled_back: inner.monitor.condition(inner.id).rolled_back,
         quorum: leader.is_some(),
         members_with_disk_pressure: membership
             .nodes()

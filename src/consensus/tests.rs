@@ -5,5 +5,6 @@ pub(crate) mod cluster;
 mod failover;
 mod members;
 mod reads_and_writes;
+mod rollbacks;
 mod snapshots;
 mod suite;

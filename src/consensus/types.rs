@@ -66,6 +66,13 @@ impl Payload {
         Ok(self.0.command.get_or_init(|| decoded))
     }
 
+    /// CRC-32 of its bytes.
+    pub fn checksum(&self) -> u32 {
+        let mut crc = flate2::Crc::new();
+        crc.update(&self.0.bytes);
+        crc.sum()
+    }
+
     /// Its size in the log.
     pub fn size(&self) -> usize {
         self.0.bytes.len()

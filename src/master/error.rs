@@ -103,4 +103,9 @@ impl Error {
         let path = path.to_owned();
         move |source| Self::File { action, path, source }
     }
+
+    /// Whether the master must stay stopped until an operator has acted.
+    pub fn forbids_restart(&self) -> bool {
+        matches!(self, Self::Removed(_) | Self::Consensus(consensus::Error::Diverged(_) | consensus::Error::Cloned(_)))
+    }
 }

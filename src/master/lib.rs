@@ -304,6 +304,7 @@ pub async fn run_with(
         () = stopping.stopped() => Ok(()),
         reason = failed.recv() => Err(Error::Log(reason.unwrap_or_else(|| "the log ended".into()))),
         ending = &mut served => Err(Error::Api(format!("{ending:?}"))),
+        error = consensus.halted() => Err(error.into()),
         // Its clients wait for answers that it can no longer give; others can.
         () = consensus.removed() => record::remove(&options.dir).and(Err(Error::Removed(options.dir.clone()))),
     };

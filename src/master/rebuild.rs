@@ -149,7 +149,8 @@ fn check_silence(answering: &[String], voters: usize) -> Result<(), Error> {
     match answering.len() {
         0 => Ok(()),
         others if 2 * (others + 1) > voters => Err(Error::Refused(format!(
-            "{names} can be reached: with this master that is a majority of {voters}. Start this one as usual, and nothing is lost"
+            "{names} can be reached: with this master that is a majority of {voters}. Start this one as usual, and nothing is lost. \
+             If it has stopped because they lack its entries, stop them first"
         ))),
         _ => Err(Error::Refused(format!(
             "{names} can be reached, and may have changes that this master lacks: stop it, compare the term and then the entry that \

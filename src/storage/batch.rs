@@ -50,6 +50,7 @@ pub(crate) enum Operation {
     Purge { upto: u64, last_purged: Vec<u8> },
     Vote(Vec<u8>),
     Applied(Vec<u8>),
+    Progress(Vec<u8>),
     Put { table: Table, key: Vec<u8>, value: Vec<u8> },
     Delete { table: Table, key: Vec<u8> },
 }
@@ -88,6 +89,11 @@ impl Batch {
     /// Writes up to which entry the log is applied to the rows, and what else belongs to exactly this point.
     pub fn applied(&mut self, applied: Vec<u8>) {
         self.operations.push(Operation::Applied(applied));
+    }
+
+    /// Writes what this master knows of the progress of all masters.
+    pub fn progress(&mut self, record: Vec<u8>) {
+        self.operations.push(Operation::Progress(record));
     }
 
     /// Inserts or replaces a row.

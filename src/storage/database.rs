@@ -31,6 +31,7 @@ const META: &str = "meta";
 const FAMILIES: [&str; 3] = [LOG, RAFT, META];
 pub(crate) const VOTE_KEY: &[u8] = b"vote";
 pub(crate) const PURGED_KEY: &[u8] = b"purged";
+pub(crate) const PROGRESS_KEY: &[u8] = b"progress";
 pub(crate) const APPLIED_KEY: &[u8] = b"applied";
 pub(crate) const GENERATION_KEY: &[u8] = b"generation";
 
@@ -201,6 +202,7 @@ impl Storage {
                     writes.put_cf(self.family(RAFT)?, PURGED_KEY, last_purged);
                 }
                 Operation::Vote(vote) => writes.put_cf(self.family(RAFT)?, VOTE_KEY, vote),
+                Operation::Progress(record) => writes.put_cf(self.family(RAFT)?, PROGRESS_KEY, record),
                 Operation::Applied(applied) => writes.put_cf(self.family(META)?, APPLIED_KEY, applied),
                 Operation::Put { table, key, value } => {
                     writes.put_cf(self.family(table.name())?, self.row_key(key), value);

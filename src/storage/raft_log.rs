@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use rocksdb::{Direction, IteratorMode};
 
-use crate::database::{LOG, PURGED_KEY, RAFT, Storage, VOTE_KEY};
+use crate::database::{LOG, PROGRESS_KEY, PURGED_KEY, RAFT, Storage, VOTE_KEY};
 use crate::error::Error;
 
 impl Storage {
@@ -22,6 +22,14 @@ impl Storage {
     /// As [`Storage::vote`].
     pub fn last_purged(&self) -> Result<Option<Vec<u8>>, Error> {
         self.raft(PURGED_KEY)
+    }
+
+    /// The value of the last [`Batch::progress`](crate::Batch::progress).
+    ///
+    /// # Errors
+    /// As [`Storage::vote`].
+    pub fn progress(&self) -> Result<Option<Vec<u8>>, Error> {
+        self.raft(PROGRESS_KEY)
     }
 
     /// First and last index in the log.

@@ -86,12 +86,16 @@ pub async fn run(inner: Arc<Inner>) {
     let mut failed = false;
     let metrics = inner.raft.metrics();
     loop {
+        restore_term(&inner).await;
         let now = Instant::now();
         if inner.transferring.load(Ordering::SeqCst) && metrics.borrow().state == ServerState::Leader {
             not_before = now + 2 * lease;
         }
         let due = (inner.leader_silent_since() + wait).max(not_before);
-        let step = decide(&metrics.borrow(), inner.id, due, now, inner.timers.heartbeat);
+        let mut step = decide(&metrics.borrow(), inner.id, due, now, inner.timers.heartbeat);
+        if !matches!(step, Step::Wait(_)) && !inner.may_stand() {
+            step = Step::Wait(now + inner.timers.heartbeat);
+        }
         let elect = match step {
             Step::Wait(until) => {
                 sleep_until(until).await;
@@ -129,6 +133,22 @@ pub async fn run(inner: Arc<Inner>) {
     }
 }
 
+/// After a rollback: returns to the term that this master had reached, without a second vote in it, and gives up a
+/// leadership from before.
+async fn restore_term(inner: &Inner) {
+    let Some(lost) = inner.monitor.lost_term() else { return };
+    let (term, state) = {
+        let metrics = inner.raft.metrics();
+        let seen = metrics.borrow();
+        (seen.current_term, seen.state)
+    };
+    if term < lost {
+        adopt_term(inner, lost).await;
+    } else if term == lost && state == ServerState::Leader {
+        adopt_term(inner, lost + 1).await;
+    }
+}
+
 /// Probes a leader that has fallen silent, for as long as openraft runs.
 pub async fn probe_leader(inner: Arc<Inner>) {
     loop {
@@ -151,6 +171,27 @@ pub async fn probe_leader(inner: Arc<Inner>) {
 }
 
 impl Inner {
+    /// Whether this master may vote for a candidate in `term` whose last entry is `last` (see `rollback`). After its start
+    /// it first tries to reach every member, because any of them may know that it was rolled back.
+    pub fn supports(&self, term: u64, last: Option<LogId>) -> bool {
+        if !self.members_tried.load(Ordering::SeqCst) {
+            let members = self.raft.metrics().borrow().membership_config.clone();
+            let others = members.membership().nodes().filter(|(id, _)| **id != self.id);
+            // All are counted, so that all connections begin at once.
+            if others.filter(|(id, member)| !self.peers.get(**id, &member.peer).was_tried()).count() > 0 {
+                return false;
+            }
+            self.members_tried.store(true, Ordering::SeqCst);
+        }
+        self.monitor.supports(term, last)
+    }
+
+    /// Whether this master may hold an election.
+    pub fn may_stand(&self) -> bool {
+        let term = self.raft.metrics().borrow().current_term;
+        self.supports(term + 1, self.last_log_id())
+    }
+
     /// Time from which on the silence of the leader counts.
     pub fn leader_silent_since(&self) -> Instant {
         if self.leader_connected().is_some() { self.contact.silent_since() } else { self.contact.last_message() }

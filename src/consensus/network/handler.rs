@@ -12,6 +12,7 @@ use crate::consensus::Inner;
 use crate::leadership::Leadership;
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::network::{Request, Response};
+use crate::rollback::Mark;
 use crate::{Error, membership, proposer};
 
 /// Handles one request of the master `from`.
@@ -22,6 +23,15 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
     match request {
         Request::Ping if inner.disk_pressure.load(Ordering::SeqCst) => Response::Refused("disk pressure".into()),
         Request::Ping => Response::Done,
+        Request::Report(report) => {
+            let with_samples = report.samples.is_some();
+            inner.monitor.receive(from, *report).await;
+            let own = inner.monitor.report(from, with_samples).await;
+            own.map_or_else(|| Response::Unavailable("this master is stopping".into()), Response::Report)
+        }
+        _ if inner.monitor.is_cut_off(from) => {
+            Response::Unavailable("the logs of the two masters have diverged".into())
+        }
         Request::AppendEntries(append) => {
             #[cfg(test)]
             if inner.ignored_term.load(Ordering::SeqCst) == append.vote.leader_id().get_term() {
@@ -29,17 +39,31 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             }
             #[cfg(test)]
             tokio::time::sleep(Duration::from_millis(inner.append_delay_ms.load(Ordering::SeqCst))).await;
+            let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
+            if let Err(reason) = inner.monitor.check_leader(from, append.vote, ids()) {
+                return Response::Unavailable(reason.into());
+            }
+            let (term, committed, last) = (append.vote.leader_id().get_term(), append.leader_commit, ids().max());
+            inner.monitor.record_progress(from, Mark { term, committed });
             // The message itself counts as contact, not the write of its entries to disk.
-            if append.vote.leader_id().get_term() >= inner.raft.metrics().borrow().current_term {
+            if term >= inner.raft.metrics().borrow().current_term {
                 inner.contact.record_message();
             }
             let answer = inner.raft.append_entries(append).await;
             if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
                 inner.contact.record_message();
             }
+            if matches!(answer, Ok(AppendEntriesResponse::Success)) && last >= committed {
+                inner.monitor.record_catch_up(term, committed);
+            }
             Response::AppendEntries(answer)
         }
         Request::Vote(vote) => {
+            let term = vote.vote.leader_id().get_term();
+            inner.monitor.record_progress(from, Mark { term, committed: None });
+            if !inner.supports(term, vote.last_log_id) {
+                return Response::Unavailable("this master cannot vote for that log now".into());
+            }
             let answer = inner.raft.vote(vote).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                 inner.contact.record_message();
@@ -48,6 +72,9 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::InstallSnapshot(chunk) => {
             let vote = chunk.vote;
+            if let Err(reason) = inner.monitor.check_leader(from, vote, chunk.meta.last_log_id.into_iter()) {
+                return Response::Unavailable(reason.into());
+            }
             let answer = inner.raft.install_snapshot(chunk).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote == vote) {
                 inner.contact.record_message();
@@ -56,7 +83,8 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::PreVote(ask) => {
             let voter = voter(&inner);
-            Response::PreVote(grants_pre_vote(voter, inner.timers.election_max, from, ask), voter.term)
+            let granted = grants_pre_vote(voter, inner.timers.election_max, from, ask);
+            Response::PreVote(granted && inner.supports(ask.term, ask.last_log_id), voter.term)
         }
         Request::ReadIndex => {
             if inner.tenure().is_none() {
@@ -113,6 +141,9 @@ fn voter(inner: &Inner) -> Voter {
 async fn timeout_now(inner: &Inner, from: u64) -> Response {
     if inner.raft.metrics().borrow().current_leader != Some(from) {
         return Response::Refused("only the leader may transfer leadership".into());
+    }
+    if !inner.may_stand() {
+        return Response::Refused("this master cannot stand for election now".into());
     }
     crate::counters::count(&inner.counters.elections);
     match inner.raft.trigger().elect().await {

@@ -10,6 +10,7 @@ use state::Transaction;
 use store::NodeHeartbeat;
 
 use crate::Member;
+use crate::rollback::Report;
 use crate::types::{Answer, LogId, TypeConfig};
 
 /// The first message of a connection, from the side that opened it.
@@ -28,6 +29,16 @@ pub struct Hello {
 pub struct About {
     /// The newest level of the cluster that it knows ([`state::level`]).
     pub level: u32,
+}
+
+/// The process of a master, sent behind a [`Hello`] and behind [`About`]. Older releases neither send nor read it; one that
+/// sends it knows [`Request::Report`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    /// Its random number, another one after each start.
+    pub incarnation: u128,
+    /// The peer address in its configuration.
+    pub address: String,
 }
 
 /// Request for a pre-vote, sent before an election.
@@ -66,6 +77,8 @@ pub enum Request {
     RemoveMember(u64),
     /// From the leader: something that every master has to know, whatever it is.
     Announcement(Vec<u8>),
+    /// The report of the sender, which asks for that of the receiver.
+    Report(Box<Report>),
 }
 
 /// A response. The order of the variants must stay, as in [`Request`].
@@ -90,6 +103,8 @@ pub enum Response {
     Unavailable(String),
     /// Not done; not retryable.
     Refused(String),
+    /// Response to [`Request::Report`].
+    Report(Box<Report>),
 }
 
 /// Outcome of a proposed transaction.
@@ -177,6 +192,7 @@ mod tests {
             Request::NodeHeartbeat(NodeHeartbeat { node: "n".into(), uid: "u".into() }),
             Request::AddMember(2, Member::default()),
             Request::Announcement(vec![1, 2, 3]),
+            Request::Report(Box::default()),
         ]
     }
 

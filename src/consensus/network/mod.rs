@@ -5,6 +5,7 @@ pub mod handler;
 pub mod message;
 pub mod peer;
 pub mod raft;
+pub mod refill;
 pub mod server;
 
 pub use message::{PreVote, ProposeOutcome, Request, Response};

@@ -14,8 +14,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info};
 
 use super::frame::{self, Kind};
-use super::message::{About, Hello, Request, Response};
+use super::message::{About, Hello, Process, Request, Response};
 use crate::removal::REMOVED_MARK;
+use crate::rollback::{Halt, Monitor};
 
 /// Deadline for connecting, handshake and hello together.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
@@ -31,6 +32,12 @@ const WRITE_BYTES: usize = 256 << 10;
 
 /// A master without a response for longer counts as dead where that matters.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
+
+/// How long a master may take to prove that it still runs, when another process calls under its id. Less than
+/// [`CONNECT_DEADLINE`], because that caller waits.
+const ORIGINAL_DEADLINE: Duration = Duration::from_secs(1);
+/// How the refusal of a clone begins: the clone recognizes it by these words.
+pub const CLONE_MARK: &str = "this master is a clone of a master that is running";
 
 /// Why a call has no response.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -53,6 +60,8 @@ pub struct Caller {
     pub tls: Arc<ClientConfig>,
     /// Whether another master has said that this one was removed.
     pub removed: watch::Sender<bool>,
+    pub process: Process,
+    pub monitor: Arc<Monitor>,
 }
 
 /// The connections to all other masters.
@@ -81,12 +90,46 @@ impl Peers {
         }
     }
 
-    /// Checks that a master is at this address: connects once, and its certificate proves its id.
+    /// Checks that a master is at this address: connects once, and its certificate proves its id. Returns its process,
+    /// unless it runs an older release.
     ///
     /// # Errors
     /// The reason why it was not reached.
-    pub async fn reach(&self, id: u64, address: &str) -> io::Result<()> {
-        timeout(CONNECT_DEADLINE, connect(&self.caller, id, address)).await?.map(drop)
+    pub async fn reach(&self, id: u64, address: &str) -> io::Result<Option<Process>> {
+        timeout(CONNECT_DEADLINE, connect(&self.caller, id, address)).await?.map(|(_, remote)| remote.process)
+    }
+
+    /// The process of this master.
+    pub fn process(&self) -> &Process {
+        &self.caller.process
+    }
+
+    /// Checks that the process which calls as master `id` is no clone: no other one answers at its address in the log.
+    ///
+    /// # Errors
+    /// The refusal for the clone.
+    pub async fn check_caller(&self, id: u64, process: Option<&Process>) -> Result<(), String> {
+        let clone = process.map_or("an unknown address", |process| &process.address);
+        if id == self.caller.id {
+            let own = self.process();
+            return if process == Some(own) { Ok(()) } else { Err(self.refuse_clone(id, &own.address, clone)) };
+        }
+        let peer = self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let Some(peer) = peer.filter(|_| self.moved_to(id).is_none()) else { return Ok(()) };
+        let Some(link) = peer.shared.link().filter(|link| link.remote.process.as_ref() != process) else {
+            return Ok(());
+        };
+        match link.call(&Request::Ping, Instant::now() + ORIGINAL_DEADLINE).await {
+            Ok(Response::Done | Response::Refused(_)) => Err(self.refuse_clone(id, &peer.address, clone)),
+            // It has ended or is stopping, and the caller is its successor.
+            _ => Ok(()),
+        }
+    }
+
+    /// Records that master `id`, which runs at `original`, has a clone at `clone`; returns the refusal for that one.
+    pub fn refuse_clone(&self, id: u64, original: &str, clone: &str) -> String {
+        self.caller.monitor.record_clone(id, clone);
+        format!("{CLONE_MARK} at {original}")
     }
 
     /// Records the address that a master has announced itself. It is used until the log has a new one.
@@ -127,7 +170,7 @@ impl Peers {
     /// The newest level of the cluster that a master knows; `None` while it is not connected.
     pub fn level(&self, id: u64) -> Option<u32> {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.get(&id).and_then(|peer| peer.shared.link()).map(|link| link.level)
+        peers.get(&id).and_then(|peer| peer.shared.link()).map(|link| link.remote.level)
     }
 
     /// Whether a master has answered lately.
@@ -155,6 +198,8 @@ pub struct Peer {
 struct Shared {
     link: Mutex<Option<Link>>,
     last_response: Mutex<Option<Instant>>,
+    /// The first attempt to connect has ended.
+    tried: AtomicBool,
     /// The disk of that master is nearly full.
     disk_pressure: AtomicBool,
     /// Address to connect to: that of the log, or one announced later.
@@ -164,6 +209,7 @@ struct Shared {
 impl Shared {
     fn set(&self, link: Option<Link>) {
         *self.link.lock().unwrap_or_else(PoisonError::into_inner) = link;
+        self.tried.store(true, Ordering::SeqCst);
     }
 
     fn link(&self) -> Option<Link> {
@@ -171,12 +217,19 @@ impl Shared {
     }
 }
 
+/// What the other side of a connection has said of itself.
+#[derive(Clone)]
+struct Remote {
+    /// The newest level of the cluster that it knows.
+    level: u32,
+    process: Option<Process>,
+}
+
 /// An established connection.
 #[derive(Clone)]
 struct Link {
     since: Instant,
-    /// The newest level of the cluster that the other side knows.
-    level: u32,
+    remote: Remote,
     frames: mpsc::Sender<Vec<u8>>,
     waiting: Waiting,
     next: Arc<AtomicU64>,
@@ -197,6 +250,7 @@ impl Peer {
         let shared = Arc::new(Shared {
             link: Mutex::default(),
             last_response: Mutex::default(),
+            tried: AtomicBool::default(),
             disk_pressure: AtomicBool::default(),
             current_address: watch::channel(address.clone()).0,
         });
@@ -207,6 +261,11 @@ impl Peer {
             let _ = stop.unless(running).await;
         });
         Arc::new(Self { id, address, shared, scope })
+    }
+
+    /// Whether the first attempt to connect has ended: with an exchange of reports, if the master is reachable.
+    pub fn was_tried(&self) -> bool {
+        self.shared.tried.load(Ordering::SeqCst)
     }
 
     /// Time since which it is connected; `None` while it is not.
@@ -234,6 +293,10 @@ impl Peer {
 }
 
 impl Link {
+    async fn call(&self, request: &Request, deadline: Instant) -> Result<Response, CallError> {
+        self.send(request, deadline).await?.response().await
+    }
+
     async fn send(&self, request: &Request, deadline: Instant) -> Result<PendingResponse, CallError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let bytes =
@@ -294,15 +357,15 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
             Ok(()) = current_address.changed() => continue,
         };
         let failure = match connected {
-            Ok((stream, level)) => {
+            Ok((stream, remote)) => {
                 info!(peer = id, %address, "connected to peer");
                 last_failure.clear();
-                let error = serve_link(stream, level, &shared).await;
-                shared.set(None);
+                let error = serve_link(stream, remote, (id, &*caller.monitor), &shared).await;
                 format!("the connection broke: {error}")
             }
             Err(error) => format!("cannot connect: {error}"),
         };
+        shared.set(None);
         if failure != last_failure {
             info!(peer = id, %address, "{failure}");
             last_failure = failure;
@@ -335,26 +398,30 @@ pub async fn answers(tls: Arc<ClientConfig>, id: u64, address: &str) -> bool {
     matches!(timeout(CONNECT_DEADLINE, greeting).await, Ok(Some(_)))
 }
 
-/// Connects; returns the connection, and the newest level of the cluster that the other side knows.
-async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream, u32)> {
+/// Connects; returns the connection, and what the other side says of itself.
+async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream, Remote)> {
     let tcp = TcpStream::connect(address).await?;
     tcp.set_nodelay(true)?;
     let name = identity::names::peer_server_name(id);
     let tls = identity::handshake::connect(Arc::clone(&caller.tls), name, tcp, CONNECT_DEADLINE);
     let mut stream = tls.await.map_err(io::Error::other)?;
     let hello = Hello { cluster: caller.cluster.clone(), from: caller.id, to: id };
-    stream.write_all(&frame::encode(Kind::Hello, 0, &hello)?).await?;
+    stream.write_all(&frame::encode(Kind::Hello, 0, &(hello, &caller.process))?).await?;
     stream.flush().await?;
     let answer = frame::read(&mut stream).await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
     match answer.message::<Response>()? {
         Response::Done => {
             // An older release says nothing of itself, and knows the first level only.
             let level = answer.message::<(Response, About)>().map_or(1, |(_, about)| about.level);
-            Ok((Box::new(stream), level))
+            let process = answer.message::<(Response, About, Process)>().ok().map(|(_, _, process)| process);
+            Ok((Box::new(stream), Remote { level, process }))
         }
         Response::Refused(reason) => {
             if reason.starts_with(REMOVED_MARK) {
                 caller.removed.send_replace(true);
+            }
+            if reason.starts_with(CLONE_MARK) {
+                caller.monitor.halt(Halt::Clone(reason.clone()));
             }
             Err(io::Error::other(format!("refused: {reason}")))
         }
@@ -363,13 +430,12 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
 }
 
 /// Sends requests and receives responses until the connection breaks.
-async fn serve_link(stream: Stream, level: u32, shared: &Shared) -> io::Error {
+async fn serve_link(stream: Stream, remote: Remote, (id, monitor): (u64, &Monitor), shared: &Shared) -> io::Error {
     let (input, output) = io::split(stream);
     let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
     let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
     let next = Arc::new(AtomicU64::new(1));
-    let link = Link { since: Instant::now(), level, frames, waiting: Arc::clone(&waiting), next };
-    shared.set(Some(link.clone()));
+    let link = Link { since: Instant::now(), remote, frames, waiting: Arc::clone(&waiting), next };
     let reading = async {
         let mut input = BufReader::with_capacity(WRITE_BYTES, input);
         loop {
@@ -398,6 +464,7 @@ async fn serve_link(stream: Stream, level: u32, shared: &Shared) -> io::Error {
         error = reading => error,
         error = write_frames(output, outgoing) => error,
         error = ping(&link, shared) => error,
+        error = exchange_reports(&link, id, monitor, shared) => error,
     };
     // Dropping the senders ends the wait of all callers.
     waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -431,13 +498,33 @@ pub async fn write_frames(mut output: impl io::AsyncWrite + Unpin, mut frames: m
     }
 }
 
+/// Opens the link for other requests after a first exchange of reports with master `id`, and goes on exchanging them.
+async fn exchange_reports(link: &Link, id: u64, monitor: &Monitor, shared: &Shared) -> io::Error {
+    let exchange = |with_samples: bool| async move {
+        let request = Request::Report(monitor.report(id, with_samples).await?);
+        let Ok(Response::Report(report)) = link.call(&request, Instant::now() + PING_DEADLINE).await else {
+            return None;
+        };
+        monitor.receive(id, *report).await;
+        Some(())
+    };
+    // An older release would close the connection at a request that it does not know.
+    let sends_reports = link.remote.process.is_some();
+    if sends_reports && exchange(true).await.is_none() {
+        return io::Error::other("no response to the first report");
+    }
+    shared.set(Some(link.clone()));
+    loop {
+        tokio::time::sleep(PING_EVERY).await;
+        if sends_reports && exchange(false).await.is_none() {
+            debug!(peer = id, "no response to a report");
+        }
+    }
+}
+
 async fn ping(link: &Link, shared: &Shared) -> io::Error {
     loop {
-        let answer = match link.send(&Request::Ping, Instant::now() + PING_DEADLINE).await {
-            Ok(mut pending) => pending.response().await,
-            Err(error) => Err(error),
-        };
-        match answer {
+        match link.call(&Request::Ping, Instant::now() + PING_DEADLINE).await {
             Ok(answer) => shared.disk_pressure.store(matches!(answer, Response::Refused(_)), Ordering::SeqCst),
             Err(error) => {
                 debug!(%error, "no response to a ping");

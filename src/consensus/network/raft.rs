@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Stopping;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -15,11 +16,14 @@ use openraft::raft::{
 };
 use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory};
 use tokio::time::Instant;
+use tracing::{info, warn};
 
 use super::message::{Request, Response};
 use super::peer::{CallError, Peer, Peers, PendingResponse};
+use super::refill::{Followers, Refill};
 use crate::Member;
 use crate::raft_storage::durability::Durability;
+use crate::rollback::{Mark, Monitor};
 use crate::types::{LogId, TypeConfig, Vote};
 
 type Failure<E> = RPCError<u64, Member, E>;
@@ -34,6 +38,9 @@ pub struct Network {
     pub backoff: Duration,
     /// Deadline for the response to an append.
     pub append_deadline: Duration,
+    pub monitor: Arc<Monitor>,
+    pub followers: Arc<Followers>,
+    pub stopping: Stopping,
 }
 
 /// The connection to one peer, as openraft uses it.
@@ -51,6 +58,8 @@ struct Sent {
     prev: Option<LogId>,
     /// The last entry of the peer if it accepts the append.
     last: Option<LogId>,
+    /// The last entry that the peer had acknowledged when the append was sent.
+    acknowledged: Option<LogId>,
     pending: PendingResponse,
 }
 
@@ -84,7 +93,53 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
+/// The error for a peer that openraft must not count, and tries again later.
+fn unavailable<E: std::error::Error>(reason: &str) -> Failure<E> {
+    RPCError::Unreachable(Unreachable::new(&std::io::Error::other(reason.to_owned())))
+}
+
 impl RaftPeer {
+    /// Checks that a message with this vote may be sent (see `rollback`).
+    fn check<E: std::error::Error>(&self, vote: Vote) -> Result<(), Failure<E>> {
+        let Network { monitor, followers, .. } = &self.network;
+        if monitor.is_cut_off(self.target) || !monitor.may_lead(vote.leader_id().get_term()) {
+            return Err(unavailable("the peer has diverged, or this master was rolled back"));
+        }
+        if followers.is_refilling(self.target, vote) {
+            return Err(unavailable("the peer is being sent the entries that it has lost"));
+        }
+        Ok(())
+    }
+
+    /// Records that the peer has all entries up to `last`, of which those up to `committed` are committed.
+    fn acknowledge(&self, vote: Vote, last: Option<LogId>, committed: Option<LogId>) {
+        self.network.followers.acknowledge(self.target, vote, last);
+        let mark = Mark { term: vote.leader_id().get_term(), committed: last.min(committed) };
+        self.network.monitor.record_progress(self.target, mark);
+    }
+
+    /// Begins to send the peer what it has lost. After a failure its next conflict begins another attempt.
+    fn refill(&self, vote: Vote) {
+        let (id, peer, network) = (self.target, Arc::clone(&self.peer), self.network.clone());
+        let (Some(target), Some(handles)) = (network.followers.acknowledged(id, vote), network.monitor.handles())
+        else {
+            return;
+        };
+        if network.followers.set_refilling(id, vote, true) {
+            return;
+        }
+        warn!(peer = id, entry = target.index, "a follower has lost entries that it acknowledged, sending them again");
+        base::task::spawn("refill", async move {
+            let refill = Refill { handles: &handles, peer: &peer, vote };
+            match network.stopping.unless(refill.run(target)).await {
+                Some(Ok(())) => info!(peer = id, "the follower has its lost entries again"),
+                Some(Err(error)) => warn!(peer = id, %error, "failed to send a follower its lost entries"),
+                None => {}
+            }
+            network.followers.set_refilling(id, vote, false);
+        });
+    }
+
     async fn call<E: std::error::Error>(
         &self,
         kind: RPCTypes,
@@ -92,7 +147,10 @@ impl RaftPeer {
         option: &RPCOption,
     ) -> Result<Response, Failure<E>> {
         let ttl = option.hard_ttl();
-        self.peer.call(&request, Instant::now() + ttl).await.map_err(|error| self.failed(kind, ttl, &error))
+        match self.peer.call(&request, Instant::now() + ttl).await {
+            Ok(Response::Unavailable(reason)) => Err(unavailable(&reason)),
+            answer => answer.map_err(|error| self.failed(kind, ttl, &error)),
+        }
     }
 
     fn failed<E: std::error::Error>(&self, kind: RPCTypes, ttl: Duration, error: &CallError) -> Failure<E> {
@@ -107,9 +165,10 @@ impl RaftPeer {
 
     async fn send(&self, rpc: AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<Sent, CallError> {
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
+        let acknowledged = self.network.followers.acknowledged(self.target, vote);
         let pending =
             self.peer.send(&Request::AppendEntries(rpc), Instant::now() + self.network.append_deadline).await?;
-        Ok(Sent { vote, prev, last, pending })
+        Ok(Sent { vote, prev, last, acknowledged, pending })
     }
 
     fn answer<T, E: std::error::Error>(&self, answer: Option<Result<T, E>>) -> Result<T, Failure<E>> {
@@ -128,6 +187,8 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
         rpc.leader_commit = self.network.durability.clamp(rpc.leader_commit);
+        let (vote, prev, committed) = (rpc.vote, rpc.prev_log_id, rpc.leader_commit);
+        self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| self.sent = None)?;
         let asked = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let failed = |peer: &Self, error| peer.failed(RPCTypes::AppendEntries, peer.network.append_deadline, &error);
         let sent = match self.sent.take() {
@@ -136,11 +197,25 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         };
         // It is kept when this future is dropped.
         let sent = self.sent.insert(sent);
-        let (answer, last) = (sent.pending.response().await, sent.last);
+        let (answer, last, acknowledged) = (sent.pending.response().await, sent.last, sent.acknowledged);
         self.sent = None;
         let answer = answer.map_err(|error| failed(self, error))?;
-        let answer = self.answer(if let Response::AppendEntries(answer) = answer { Some(answer) } else { None })?;
-        Ok(translate_response(answer, last, asked))
+        let answer = match answer {
+            Response::AppendEntries(answer) => Some(answer),
+            Response::Unavailable(reason) => return Err(unavailable(&reason)),
+            _ => None,
+        };
+        let answer = translate_response(self.answer(answer)?, last, asked);
+        match answer {
+            AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed),
+            AppendEntriesResponse::PartialSuccess(part) => self.acknowledge(vote, part, committed),
+            AppendEntriesResponse::Conflict if prev <= acknowledged => {
+                self.refill(vote);
+                return Err(unavailable("the peer has lost entries that it acknowledged"));
+            }
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+        }
+        Ok(answer)
     }
 
     async fn install_snapshot(
@@ -148,8 +223,14 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         rpc: InstallSnapshotRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failure<RaftError<u64, InstallSnapshotError>>> {
+        let (vote, done, last) = (rpc.vote, rpc.done, rpc.meta.last_log_id);
+        self.check(vote)?;
         let answer = self.call(RPCTypes::InstallSnapshot, Request::InstallSnapshot(rpc), &option).await?;
-        self.answer(if let Response::InstallSnapshot(answer) = answer { Some(answer) } else { None })
+        let answer = self.answer(if let Response::InstallSnapshot(answer) = answer { Some(answer) } else { None })?;
+        if done && answer.vote == vote {
+            self.acknowledge(vote, last, last);
+        }
+        Ok(answer)
     }
 
     async fn vote(
@@ -157,8 +238,14 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failure<RaftError<u64>>> {
+        self.check(rpc.vote)?;
         let answer = self.call(RPCTypes::Vote, Request::Vote(rpc), &option).await?;
-        self.answer(if let Response::Vote(answer) = answer { Some(answer) } else { None })
+        let answer = self.answer(if let Response::Vote(answer) = answer { Some(answer) } else { None })?;
+        if answer.vote_granted {
+            let mark = Mark { term: answer.vote.leader_id().get_term(), committed: None };
+            self.network.monitor.record_progress(self.target, mark);
+        }
+        Ok(answer)
     }
 
     fn backoff(&self) -> Backoff {

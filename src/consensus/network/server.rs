@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::frame::{self, Kind};
-use super::message::{About, Hello, Request, Response};
-use super::peer::write_frames;
+use super::message::{About, Hello, Process, Request, Response};
+use super::peer::{Peers, write_frames};
 use crate::removal::{GIVEN_UP, REMOVED};
 
 /// Deadline for the hello after the handshake.
@@ -39,6 +39,7 @@ pub struct Server {
     pub id: u64,
     pub tls: Arc<ServerTls>,
     pub handler: Handler,
+    pub peers: Arc<Peers>,
     /// Whether the master with this id was removed, and is no longer a member.
     pub is_removed: Box<dyn Fn(u64) -> bool + Send + Sync>,
 }
@@ -84,9 +85,14 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
     let mut input = BufReader::with_capacity(READ_BYTES, input);
     let hello = timeout(HELLO_DEADLINE, frame::read(&mut input)).await??;
     let hello = hello.filter(|frame| frame.kind == Kind::Hello).ok_or_else(|| frame::invalid("no hello"))?;
+    let process = hello.message::<(Hello, Process)>().ok().map(|(_, process)| process);
     let hello: Hello = hello.message()?;
     let checked = check_hello(&hello, &server.cluster, server.id, caller.master());
     let checked = checked.and_then(|()| if (server.is_removed)(hello.from) { Err(REMOVED.into()) } else { Ok(()) });
+    let checked = match checked {
+        Ok(()) => server.peers.check_caller(hello.from, process.as_ref()).await,
+        refused => refused,
+    };
     if let Err(reason) = checked {
         refusals.line(|left_out| {
             let (id, user) = (hello.from, &caller.user);
@@ -97,7 +103,7 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
         return Err(io::Error::other(reason));
     }
     let about = About { level: state::level::known() };
-    output.write_all(&frame::encode(Kind::Hello, 0, &(Response::Done, about))?).await?;
+    output.write_all(&frame::encode(Kind::Hello, 0, &(Response::Done, about, server.peers.process()))?).await?;
     output.flush().await?;
 
     let (answers, outgoing) = mpsc::channel(ANSWERS_MAX);

@@ -50,6 +50,11 @@ impl LogStore {
         Self { id, storage, writer, durability, tail: Arc::default(), leads: None }
     }
 
+    #[cfg(test)]
+    pub fn storage(&self) -> Storage {
+        self.storage.clone()
+    }
+
     fn tail(&self) -> MutexGuard<'_, Tail> {
         // The tail stays consistent whatever panics while it is held.
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)

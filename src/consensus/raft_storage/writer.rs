@@ -31,6 +31,8 @@ pub enum Job {
     },
     /// Rows of the state; not synced by themselves.
     Rows { writes: Vec<Write>, applied: Vec<u8> },
+    /// The record of `rollback`.
+    Progress { record: Vec<u8>, synced: bool },
     /// The vote.
     Vote(Vec<u8>, Done),
     /// Removes entries from an index on.
@@ -155,6 +157,10 @@ impl Step {
                     }
                 }
                 self.batch.applied(applied);
+            }
+            Job::Progress { record, synced } => {
+                self.batch.progress(record);
+                self.synced |= synced;
             }
             Job::Vote(vote, done) => {
                 self.batch.vote(vote);

@@ -36,7 +36,7 @@ pub struct Cluster {
 
 pub struct Node {
     pub id: u64,
-    dir: PathBuf,
+    pub dir: PathBuf,
     pub address: SocketAddr,
     running: Option<Running>,
     pub fatal: Arc<Mutex<Vec<String>>>,
@@ -107,6 +107,10 @@ impl Cluster {
     }
 
     pub fn start(&mut self, position: usize) {
+        self.try_start(position).unwrap();
+    }
+
+    pub fn try_start(&mut self, position: usize) -> Result<(), crate::Error> {
         let node = &mut self.nodes[position];
         assert!(node.running.is_none());
         let mut opened = None;
@@ -143,10 +147,11 @@ impl Cluster {
             fatal: Arc::new(move |reason| fatal.lock().unwrap().push(reason)),
         };
         let (liveness, closed) = (Arc::new(Liveness::default()), storage.closed());
-        let starting = Consensus::start(options, storage.clone(), Arc::clone(&liveness));
-        let (consensus, replica) = runtime.block_on(starting).unwrap();
+        let (consensus, replica) = runtime.block_on(Consensus::start(options, storage, Arc::clone(&liveness)))?;
+        let storage = consensus.inner().monitor.handles().expect("it runs").log.storage();
         let store = Store::new(Arc::clone(&replica), Arc::clone(&consensus) as Arc<dyn Proposer>);
         node.running = Some(Running { consensus, replica, store, liveness, storage, closed, runtime });
+        Ok(())
     }
 
     /// Gives all masters, none of which may run, new addresses; returns them.

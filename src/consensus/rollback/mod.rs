@@ -1,0 +1,20 @@
+//! Masters whose disk went back in time, as when a virtual machine is restored from a snapshot.
+//!
+//! Raft assumes that no master forgets a vote or an entry. So masters remember how far each other one has come, and
+//! exchange a `report` on every new connection, before any message of Raft, and twice a second from then on.
+//!
+//! - A master that is behind what another one saw of it is *rolled back*. It does not vote, stand for election or lead
+//!   until it has caught up with a leader (`network::refill`). Only when all voters answer does it support the newest
+//!   log among them, because then no master can know better.
+//! - No master supports a candidate that lacks an entry which a reachable voter knows as committed.
+//! - Two masters whose logs contradict each other have *diverged*. No entries or votes pass between them, and the one in
+//!   the minority stops with its data unchanged.
+//!
+//! `ledger` makes these decisions; `monitor` gives it the facts and stores what it must remember.
+
+mod ledger;
+mod monitor;
+mod report;
+
+pub use monitor::{Halt, Handles, Monitor};
+pub use report::{Mark, Report};

@@ -1,0 +1,315 @@
+//! Connects the ledger with openraft and the disk: builds and takes reports, and stores the record.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use openraft::storage::RaftLogStorage;
+use openraft::{EntryPayload, RaftLogReader, ServerState};
+use storage::Storage;
+use store::Replica;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::ledger::{Condition, Ledger, Record};
+use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
+use crate::raft_storage::log_store::LogStore;
+use crate::raft_storage::writer::{Job, Writer};
+use crate::types::{LogId, Raft, Vote};
+use crate::{Error, Options, codec};
+
+/// Interval in which the record is stored if it has changed.
+const SAVE_EVERY: Duration = Duration::from_millis(200);
+/// Name of the record in errors.
+const RECORD: &str = "the record of the other masters' progress";
+
+/// Why this master must stop, and must not be restarted without an operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Halt {
+    /// The others go on without entries that it has committed.
+    Diverged,
+    /// Another process runs under its id; with the text of the refusal.
+    Clone(String),
+}
+
+/// Handles that keep openraft and the data folder open. [`Monitor::run`] owns them, so that they end with the tasks.
+pub struct Handles {
+    pub raft: Raft,
+    pub log: LogStore,
+    pub writer: Writer,
+}
+
+/// The ledger of this master, shared by its tasks and connections.
+pub struct Monitor {
+    id: u64,
+    incarnation: u128,
+    /// For this long the acknowledgement of a quorum proves leadership.
+    lease: Duration,
+    replica: Arc<Replica>,
+    applied: watch::Receiver<u64>,
+    ledger: Mutex<Ledger>,
+    /// The record as it was last queued for the disk; locked meanwhile, so that writes keep their order.
+    saved: tokio::sync::Mutex<Record>,
+    handles: OnceLock<Weak<Handles>>,
+    halt: watch::Sender<Option<Halt>>,
+}
+
+impl Monitor {
+    /// Reads the stored record.
+    pub fn load(
+        options: &Options,
+        storage: &Storage,
+        replica: Arc<Replica>,
+        applied: watch::Receiver<u64>,
+    ) -> Result<Arc<Self>, Error> {
+        let stored: Option<Record> = storage.progress()?.map(|bytes| codec::decode(RECORD, &bytes)).transpose()?;
+        let ledger = Ledger::new(options.id, &options.cluster, stored);
+        if ledger.record.lost.is_some() {
+            warn!("this master was rolled back before its restart, and does not vote until it has caught up");
+        }
+        Ok(Arc::new(Self {
+            id: options.id,
+            incarnation: options.incarnation,
+            lease: options.timers.election_max,
+            replica,
+            applied,
+            saved: tokio::sync::Mutex::new(ledger.record.clone()),
+            ledger: Mutex::new(ledger),
+            handles: OnceLock::new(),
+            halt: watch::channel(None).0,
+        }))
+    }
+
+    /// Gives access to openraft, whose metrics must already show what is on disk.
+    pub fn attach(&self, handles: &Arc<Handles>) {
+        self.handles.get_or_init(|| Arc::downgrade(handles));
+    }
+
+    /// The handles; `None` once this master stops.
+    pub fn handles(&self) -> Option<Arc<Handles>> {
+        self.handles.get()?.upgrade()
+    }
+
+    /// Keeps the record up to date and on disk, until it is dropped.
+    pub async fn run(self: Arc<Self>, handles: Arc<Handles>) {
+        loop {
+            tokio::time::sleep(SAVE_EVERY).await;
+            let own = self.position(&handles);
+            let members = handles.raft.metrics().borrow().membership_config.clone();
+            self.ledger().retain(|id| members.membership().get_node(&id).is_some(), Instant::now());
+            if own.leads && self.may_lead(own.progress.term) {
+                self.record_catch_up(own.progress.term, own.progress.committed);
+            }
+            self.save(&handles).await;
+        }
+    }
+
+    /// The report for master `to`; `None` once this master stops.
+    pub async fn report(&self, to: u64, with_samples: bool) -> Option<Box<Report>> {
+        let handles = self.handles()?;
+        let own = self.position(&handles);
+        let mut samples = with_samples.then(Vec::new);
+        if let Some(samples) = &mut samples {
+            for id in [own.progress.committed, own.last].into_iter().flatten() {
+                samples.extend(sample(&handles, id.index).await);
+            }
+        }
+        Some(Box::new(Report { samples, ..self.ledger().report(to, own) }))
+    }
+
+    /// Takes the report of master `from`.
+    pub async fn receive(&self, from: u64, report: Report) {
+        let Some(handles) = self.handles() else { return };
+        let mut samples_differ = false;
+        for other in report.samples.iter().flatten() {
+            let own = sample(&handles, other.id.index).await;
+            samples_differ |= own.is_some_and(|own| own.id == other.id && own.checksum != other.checksum);
+        }
+        let (own, seen, now) = (self.position(&handles), report.seen, Instant::now());
+        let (known, diverged, outvoted) = {
+            let mut ledger = self.ledger();
+            let known = ledger.has_diverged(from);
+            ledger.receive(from, report, samples_differ, &own, now);
+            (known, ledger.has_diverged(from), ledger.is_outvoted(&own, now))
+        };
+        if diverged && !known {
+            warn!(peer = from, "the log of this peer contradicts the local one; no entries or votes are exchanged");
+        }
+        if outvoted {
+            self.halt(Halt::Diverged);
+        }
+        if !diverged && !seen.is_reached(own.progress.term, own.last) {
+            self.confirm_rollback(&handles, from, seen).await;
+        }
+    }
+
+    /// Records a rollback if the log and the vote are behind `seen`, too: openraft's metrics lag behind its responses.
+    async fn confirm_rollback(&self, handles: &Handles, witness: u64, seen: Mark) {
+        let mut log = handles.log.clone();
+        // openraft meets an error of the disk as well, and ends the process.
+        let (Ok(vote), Ok(state)) = (log.read_vote().await, log.get_log_state().await) else { return };
+        let term = vote.map_or(0, |vote| vote.leader_id().get_term());
+        let last = state.last_log_id.max(handles.raft.metrics().borrow().last_applied);
+        if seen.is_reached(term, last) {
+            return;
+        }
+        if self.ledger().record_rollback(seen, term) {
+            warn!(
+                peer = witness,
+                term,
+                entry = last.map(|id| id.index),
+                seen_term = seen.term,
+                seen_entry = seen.committed.map(|id| id.index),
+                "this master was rolled back: a peer has seen it further on. It does not vote until it has caught up"
+            );
+        }
+        // Queued before any entry that it receives from now on.
+        self.save(handles).await;
+    }
+
+    /// Records the progress of another master, as a message of Raft shows it.
+    pub fn record_progress(&self, id: u64, mark: Mark) {
+        self.ledger().record_progress(id, mark);
+    }
+
+    /// Records that this master holds `committed`, all that the leader of `term` has committed.
+    pub fn record_catch_up(&self, term: u64, committed: Option<LogId>) {
+        if committed.is_some_and(|committed| self.ledger().end_rollback(term, committed)) {
+            info!("this master has caught up after its rollback, and votes again");
+        }
+    }
+
+    /// Records that a clone of master `id` was refused.
+    pub fn record_clone(&self, id: u64, address: &str) {
+        self.ledger().record_clone(id, address.to_owned(), Instant::now());
+    }
+
+    /// Checks an append or a snapshot of the leader `from` that names the entries `ids`, before openraft sees it:
+    /// openraft takes any entry below its commit index for a match.
+    pub fn check_leader(
+        &self,
+        from: u64,
+        vote: Vote,
+        mut ids: impl Iterator<Item = LogId>,
+    ) -> Result<(), &'static str> {
+        let handles = self.handles().ok_or("this master is stopping")?;
+        let (own_term, own_vote, applied) = {
+            let metrics = handles.raft.metrics();
+            let seen = metrics.borrow();
+            (seen.current_term, seen.vote, seen.last_applied)
+        };
+        let term = vote.leader_id().get_term();
+        let second_leader = own_vote.is_committed() && own_vote.leader_id().get_term() == term && own_vote != vote;
+        let excluded = applied.is_some_and(|applied| ids.any(|id| exclude_each_other(id, applied)));
+        // A deposed leader may have other entries; openraft refuses it.
+        if term >= own_term && (second_leader || excluded) {
+            if !self.ledger().record_contradiction(from, Instant::now()) {
+                self.halt(Halt::Diverged);
+            }
+            return Err("the entries contradict those that this master has applied");
+        }
+        // Once this master is back in that term, openraft refuses the leader and tells it why.
+        if self.lost_term().is_some_and(|lost| term.max(own_term) < lost) {
+            return Err("this master had voted in a later term before it was rolled back");
+        }
+        Ok(())
+    }
+
+    /// Whether this master may vote for a candidate, also itself, in `term` whose last entry is `last`.
+    pub fn supports(&self, term: u64, last: Option<LogId>) -> bool {
+        self.handles().is_some_and(|handles| {
+            let own = self.position(&handles);
+            self.ledger().supports(term, last, &own, Instant::now())
+        })
+    }
+
+    /// Whether this master may act as a candidate or a leader in `term`.
+    pub fn may_lead(&self, term: u64) -> bool {
+        self.ledger().may_lead(term)
+    }
+
+    /// The term that this master had reached before it was rolled back, until it has caught up.
+    pub fn lost_term(&self) -> Option<u64> {
+        self.ledger().record.lost.map(|lost| lost.term)
+    }
+
+    /// Whether no entries or votes may be exchanged with master `id`.
+    pub fn is_cut_off(&self, id: u64) -> bool {
+        let halted = self.halt.borrow().is_some();
+        halted || self.ledger().has_diverged(id)
+    }
+
+    /// What is wrong with a master, also with this one.
+    pub fn condition(&self, id: u64) -> Condition {
+        self.ledger().condition(id)
+    }
+
+    /// Makes this master stop. The first reason counts.
+    pub fn halt(&self, reason: Halt) {
+        self.halt.send_modify(|halt| {
+            halt.get_or_insert(reason);
+        });
+    }
+
+    /// Becomes the reason for which this master must stop.
+    pub fn halted(&self) -> watch::Receiver<Option<Halt>> {
+        self.halt.subscribe()
+    }
+
+    /// Whether the record is queued for the disk as it is now.
+    #[cfg(test)]
+    pub fn is_saved(&self) -> bool {
+        self.saved.try_lock().is_ok_and(|saved| *saved == self.ledger().record)
+    }
+
+    /// The present position of this master; records its tenure on the way.
+    fn position(&self, handles: &Handles) -> Position {
+        // In this order the state is at least as new as the index.
+        let index = *self.applied.borrow();
+        let tenure = self.replica.current().tenure().filter(|tenure| tenure.token.0 <= index);
+        let span = tenure.map(|tenure| Span { first: tenure.token.0, last: index, incarnation: tenure.incarnation });
+        if let Some(span) = span {
+            self.ledger().record_span(span);
+        }
+        let last = handles.raft.data_metrics().borrow().last_log;
+        let metrics = handles.raft.metrics();
+        let seen = metrics.borrow();
+        let confirmed = seen.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < self.lease);
+        let voters: BTreeSet<u64> = seen.membership_config.membership().voter_ids().collect();
+        Position {
+            incarnation: self.incarnation,
+            // Unlike `current_term`, `vote` is what is on disk.
+            progress: Mark { term: seen.vote.leader_id().get_term(), committed: seen.last_applied },
+            last,
+            span,
+            leads: seen.state == ServerState::Leader && (confirmed || voters.iter().eq([&self.id])),
+            voters,
+        }
+    }
+
+    /// Queues the record for the disk if it has changed.
+    async fn save(&self, handles: &Handles) {
+        let mut saved = self.saved.lock().await;
+        let record = self.ledger().record.clone();
+        if record == *saved {
+            return;
+        }
+        let Ok(bytes) = codec::encode(RECORD, &record) else { return };
+        // A writer that has failed ends the process itself.
+        if handles.writer.send(Job::Progress { record: bytes, synced: record.lost != saved.lost }).await.is_ok() {
+            *saved = record;
+        }
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The checksum of the command at this index, if the log has one.
+async fn sample(handles: &Handles, index: u64) -> Option<Sample> {
+    let entry = handles.log.clone().try_get_log_entries(index..=index).await.ok()?.pop()?;
+    let EntryPayload::Normal(payload) = &entry.payload else { return None };
+    Some(Sample { id: entry.log_id, checksum: payload.checksum() })
+}

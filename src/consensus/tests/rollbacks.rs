@@ -1,0 +1,355 @@
+//! Masters whose disk goes back in time or is damaged, clones, and a master that is merely slow.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use storage::Storage;
+use testkit::until;
+
+use super::cluster::{Cluster, Node, key};
+use crate::network::message::Process;
+use crate::rollback::{Halt, Mark, Report};
+use crate::{Error, MemberStatus, Remains, Timers};
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
+/// The copy of a master's folder.
+fn copy_of(node: &Node) -> PathBuf {
+    node.dir.with_extension("copy")
+}
+
+/// Copies the folder of a master, which is restarted for that.
+fn take_snapshot(cluster: &mut Cluster, position: usize) {
+    cluster.nodes[position].kill();
+    copy_folder(&cluster.nodes[position].dir, &copy_of(&cluster.nodes[position]));
+    cluster.start(position);
+}
+
+/// Puts the copy back, while the master does not run.
+fn restore(node: &Node) {
+    fs::remove_dir_all(&node.dir).unwrap();
+    copy_folder(&copy_of(node), &node.dir);
+}
+
+fn write(cluster: &Cluster, position: usize, name: &str, times: usize) {
+    for _ in 0..times {
+        until("a write is acknowledged", || cluster.nodes[position].write(name, "1"));
+    }
+}
+
+/// What one master says of another one.
+fn view(cluster: &Cluster, of: usize, about: usize) -> MemberStatus {
+    let members = cluster.nodes[of].live().consensus.status().members;
+    members.into_iter().find(|member| member.id == cluster.nodes[about].id).unwrap_or_default()
+}
+
+fn report(cluster: &Cluster, from: usize, to: usize) -> Report {
+    let to = cluster.nodes[to].id;
+    *cluster.nodes[from].block_on(|node| async move { node.inner().monitor.report(to, true).await }).unwrap()
+}
+
+fn deliver(cluster: &Cluster, from: usize, to: usize, report: Report) {
+    let from = cluster.nodes[from].id;
+    cluster.nodes[to].block_on(|node| async move { node.inner().monitor.receive(from, report).await });
+}
+
+/// Waits until `witness` has stored how far another master has come by now.
+fn wait_witnessed(cluster: &Cluster, witness: usize, other: usize) {
+    let applied = cluster.nodes[other].live().consensus.status().last_applied;
+    until("its progress is seen", || {
+        report(cluster, witness, other).seen.committed.is_some_and(|id| id.index >= applied)
+    });
+    until("its progress is stored", || cluster.nodes[witness].live().consensus.inner().monitor.is_saved());
+}
+
+fn halt_of(node: &Node) -> Option<Halt> {
+    node.live().consensus.inner().monitor.halted().borrow().clone()
+}
+
+/// Checks that all running masters have the object, vote, and have met no fault.
+fn assert_healthy(cluster: &Cluster, name: &str) {
+    for node in cluster.running() {
+        assert_eq!(node.read(name), Some("1".into()), "master {}", node.id);
+        until("it votes again", || !node.live().consensus.status().rolled_back);
+        assert_eq!((halt_of(node), node.fatal.lock().unwrap().clone()), (None, Vec::new()), "master {}", node.id);
+    }
+    cluster.settle();
+}
+
+#[test]
+fn a_rolled_back_follower_is_refilled_from_the_log_or_a_snapshot() {
+    for snapshot_every in [10_000, 20] {
+        let mut cluster = Cluster::with_snapshots(3, snapshot_every);
+        let follower = cluster.followers()[0];
+        take_snapshot(&mut cluster, follower);
+        write(&cluster, follower, "a", 80);
+        let purges = snapshot_every == 20;
+        until("the logs are purged", || !purges || cluster.running().all(|node| node.log_on_disk().0 > 40));
+        cluster.nodes[follower].kill();
+        restore(&cluster.nodes[follower]);
+        cluster.start(follower);
+        write(&cluster, follower, "b", 1);
+        assert_healthy(&cluster, "a");
+        assert_eq!(cluster.nodes[follower].snapshots_installed() > 0, purges);
+    }
+}
+
+#[test]
+fn a_rolled_back_master_does_not_vote_until_it_has_caught_up() {
+    let (a, b, c) = (0, 1, 2);
+    let mut cluster = Cluster::new(3);
+    take_snapshot(&mut cluster, b);
+    write(&cluster, b, "witnessed", 1);
+    wait_witnessed(&cluster, c, b);
+    cluster.nodes[c].kill();
+    write(&cluster, a, "only-on-a", 1);
+    cluster.nodes[a].kill();
+    cluster.nodes[b].kill();
+    restore(&cluster.nodes[b]);
+    cluster.start(b);
+    cluster.start(c);
+    until("c knows that b was rolled back", || view(&cluster, c, b).rolled_back);
+    until("c says why there is no leader", || {
+        cluster.nodes[c].live().consensus.missing_quorum().is_some_and(|reason| reason.contains("rolled back"))
+    });
+    let candidate = report(&cluster, c, b).position;
+    let supports = |cluster: &Cluster| {
+        let (term, last) = (candidate.progress.term + 1, candidate.last);
+        cluster.nodes[b].block_on(|node| async move { node.inner().monitor.supports(term, last) })
+    };
+    assert!(!supports(&cluster));
+
+    cluster.nodes[c].kill();
+    cluster.nodes[b].kill();
+    cluster.start(b);
+    assert!(cluster.nodes[b].live().consensus.status().rolled_back && !supports(&cluster), "after its restart");
+    cluster.start(c);
+    cluster.start(a);
+    assert_healthy(&cluster, "only-on-a");
+}
+
+#[test]
+fn two_rolled_back_masters_elect_the_third() {
+    let mut cluster = Cluster::new(3);
+    for position in [0, 1] {
+        take_snapshot(&mut cluster, position);
+    }
+    write(&cluster, 2, "a", 3);
+    for position in [0, 1] {
+        assert_eq!(cluster.nodes[position].read("a"), Some("1".into()));
+        wait_witnessed(&cluster, 2, position);
+    }
+    for position in [0, 1] {
+        cluster.nodes[position].kill();
+    }
+    for position in [0, 1] {
+        restore(&cluster.nodes[position]);
+        cluster.start(position);
+    }
+    assert_healthy(&cluster, "a");
+}
+
+#[test]
+fn masters_that_all_went_back_go_on_from_the_newest() {
+    let mut cluster = Cluster::new(3);
+    for position in 0..3 {
+        write(&cluster, position, &format!("before-{position}"), 1);
+        take_snapshot(&mut cluster, position);
+    }
+    write(&cluster, 0, "lost", 1);
+    for node in &mut cluster.nodes {
+        node.kill();
+        restore(node);
+    }
+    for position in (0..3).rev() {
+        cluster.start(position);
+    }
+    assert_healthy(&cluster, "before-2");
+}
+
+/// As after a resume with its memory: it leads, and is told of a term and an entry that it does not have.
+#[test]
+fn a_rolled_back_leader_gives_up_its_term() {
+    let cluster = Cluster::new(3);
+    write(&cluster, 0, "a", 1);
+    for terms_ahead in [0, 5] {
+        let mut positions = (0..3).cycle();
+        let (leader, own) = until("a leader", || {
+            let position = positions.next()?;
+            Some((position, report(&cluster, position, (position + 1) % 3).position)).filter(|(_, own)| own.leads)
+        });
+        let witness = (leader + 1) % 3;
+        let mut committed = own.last.unwrap();
+        committed.index += 1_000;
+        let seen = Mark { term: own.progress.term + terms_ahead, committed: Some(committed) };
+        deliver(&cluster, witness, leader, Report { seen, ..report(&cluster, witness, leader) });
+        until("it has caught up in a later term", || {
+            let status = cluster.nodes[leader].live().consensus.status();
+            !status.rolled_back && status.term > seen.term
+        });
+    }
+    assert_healthy(&cluster, "a");
+}
+
+#[test]
+fn different_entries_under_one_id_cut_a_master_off() {
+    let cluster = Cluster::new(3);
+    write(&cluster, 0, "a", 1);
+    until("the difference is found", || {
+        let mut forged = report(&cluster, 1, 0);
+        forged.samples.iter_mut().flatten().for_each(|sample| sample.checksum ^= 1);
+        deliver(&cluster, 1, 0, forged);
+        view(&cluster, 0, 1).diverged
+    });
+    until("the other one is told", || view(&cluster, 1, 0).diverged);
+}
+
+#[test]
+fn the_only_master_with_committed_entries_stops_and_keeps_them() {
+    // Few later writes leave the others behind it; after many, their logs no longer reach back to its entries.
+    for (snapshot_every, later) in [(10_000, 1), (20, 80)] {
+        let (a, b, c) = (0, 1, 2);
+        let mut cluster = Cluster::with_snapshots(3, snapshot_every);
+        cluster.nodes[c].kill();
+        take_snapshot(&mut cluster, b);
+        write(&cluster, a, "acknowledged", 8);
+        cluster.nodes[a].kill();
+        cluster.nodes[b].kill();
+        restore(&cluster.nodes[b]);
+        cluster.start(b);
+        cluster.start(c);
+        write(&cluster, b, "later", later);
+        cluster.start(a);
+        until("a stops", || halt_of(&cluster.nodes[a]));
+        let error = cluster.nodes[a].block_on(|node| async move { node.halted().await }).to_string();
+        assert!(error.contains("barque master rebuild --config FILE --lost m2 --lost m3"), "{error}");
+        until("the others know", || view(&cluster, b, a).diverged);
+        cluster.nodes[a].kill();
+        assert_healthy(&cluster, "later");
+        let state = Remains::read(&Storage::open(&cluster.nodes[a].dir).unwrap()).unwrap().state;
+        assert!(state.get(&key("acknowledged")).is_some() && state.get(&key("later")).is_none());
+    }
+}
+
+#[test]
+fn a_founder_from_before_the_others_joined_ends_nobody() {
+    let mut cluster = Cluster::new(1);
+    take_snapshot(&mut cluster, 0);
+    cluster.join();
+    cluster.join();
+    until("all vote", || {
+        (0..3).all(|position| {
+            cluster.voters(position).len() == 3 && !cluster.nodes[position].live().consensus.status().changing
+        })
+    });
+    cluster.nodes[0].kill();
+    write(&cluster, 1, "a", 1);
+    restore(&cluster.nodes[0]);
+    cluster.start(0);
+    // It elects itself at once, unless the others reach it first.
+    until("it stops or catches up", || {
+        halt_of(&cluster.nodes[0]).is_some() || cluster.nodes[0].live().replica.current().get(&key("a")).is_some()
+    });
+    cluster.nodes[0].kill();
+    assert_healthy(&cluster, "a");
+}
+
+#[test]
+fn a_clone_is_refused_until_the_original_has_stopped() {
+    for masters in [1, 3] {
+        let mut cluster = Cluster::new(masters);
+        write(&cluster, 0, "a", 1);
+        take_snapshot(&mut cluster, 0);
+        let clone = cluster.add();
+        cluster.nodes[clone].kill();
+        (cluster.nodes[clone].id, cluster.nodes[clone].dir) = (cluster.nodes[0].id, copy_of(&cluster.nodes[0]));
+        let (original, elsewhere) = (cluster.nodes[0].member().peer, cluster.nodes[clone].member().peer);
+        let refused = cluster.try_start(clone);
+        assert!(matches!(&refused, Err(Error::Cloned(reason)) if reason.contains(&original)), "{refused:?}");
+        for position in 0..clone {
+            until("all know of the clone", || view(&cluster, position, 0).refused_clone.as_ref() == Some(&elsewhere));
+            assert_eq!(view(&cluster, position, 0).peer, original);
+        }
+        assert_healthy(&cluster, "a");
+
+        cluster.nodes[0].kill();
+        cluster.start(clone);
+        until("it has moved", || view(&cluster, clone, 0).peer == elsewhere);
+        assert_healthy(&cluster, "a");
+    }
+}
+
+/// A clone with the configuration of the original does not look for it: the others refuse its connections.
+#[test]
+fn a_second_process_of_a_running_master_is_refused() {
+    let mut cluster = Cluster::new(3);
+    let (id, address) = (cluster.nodes[1].id, cluster.nodes[1].member().peer);
+    let check = |cluster: &Cluster| {
+        let process = Process { incarnation: 7, address: address.clone() };
+        cluster.nodes[0].block_on(|node| async move { node.inner().peers.check_caller(id, Some(&process)).await })
+    };
+    let refusal = until("it is refused", || check(&cluster).err());
+    assert!(refusal.contains("clone") && refusal.contains(&address), "{refusal}");
+    cluster.nodes[1].kill();
+    assert_eq!(check(&cluster), Ok(()), "a restart");
+}
+
+#[test]
+fn the_only_voter_keeps_its_tenure_however_slow_it_is() {
+    let cluster = Cluster::new(1);
+    let node = &cluster.nodes[0];
+    let token = until("it leads", || node.token());
+    let frozen = node.freeze();
+    // The fault itself: a pause that is longer than the lease of a quorum.
+    std::thread::sleep(Timers::default().grace() * 3 / 2);
+    drop(frozen);
+    write(&cluster, 0, "a", 2);
+    assert_eq!(node.token(), Some(token));
+}
+
+#[test]
+fn a_damaged_table_file_is_named() {
+    let mut cluster = Cluster::new(1);
+    for number in 0..120 {
+        let data: String = (0..12).map(|_| format!("{:032x}", base::random::u128())).collect();
+        until("a write is acknowledged", || cluster.nodes[0].write(&format!("k{}", number % 60), &data));
+    }
+    // A start turns the write-ahead log into table files.
+    cluster.nodes[0].kill();
+    cluster.start(0);
+    cluster.nodes[0].kill();
+    let dir = cluster.nodes[0].dir.clone();
+    copy_folder(&dir, &copy_of(&cluster.nodes[0]));
+    let files: Vec<PathBuf> = fs::read_dir(dir.join("db")).unwrap().map(|file| file.unwrap().path()).collect();
+    let mut refused = 0;
+    for table in files.iter().filter(|path| path.extension().is_some_and(|end| end == "sst")) {
+        restore(&cluster.nodes[0]);
+        let mut bytes = fs::read(table).unwrap();
+        if bytes.len() < 12 << 10 {
+            continue;
+        }
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(table, bytes).unwrap();
+        let opened = Storage::open(&dir).map(drop).map_err(Error::from);
+        match opened.and_then(|()| cluster.try_start(0)) {
+            // Entries that are applied are not read again.
+            Ok(()) => cluster.nodes[0].kill(),
+            Err(error) => {
+                assert!(error.to_string().contains(table.file_name().unwrap().to_str().unwrap()), "{error}");
+                refused += 1;
+            }
+        }
+    }
+    assert!(refused >= 2, "those of the objects and of the history: {refused}");
+}
