@@ -280,12 +280,14 @@ impl Consensus {
         }
     }
 
-    /// Waits until this master must stop with its data unchanged: [`Error::Diverged`] or [`Error::Cloned`].
+    /// Waits until this master must stop with its data unchanged: [`Error::Diverged`], [`Error::Forked`] or
+    /// [`Error::Cloned`].
     pub async fn halted(&self) -> Error {
         let mut halted = self.inner.monitor.halted();
         let halt = halted.wait_for(Option::is_some).await.ok().and_then(|halt| (*halt).clone());
         match halt {
             Some(Halt::Clone(refusal)) => Error::Cloned(refusal),
+            Some(Halt::Forked) => Error::Forked,
             Some(Halt::Diverged) => {
                 let others = self.status().members.into_iter().filter(|member| member.id != self.inner.id);
                 let mut names: Vec<String> = others.map(|member| member.name).collect();

@@ -40,6 +40,12 @@ pub enum Error {
         lost_flags(.0)
     )]
     Diverged(Vec<String>),
+    /// This master was rolled back, and wrote entries before it learned of that.
+    #[error(
+        "this master was rolled back, and has since written entries that contradict the log of the others: empty its folder \
+         and join it again. Its data are unchanged; `barque master rebuild` would keep them and give up those of the others"
+    )]
+    Forked,
     /// Another process runs under the id of this master.
     #[error(
         "{0}. To add a master, empty this folder and join with a token and a name of its own; to move that master here, \

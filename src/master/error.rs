@@ -106,6 +106,7 @@ impl Error {
 
     /// Whether the master must stay stopped until an operator has acted.
     pub fn forbids_restart(&self) -> bool {
-        matches!(self, Self::Removed(_) | Self::Consensus(consensus::Error::Diverged(_) | consensus::Error::Cloned(_)))
+        use consensus::Error::{Cloned, Diverged, Forked};
+        matches!(self, Self::Removed(_) | Self::Consensus(Diverged(_) | Forked | Cloned(_)))
     }
 }

@@ -185,6 +185,13 @@ impl Ledger {
         is_majority(&own.voters) || informed.any(|other| other.leads || is_majority(&other.voters))
     }
 
+    /// Whether this master, rather than those from which it has diverged, is known to be the one that went back.
+    pub fn went_back(&self, own: &Position) -> bool {
+        let index = |mark: Mark| mark.committed.map(|id| id.index);
+        let saw_more = |heard: &Heard| heard.diverged && index(heard.report.seen) > index(own.progress);
+        self.record.lost.is_some() || self.heard.values().any(saw_more)
+    }
+
     /// What is wrong with a master, also with this one.
     pub fn condition(&self, id: u64) -> Condition {
         let refused_clone = self.clones.get(&id).map(|(address, _)| address.clone());
@@ -287,6 +294,17 @@ mod tests {
         }
         assert!(!known.has_diverged(2) && known.has_diverged(3));
         assert_eq!((known.report(2, own.clone()).contradicts, known.report(3, own).contradicts), (None, Some(0)));
+    }
+
+    #[test]
+    fn a_diverged_master_went_back_if_the_others_saw_it_further_on() {
+        let (now, own) = (Instant::now(), position(at(3, 30), &[1, 2, 3]));
+        for (index, went_back) in [(30, false), (31, true)] {
+            let mut known = Ledger::new(1, "c", None);
+            let seen = Mark { term: 3, committed: Some(at(3, index)) };
+            known.receive(2, Report { seen, ..Report::default() }, true, &own, now);
+            assert_eq!(known.went_back(&own), went_back);
+        }
     }
 
     #[test]

@@ -29,6 +29,8 @@ const RECORD: &str = "the record of the other masters' progress";
 pub enum Halt {
     /// The others go on without entries that it has committed.
     Diverged,
+    /// It was rolled back, and wrote entries before it learned of that.
+    Forked,
     /// Another process runs under its id; with the text of the refusal.
     Clone(String),
 }
@@ -137,7 +139,8 @@ impl Monitor {
             warn!(peer = from, "the log of this peer contradicts the local one; no entries or votes are exchanged");
         }
         if outvoted {
-            self.halt(Halt::Diverged);
+            let went_back = self.ledger().went_back(&own);
+            self.halt(if went_back { Halt::Forked } else { Halt::Diverged });
         }
         if !diverged && !seen.is_reached(own.progress.term, own.last) {
             self.confirm_rollback(&handles, from, seen).await;
