@@ -85,7 +85,7 @@ pub fn validate(request: &Request<'_>, object: &Value) -> Result<Vec<String>, St
     policies::may_read_params(request, object)?;
     webhooks::validate_expressions(request, object)?;
     policies::validate(request, object, &mut warnings)?;
-    if request.subresource.is_empty() {
+    if request.subresource.is_empty() || request.subresource == "ephemeralcontainers" {
         warnings.extend(validation::warnings(request.kind, request.old, object));
         warnings.extend(request.kind.stored_only_warning());
     }

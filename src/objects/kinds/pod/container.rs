@@ -152,7 +152,11 @@ fn value_from(faults: &mut Faults, path: &str, variable: &Value) {
                     key => faults.named(&format!("{path}.key"), key, names::config_key(key)),
                 }
             }
-            _ => {}
+            _ => {
+                faults.needs(&format!("{path}.key"), &reference["key"]);
+                faults.needs_name(&format!("{path}.volumeName"), &reference["volumeName"], names::dns_label);
+                super::volumes::local_path(faults, &format!("{path}.path"), text(reference, "path"));
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(in crate::kinds) mod affinity;
+pub(in crate::kinds) mod app_armor;
 mod container;
 pub(crate) mod defaults;
 mod dns;
@@ -11,6 +12,7 @@ pub(crate) mod resize;
 mod security;
 pub(crate) mod service_account;
 mod table;
+mod unsupported;
 pub(crate) mod validation;
 pub(in crate::kinds) mod volumes;
 pub(in crate::kinds) mod warnings;
@@ -53,7 +55,9 @@ pub(super) static POD: Declaration = Declaration {
     validate_update: Some(validation::update),
     warn: Some(|found, old, pod| {
         // Warnings about updates would be frequent, and seldom read by people.
-        if old.is_none() {
+        if let Some(old) = old {
+            unsupported::warn_added(found, old, pod);
+        } else {
             warnings::host_name(found, pod, "the Pod's hostname");
             warnings::pod(found, "", pod);
         }
@@ -93,6 +97,7 @@ fn set_defaults(map: &mut Map<String, Value>) {
 
 fn prepare_create(pod: &mut Value) {
     affinity::follow_labels(pod);
+    app_armor::copy_to_fields(pod);
     if let Some(spec) = pod.get_mut("spec") {
         pod_level_resources::set_defaults(spec);
     }

@@ -83,7 +83,7 @@ pub(super) fn of_container(faults: &mut Faults, path: &str, context: &Value, own
 }
 
 /// Validates the id of a user or a group.
-fn id(faults: &mut Faults, path: &str, value: &Value) {
+pub(super) fn id(faults: &mut Faults, path: &str, value: &Value) {
     faults.between(path, value, 0, i64::from(i32::MAX));
 }
 

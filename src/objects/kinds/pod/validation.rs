@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::container::{Surroundings, container, probes_and_hooks, resize_policies, resources};
 use super::volumes::volumes;
-use super::{affinity, dns, security};
+use super::{affinity, app_armor, dns, security};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values;
 
@@ -18,6 +18,7 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 pub(in crate::kinds) fn create(faults: &mut Faults, pod: &Value) {
     spec(faults, "spec", &pod["spec"], true);
     annotations(faults, "metadata.annotations", &pod["metadata"]["annotations"]);
+    app_armor::validate(faults, "", pod);
     if pod["spec"]["ephemeralContainers"].as_array().is_some_and(|list| !list.is_empty()) {
         faults.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
@@ -261,6 +262,7 @@ const CHANGES: &str = "pod updates may not change fields other than `spec.contai
 /// Validates an update of a pod, whose spec is immutable except for images, deadlines, tolerations and scheduling
 /// gates.
 pub(in crate::kinds) fn update(faults: &mut Faults, old: &Value, new: &Value) {
+    app_armor::validate_update(faults, old, new);
     let (Some(before), Some(after)) = (old["spec"].as_object(), new["spec"].as_object()) else {
         faults.immutable("spec", &old["spec"], &new["spec"]);
         return;

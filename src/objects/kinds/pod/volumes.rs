@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde_json::{Value, json};
 
-use super::downward_api;
+use super::{downward_api, security};
 use crate::kinds::label_selector;
 use crate::kinds::persistent_volume::claim_spec;
 use crate::quantity::Quantity;
@@ -78,6 +78,10 @@ const NEEDED: [(&str, &[&str]); 22] = [
 pub(in crate::kinds) fn source(faults: &mut Faults, path: &str, kind: &str, source: &Value) {
     for field in NEEDED.iter().filter(|(of, _)| *of == kind).flat_map(|(_, fields)| *fields) {
         faults.needs(&format!("{path}.{field}"), &source[*field]);
+    }
+    security::id(faults, &format!("{path}.defaultUser"), &source["defaultUser"]);
+    if kind == "emptyDir" {
+        faults.between(&format!("{path}.mode"), &source["mode"], 0, 0o1777);
     }
     match kind {
         "emptyDir" if Quantity::from_value(&source["sizeLimit"]).is_ok_and(|size| size.sign() < 0) => {
@@ -154,6 +158,7 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
             }
             "downwardAPI" => downward(faults, &format!("{path}.items"), &part["items"]),
             "serviceAccountToken" => {
+                security::id(faults, &format!("{path}.user"), &part["user"]);
                 if part["expirationSeconds"].as_i64().is_some_and(|seconds| seconds < 600) {
                     let detail = "may not specify a duration less than 10 minutes";
                     faults.invalid(&format!("{path}.expirationSeconds"), &part["expirationSeconds"], detail);
@@ -189,6 +194,7 @@ fn files(faults: &mut Faults, path: &str, source: &Value) {
         }
         local_path(faults, &format!("{path}.path"), text(item, "path"));
         mode(faults, &format!("{path}.mode"), &item["mode"]);
+        security::id(faults, &format!("{path}.user"), &item["user"]);
     }
 }
 
@@ -196,6 +202,7 @@ fn downward(faults: &mut Faults, path: &str, items: &Value) {
     for (path, item) in list(path, items) {
         local_path(faults, &format!("{path}.path"), text(item, "path"));
         mode(faults, &format!("{path}.mode"), &item["mode"]);
+        security::id(faults, &format!("{path}.user"), &item["user"]);
         if item["fieldRef"].is_object() {
             downward_api::field(faults, &format!("{path}.fieldRef"), &item["fieldRef"], &downward_api::IN_VOLUMES);
         } else if item["resourceFieldRef"].is_object() {

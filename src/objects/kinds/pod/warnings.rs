@@ -71,6 +71,8 @@ pub(in crate::kinds) fn host_name(warnings: &mut Vec<String>, object: &Value, wh
 pub(in crate::kinds) fn pod(warnings: &mut Vec<String>, path: &str, pod: &Value) {
     let at = |rest: &str| if path.is_empty() { rest.to_owned() } else { format!("{path}.{rest}") };
     let (spec, annotations) = (&pod["spec"], &pod["metadata"]["annotations"]);
+    super::unsupported::warn(warnings, &at("spec"), spec);
+    super::app_armor::warn(warnings, &at("metadata.annotations"), pod);
     nodes(warnings, &at("spec"), spec);
     for (key, why) in OLD_ANNOTATIONS {
         let is_said_again = key.starts_with("seccomp") && !spec["securityContext"]["seccompProfile"].is_null();

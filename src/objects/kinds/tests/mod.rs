@@ -1,10 +1,12 @@
 //! Tests of the declarations of kinds.
 
+mod app_armor;
 mod cost;
 mod defaults;
 mod invalid_manifests;
 mod mistakes;
 mod places;
+mod pod_fields;
 mod round_trip;
 pub(crate) mod samples;
 mod strategy;

@@ -99,6 +99,7 @@ pub(super) fn pod_template(faults: &mut Faults, path: &str, template: &Value) {
     faults.annotations(&format!("{path}.metadata.annotations"), &template["metadata"]["annotations"]);
     let annotations = &template["metadata"]["annotations"];
     pod::validation::annotations(faults, &format!("{path}.metadata.annotations"), annotations);
+    pod::app_armor::validate(faults, &format!("{path}."), template);
     pod::validation::spec(faults, &format!("{path}.spec"), &template["spec"], false);
 }
 
