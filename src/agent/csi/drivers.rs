@@ -3,7 +3,7 @@
 use super::call::call;
 use super::messages::{
     Capabilities, EXPAND_VOLUME, Empty, NodeInfo, PluginInfo, RegistrationStatus, SINGLE_NODE_MULTI_WRITER,
-    STAGE_UNSTAGE_VOLUME,
+    STAGE_UNSTAGE_VOLUME, VOLUME_MOUNT_GROUP,
 };
 use crate::context::Context;
 use crate::named_locks::NamedLocks;
@@ -45,6 +45,11 @@ impl Driver {
     /// Whether it lets file systems grow.
     pub fn expands(&self) -> bool {
         self.capabilities.contains(&EXPAND_VOLUME)
+    }
+
+    /// Whether it applies a pod's `fsGroup` itself.
+    pub fn applies_group(&self) -> bool {
+        self.capabilities.contains(&VOLUME_MOUNT_GROUP)
     }
 
     /// Whether it tells one writer apart from several.

@@ -75,6 +75,8 @@ pub(crate) const STAGE_UNSTAGE_VOLUME: i32 = 1;
 pub(crate) const EXPAND_VOLUME: i32 = 3;
 /// The capability to tell apart one writer on a node from several.
 pub(crate) const SINGLE_NODE_MULTI_WRITER: i32 = 5;
+/// The capability to apply a pod's `fsGroup` when a volume is mounted.
+pub(crate) const VOLUME_MOUNT_GROUP: i32 = 6;
 
 /// How a volume is used.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -95,6 +97,9 @@ pub(crate) struct MountVolume {
     pub file_system: String,
     #[prost(string, repeated, tag = "2")]
     pub flags: Vec<String>,
+    /// The pod's `fsGroup`, for drivers with [`VOLUME_MOUNT_GROUP`].
+    #[prost(string, tag = "3")]
+    pub group: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

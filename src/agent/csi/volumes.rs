@@ -15,7 +15,7 @@ use base::Backoff;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
-use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -52,14 +52,17 @@ pub(crate) async fn publish(
     let source = source(volume)?;
     let driver = context.drivers.get(&source.driver)?;
     let rules = driver_rules(context, &source.driver).await?;
-    let is_ephemeral =
-        source.volume_attributes.iter().flatten().any(|(key, value)| key == EPHEMERAL && value == "true");
+    // Only a volume that a pod describes itself is bound to no claim.
+    let is_ephemeral = volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none());
+    check_lifecycle_mode(&rules, &source.driver, is_ephemeral)?;
+    let read_only = read_only || source.read_only == Some(true);
     let publish_context = if is_ephemeral || rules.attach_required == Some(false) {
         HashMap::new()
     } else {
         attached(context, source).await?
     };
-    let capability = Some(capability(volume, source, &driver));
+    let group = view::spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
+    let capability = Some(capability(volume, source, &driver, group.filter(|_| driver.applies_group())));
     let mut volume_context: HashMap<String, String> =
         source.volume_attributes.clone().unwrap_or_default().into_iter().collect();
     let places = Places::of(context, pod, volume, source);
@@ -99,7 +102,7 @@ pub(crate) async fn publish(
         staging_path: staging_path.clone(),
         target_path: places.target.display().to_string(),
         capability: capability.clone(),
-        read_only: read_only || source.read_only == Some(true),
+        read_only,
         secrets: secrets(context, source.node_publish_secret_ref.as_ref()).await?,
         volume_context,
     };
@@ -119,8 +122,21 @@ pub(crate) async fn publish(
             tracing::warn!(%error, volume = source.volume_handle, "a claim may show its former size until a pod starts next");
         }
     }
-    let takes_group = !places.is_block && !read_only && takes_group(&rules, volume, source);
+    let takes_group = !places.is_block && !read_only && !driver.applies_group() && takes_group(&rules, volume, source);
     Ok(Published { path: places.target, takes_group })
+}
+
+/// Refuses a use that the CSIDriver does not list. The attributes of an inline volume are up to the pod's author, and a
+/// driver for persistent volumes trusts them: it would mount any share.
+fn check_lifecycle_mode(rules: &CSIDriverSpec, driver: &str, is_ephemeral: bool) -> Result<(), String> {
+    let wanted = if is_ephemeral { "Ephemeral" } else { "Persistent" };
+    let reason = match rules.volume_lifecycle_modes.as_deref().unwrap_or_default() {
+        [] if !is_ephemeral => return Ok(()),
+        [] => "no CSIDriver object".to_owned(),
+        modes if modes.iter().any(|mode| mode == wanted) => return Ok(()),
+        modes => format!("only supports {modes:?}"),
+    };
+    Err(format!("volume mode {wanted:?} not supported by driver {driver} ({reason})"))
 }
 
 /// Says in the status of a claim that waited for this node that its file system has the size of its volume.
@@ -235,7 +251,7 @@ fn make_parent(path: &Path, with_itself: bool) -> Result<(), String> {
 }
 
 /// What the cluster knows of a driver; the defaults where it has no CSIDriver.
-async fn driver_rules(context: &Context, name: &str) -> Result<k8s_openapi::api::storage::v1::CSIDriverSpec, String> {
+async fn driver_rules(context: &Context, name: &str) -> Result<CSIDriverSpec, String> {
     match context.client.get(&format!("/apis/storage.k8s.io/v1/csidrivers/{name}")).await {
         Ok(found) => {
             serde_json::from_value::<CSIDriver>(found).map(|driver| driver.spec).map_err(|error| error.to_string())
@@ -298,7 +314,12 @@ async fn secrets(context: &Context, reference: Option<&SecretReference>) -> Resu
     Ok(pairs.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect())
 }
 
-fn capability(volume: &PersistentVolume, source: &CSIPersistentVolumeSource, driver: &Driver) -> VolumeCapability {
+fn capability(
+    volume: &PersistentVolume,
+    source: &CSIPersistentVolumeSource,
+    driver: &Driver,
+    group: Option<i64>,
+) -> VolumeCapability {
     let spec = volume.spec.as_ref();
     let wanted = spec.and_then(|spec| spec.access_modes.as_ref()?.first()).map(String::as_str);
     // The numbers of the specification.
@@ -313,6 +334,7 @@ fn capability(volume: &PersistentVolume, source: &CSIPersistentVolumeSource, dri
     let mount = MountVolume {
         file_system: source.fs_type.clone().unwrap_or_default(),
         flags: spec.and_then(|spec| spec.mount_options.clone()).unwrap_or_default(),
+        group: group.map(|group| group.to_string()).unwrap_or_default(),
     };
     VolumeCapability {
         block: is_block.then_some(Empty {}),
@@ -322,18 +344,15 @@ fn capability(volume: &PersistentVolume, source: &CSIPersistentVolumeSource, dri
 }
 
 /// Whether a volume's files are given to the pod's group, by the driver's `fsGroupPolicy`.
-fn takes_group(
-    rules: &k8s_openapi::api::storage::v1::CSIDriverSpec,
-    volume: &PersistentVolume,
-    source: &CSIPersistentVolumeSource,
-) -> bool {
+fn takes_group(rules: &CSIDriverSpec, volume: &PersistentVolume, source: &CSIPersistentVolumeSource) -> bool {
     match rules.fs_group_policy.as_deref() {
         Some("File") => true,
         Some("None") => false,
         _ => {
             let modes = volume.spec.as_ref().and_then(|spec| spec.access_modes.as_ref());
             source.fs_type.as_ref().is_some_and(|kind| !kind.is_empty())
-                && modes.is_some_and(|modes| modes.iter().any(|mode| mode == "ReadWriteOnce"))
+                // Inline volumes have no access modes, and belong to one pod.
+                && modes.is_none_or(|modes| modes.iter().any(|mode| mode.starts_with("ReadWriteOnce")))
         }
     }
 }

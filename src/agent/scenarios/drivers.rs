@@ -3,7 +3,7 @@
 use super::*;
 use crate::csi::messages::{
     Capabilities, Capability, CapabilityRpc, EXPAND_VOLUME, Empty, ExpandVolume, NodeInfo, PluginInfo, PublishVolume,
-    RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology,
+    RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology, VOLUME_MOUNT_GROUP,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -31,6 +31,8 @@ struct Known {
     staged: BTreeSet<String>,
     published: BTreeSet<String>,
     registered: bool,
+    /// The group in the last request to publish.
+    group: String,
 }
 
 struct Method<F>(F);
@@ -100,8 +102,8 @@ impl Driver {
                 unary(request, move |_: Empty| Ok(info.clone())).await
             }
             "NodeGetCapabilities" => {
-                let all =
-                    [STAGE_UNSTAGE_VOLUME, EXPAND_VOLUME].map(|kind| Capability { rpc: Some(CapabilityRpc { kind }) });
+                let all = [STAGE_UNSTAGE_VOLUME, EXPAND_VOLUME, VOLUME_MOUNT_GROUP]
+                    .map(|kind| Capability { rpc: Some(CapabilityRpc { kind }) });
                 unary(request, move |_: Empty| Ok(Capabilities { all: all.to_vec() })).await
             }
             "NodeExpandVolume" => unary(request, |_: ExpandVolume| Ok(Empty {})).await,
@@ -117,12 +119,14 @@ impl Driver {
             }
             "NodePublishVolume" => {
                 unary(request, |call: PublishVolume| {
+                    let is_inline = call.volume_id.starts_with("csi-");
                     self.step("publish", &call.volume_id, |known| {
+                        known.group = call.capability.clone().unwrap().mount.unwrap().group;
                         if !crate::mounts::is_listed(Path::new(&call.target_path)).unwrap() {
                             std::fs::create_dir_all(&call.target_path).unwrap();
                         }
                         known.published.insert(call.target_path.clone());
-                        known.staged.contains(&call.staging_path)
+                        is_inline || known.staged.contains(&call.staging_path)
                     })
                 })
                 .await
@@ -153,7 +157,7 @@ impl Driver {
     /// Does a step; the answer to the first of each kind is lost. `act` says whether it was right to ask for it now.
     fn step(&self, name: &str, volume: &str, act: impl FnOnce(&mut Known) -> bool) -> Result<Empty, Status> {
         let mut known = self.0.lock().unwrap();
-        assert_eq!(volume, "handle");
+        assert!(volume == "handle" || volume == "csi-uid-allowed-data", "{volume}");
         if known.calls.last().is_none_or(|last| last != name) {
             known.calls.push(name.to_owned());
         }
@@ -322,6 +326,38 @@ impl Waiting {
 async fn a_pod_whose_driver_never_came_can_be_deleted() {
     let waiting = Waiting::start(|_| {}).await;
     delete(&waiting.cluster, "a").await;
+    waiting.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_driver_gets_only_the_lifecycle_modes_that_it_lists() {
+    let waiting = Waiting::start(|_| {}).await;
+    let (driver, cluster) = (waiting.install_driver().await, &waiting.cluster);
+    let allow = |mode: &str| {
+        let rules = json!({"metadata": {"name": "d.example.com"}, "spec": {"volumeLifecycleModes": [mode]}});
+        cluster.put("/apis/storage.k8s.io/v1/csidrivers/d.example.com", rules);
+    };
+    let create_inline = |name: &str, driver: &str| {
+        let mut pod = using_claim(name);
+        pod["spec"]["volumes"] = json!([{"name": "data", "csi": {"driver": driver}}]);
+        pod["spec"]["securityContext"] = json!({"fsGroup": 77});
+        cluster.put(&format!("/api/v1/namespaces/ns/pods/{name}"), pod);
+    };
+    create_inline("unlisted", "d.example.com");
+    told(cluster, "not supported by driver d.example.com (no CSIDriver object)").await;
+    allow("Persistent");
+    told(cluster, "not supported by driver d.example.com (only supports").await;
+    create_inline("local", claims::DRIVER);
+    told(cluster, "not supported by driver volumes.barque").await;
+    assert_eq!(driver.0.lock().unwrap().published.len(), 1, "only the claim of the first pod");
+    delete(cluster, "unlisted").await;
+
+    allow("Ephemeral");
+    create_inline("allowed", "d.example.com");
+    phase(cluster, "allowed", "Running").await;
+    assert_eq!(driver.0.lock().unwrap().group, "77");
+    cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
+    told(cluster, r#"volume mode \"Persistent\" not supported"#).await;
     waiting.agent.stop().await;
 }
 

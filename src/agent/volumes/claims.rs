@@ -46,6 +46,12 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
         let known = recorded.0.get(&volume.name);
         let path = known.map(|known| known.path.clone()).unwrap_or_default();
         let found = match claims::of_volume(pod, volume) {
+            // This driver is the agent itself, so `csi::publish` would not check it.
+            None if volume.csi.as_ref().is_some_and(|source| source.driver == claims::DRIVER) => {
+                let reason =
+                    format!("volume mode \"Ephemeral\" not supported by driver {}: use a claim", claims::DRIVER);
+                return Err(failed(volume, reason));
+            }
             None => own_volume(&pod_ref, volume),
             Some(claim) => match find(context, &pod_ref, &claim.name).await {
                 Ok(found) => found,

@@ -16,8 +16,31 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// Gives a volume to the pod's `fsGroup`: the whole tree, unless its root belongs to the group already and the pod's policy
-/// is `OnRootMismatch` (`pkg/volume/volume_linux.go`).
+/// is `OnRootMismatch` (`pkg/volume/volume_linux.go`). What the file system refuses to change is left as it is, as upstream:
+/// NFS servers with `root_squash` refuse everything.
 pub(super) fn give_to_group(root: &Path, pod: &Pod) -> io::Result<()> {
+    let mut refused = None;
+    let mut tolerate = |outcome: io::Result<()>| match outcome {
+        Err(error) if is_refusal(&error) => {
+            refused.get_or_insert(error);
+            Ok(())
+        }
+        outcome => outcome,
+    };
+    let outcome = give_tree(root, pod, &mut tolerate);
+    tolerate(outcome)?;
+    if let Some(error) = refused {
+        tracing::warn!(pod = %view::pod_ref(pod), volume = %root.display(), %error, "failed to apply fsGroup to all files");
+    }
+    Ok(())
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(Errno::EPERM | Errno::EACCES | Errno::EROFS | Errno::EOPNOTSUPP | Errno::EINVAL))
+}
+
+fn give_tree(root: &Path, pod: &Pod, tolerate: &mut impl FnMut(io::Result<()>) -> io::Result<()>) -> io::Result<()> {
     let context = view::spec(pod).security_context.as_ref();
     let Some(group) = context.and_then(|context| context.fs_group).and_then(|group| u32::try_from(group).ok()) else {
         return Ok(());
@@ -40,33 +63,36 @@ pub(super) fn give_to_group(root: &Path, pod: &Pod) -> io::Result<()> {
             Ok(entry) => entry,
             // It has been deleted meanwhile.
             Err(Errno::ENOENT) => continue,
-            Err(errno) => return Err(errno.into()),
+            Err(errno) => {
+                tolerate(Err(errno.into()))?;
+                continue;
+            }
         };
-        if give(&entry, group)? {
-            let names = entries(&entry)?;
-            folders.push((names, entry));
+        tolerate(give(&entry, group))?;
+        if SFlag::from_bits_truncate(fstat(&entry)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR {
+            tolerate(entries(&entry).map(|names| folders.push((names, entry))))?;
         }
     }
     // The root comes last: it says that all is done, also to an agent that was killed on the way.
-    give(&opened, group).map(drop)
+    give(&opened, group)
 }
 
-/// Changes group and mode of an opened entry; returns whether it is a folder.
-fn give(entry: &OwnedFd, group: u32) -> io::Result<bool> {
+/// Changes group and mode of an opened entry.
+fn give(entry: &OwnedFd, group: u32) -> io::Result<()> {
     let found = fstat(entry)?;
     if found.st_gid != group {
         fchownat(entry.as_fd(), "", None, Some(Gid::from_raw(group)), AtFlags::AT_EMPTY_PATH)?;
     }
     let kind = SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT;
     if kind == SFlag::S_IFLNK {
-        return Ok(false);
+        return Ok(());
     }
     let is_folder = kind == SFlag::S_IFDIR;
-    let wanted = found.st_mode | if is_folder { 0o2070 } else { 0o060 };
+    let wanted = found.st_mode | if is_folder { 0o2770 } else { 0o660 };
     if wanted != found.st_mode {
         fs::set_permissions(path_of(entry), fs::Permissions::from_mode(wanted & 0o7777))?;
     }
-    Ok(is_folder)
+    Ok(())
 }
 
 fn entries(folder: &OwnedFd) -> io::Result<Vec<PathBuf>> {
@@ -103,5 +129,17 @@ mod tests {
         give_to_group(&root, &pod("Always")).unwrap();
         assert_eq!((mode(&inner.join("file")), mode(&inner) & 0o2070), (0o660, 0o2070));
         give_to_group(&root, &Pod::default()).unwrap();
+    }
+
+    #[test]
+    fn a_read_only_volume_does_not_fail_its_pod() {
+        use nix::mount::{MsFlags, mount};
+        let dir = tempfile::tempdir().unwrap();
+        let mounted = mount(Some("barque"), dir.path(), Some("tmpfs"), MsFlags::MS_RDONLY, None::<&str>);
+        testkit::require!(mounted.is_ok(), "the permission to mount");
+        let pod = json!({"spec": {"securityContext": {"fsGroup": 7}, "containers": []}});
+        let outcome = give_to_group(dir.path(), &serde_json::from_value(pod).unwrap());
+        crate::mounts::tmpfs::unmount(dir.path()).unwrap();
+        outcome.unwrap();
     }
 }
