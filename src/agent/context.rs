@@ -10,7 +10,9 @@ use crate::events::{AgentEvent, EventRecorder};
 use crate::images::PrivatePulls;
 use crate::limits::{PULLS_PARALLEL, STARTS_PARALLEL};
 use crate::local_volumes::LocalVolumes;
+use crate::named_locks::NamedLocks;
 use crate::pod::admission::{admit, check_supported};
+use crate::pod::app_armor;
 use crate::pod::env::DownwardValues;
 use crate::pod::failure::Failure;
 use crate::pod::resize;
@@ -40,6 +42,8 @@ pub(crate) struct Context {
     pub runtime_cache: RuntimeCache,
     pub configs: ConfigCache,
     pub tokens: TokenCache,
+    /// One lock for the volume files of each pod, by uid.
+    pub volume_files: NamedLocks,
     pub events: EventRecorder,
     /// How pods get their network.
     pub network: PodNetwork,
@@ -105,6 +109,7 @@ impl Context {
             runtime,
             configs: ConfigCache::new(client.clone()),
             tokens: TokenCache::new(client.clone()),
+            volume_files: NamedLocks::default(),
             client,
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
@@ -144,6 +149,9 @@ impl Context {
         let mut pods = self.lock_pods();
         if !runs_already {
             check_supported(pod, &self.options.allowed_unsafe_sysctls)?;
+            app_armor::check_enforceable(pod, || {
+                std::fs::read(app_armor::ENABLED_FILE).is_ok_and(|enabled| enabled.starts_with(b"Y"))
+            })?;
             let others = pods.values().filter(|entry| entry.uses_resources).map(|entry| entry.pod.as_ref());
             admit(pod, others, &self.allocatable)?;
         }
@@ -229,7 +237,7 @@ impl Context {
             node: self.options.node.clone(),
             hosts: self.addresses(),
             addresses: address.into_iter().chain(ipv6.map(IpAddr::V6)).collect(),
-            allocatable: (self.allocatable.cpu_milli, self.allocatable.memory),
+            allocatable: (self.allocatable.cpu_milli, self.allocatable.memory, self.allocatable.ephemeral_storage),
         }
     }
 

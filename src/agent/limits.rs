@@ -93,8 +93,11 @@ pub(crate) const PULLS_PARALLEL: usize = 4;
 /// Concurrent starts of containers and sandboxes: with more the container engine gets slower.
 pub(crate) const STARTS_PARALLEL: usize = 8;
 
-/// The maximum age of a cached ConfigMap or Secret, and the interval in which mounted ones are updated.
+/// The interval in which mounted ConfigMaps and Secrets are updated, and the maximum age of the cached ones used for that.
 pub(crate) const CONFIG_AGE: Duration = Duration::from_secs(20);
+
+/// How long after a request that no master answered cached ConfigMaps and Secrets are used without another one.
+pub(crate) const CONFIG_RETRY: Duration = Duration::from_secs(10);
 
 /// Cached ConfigMaps and Secrets. When the cache is full the oldest one is removed.
 pub(crate) const CONFIG_MAX: usize = 512;

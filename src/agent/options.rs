@@ -45,6 +45,8 @@ pub struct Options {
     pub host_port_address: Option<IpAddr>,
     /// The unsafe sysctls that pods may set; a `*` at the end matches any suffix.
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether containers that name no seccomp profile get the container engine's default one; otherwise none.
+    pub seccomp_default: bool,
     /// The gateway: a local endpoint that forwards to a healthy master.
     pub gateway: Option<GatewayOptions>,
     /// The pod network; `None` leaves pods on the container engine's bridge.
@@ -118,6 +120,7 @@ impl Options {
             pods_max: 110,
             host_port_address: None,
             allowed_unsafe_sysctls: Vec::new(),
+            seccomp_default: true,
             gateway: None,
             network: None,
             health_port: None,

@@ -29,6 +29,8 @@ pub const SPEC_HASH: &str = "io.barque.spec-hash";
 pub const SANDBOX_ID: &str = "io.barque.sandbox.id";
 /// The image as it was asked for (the engine only remembers what it resolved to).
 pub const IMAGE: &str = "io.barque.image";
+/// The name under which its image is reported.
+pub const IMAGE_REF: &str = "io.barque.image-ref";
 /// Present on sandboxes that use the node's own network.
 pub const HOST_NETWORK: &str = "io.barque.host-network";
 /// The address of a sandbox that is on no network of the engine.

@@ -109,6 +109,9 @@ pub struct Container {
     pub image: String,
     /// What the image resolved to (`sha256:...`).
     pub image_id: String,
+    /// [`ContainerSpec::image_ref`], as given at creation.
+    #[serde(default)]
+    pub image_ref: String,
     /// The hash of the specification it was made from, as given at creation.
     pub spec_hash: String,
     /// Its limits and weights, as far as [`Runtime::resize_container`](crate::Runtime::resize_container) changes them.
@@ -278,6 +281,9 @@ pub struct ContainerSpec {
     pub sandbox_id: String,
     /// The image; it must be present.
     pub image: String,
+    /// The name under which the image is reported, such as `name@sha256:...`; only stored.
+    #[serde(default)]
+    pub image_ref: String,
     /// Replaces the image's entrypoint (and its arguments) unless empty.
     pub command: Vec<String>,
     /// Replaces the image's arguments unless empty.
@@ -351,6 +357,9 @@ pub struct Mount {
     pub container_path: String,
     /// Whether writing is refused.
     pub read_only: bool,
+    /// Whether that holds for mounts below it too, on engines that support it.
+    #[serde(default)]
+    pub recursive_read_only: bool,
     /// What is mounted.
     pub source: MountSource,
 }

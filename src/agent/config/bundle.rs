@@ -14,6 +14,8 @@ pub(crate) struct ConfigBundle {
     config_maps: BTreeMap<String, Arc<ConfigData>>,
     secrets: BTreeMap<String, Arc<ConfigData>>,
     tokens: BTreeMap<TokenSpec, Arc<str>>,
+    /// The files of `fileKeyRef`, by volume and path.
+    env_files: BTreeMap<(String, String), String>,
 }
 
 impl ConfigBundle {
@@ -44,6 +46,16 @@ impl ConfigBundle {
     /// Adds a token.
     pub fn put_token(&mut self, spec: TokenSpec, token: Arc<str>) {
         self.tokens.insert(spec, token);
+    }
+
+    /// The text of an env file, if it exists.
+    pub fn env_file(&self, volume: &str, path: &str) -> Option<&str> {
+        self.env_files.get(&(volume.to_owned(), path.to_owned())).map(String::as_str)
+    }
+
+    /// Adds an env file.
+    pub fn put_env_file(&mut self, volume: &str, path: &str, text: String) {
+        self.env_files.insert((volume.to_owned(), path.to_owned()), text);
     }
 
     #[cfg(test)]

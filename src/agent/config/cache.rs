@@ -2,86 +2,107 @@
 
 use super::bundle::{ConfigBundle, ConfigData};
 use super::references::ConfigRef;
-use crate::limits::{CONFIG_BYTES_MAX, CONFIG_DEADLINE, CONFIG_MAX};
+use crate::limits::{CONFIG_AGE, CONFIG_BYTES_MAX, CONFIG_DEADLINE, CONFIG_MAX, CONFIG_RETRY};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Call, Client};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// A namespace, and an object in it.
 type Key = (String, ConfigRef);
-/// When the object was fetched, and its data; `None` when it did not exist.
+/// When the object was requested, and its data; `None` when it did not exist.
 type Entry = (Instant, Option<Arc<ConfigData>>);
+
+/// How old the content of an object may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// As a master has it now, or an error. For new pods, whose variables and subpaths are never read again.
+    Current,
+    /// As a master has it now; while none answers, as it was last seen.
+    CurrentOrLastKnown,
+    /// No older than `CONFIG_AGE`; while no master answers, as it was last seen.
+    Recent,
+}
 
 /// A cache of ConfigMaps and Secrets.
 pub(crate) struct ConfigCache {
     client: Arc<Client>,
     entries: Mutex<HashMap<Key, Entry>>,
+    /// When the last request failed, unless one has succeeded since.
+    failed_at: Mutex<Option<Instant>>,
 }
 
 impl ConfigCache {
     pub fn new(client: Arc<Client>) -> Self {
-        Self { client, entries: Mutex::default() }
+        Self { client, entries: Mutex::default(), failed_at: Mutex::default() }
     }
 
-    /// The contents of `references` in `namespace`, none older than `age`. Objects that do not exist are left out.
+    /// The contents of `references` in `namespace`. Objects that do not exist are left out.
     ///
     /// # Errors
-    /// With a message, when no master answers and the object is not in the cache.
+    /// With a message, when no master answers and the cache cannot stand in.
     pub async fn bundle(
         &self,
         namespace: &str,
         references: &BTreeSet<ConfigRef>,
-        age: Duration,
+        freshness: Freshness,
     ) -> Result<ConfigBundle, String> {
         let mut bundle = ConfigBundle::default();
         for reference in references {
-            bundle.put(reference, self.fetch(namespace, reference, age).await?);
+            bundle.put(reference, self.fetch(namespace, reference, freshness).await?);
         }
         Ok(bundle)
+    }
+
+    /// Whether no master answered a moment ago, so that another request would only wait for its deadline.
+    pub fn has_just_failed(&self) -> bool {
+        self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < CONFIG_RETRY)
     }
 
     async fn fetch(
         &self,
         namespace: &str,
         reference: &ConfigRef,
-        age: Duration,
+        freshness: Freshness,
     ) -> Result<Option<Arc<ConfigData>>, String> {
         let key = (namespace.to_owned(), reference.clone());
-        let cached = self.entries().get(&key).cloned();
-        // An object that did not exist is always fetched again: a pod waits for it.
-        if let Some((at, Some(data))) = &cached
-            && at.elapsed() < age
-        {
-            return Ok(Some(data.clone()));
+        let cached = self.entries().get(&key).filter(|_| freshness != Freshness::Current).cloned();
+        if let Some((at, data)) = &cached {
+            // An object that did not exist is always fetched again: a pod waits for it.
+            let is_recent = freshness == Freshness::Recent && data.is_some() && at.elapsed() < CONFIG_AGE;
+            if is_recent || self.has_just_failed() {
+                return Ok(data.clone());
+            }
         }
         let (plural, name) = match reference {
             ConfigRef::ConfigMap(name) => ("configmaps", name),
             ConfigRef::Secret(name) => ("secrets", name),
         };
         let call = Call::get(format!("/api/v1/namespaces/{namespace}/{plural}/{name}")).deadline(CONFIG_DEADLINE);
-        let data = match self.client.json(call).await {
+        let requested_at = Instant::now();
+        let answer = self.client.json(call).await;
+        let is_answered = answer.as_ref().err().is_none_or(|error| error.code().is_some_and(|code| code < 500));
+        *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner) = (!is_answered).then(Instant::now);
+        let data = match answer {
             Ok(object) => Some(Arc::new(data_of(&object, matches!(reference, ConfigRef::Secret(_)))?)),
             Err(error) if error.is_not_found() => None,
             Err(error) => {
-                return match cached {
-                    // While no master answers, pods start with the last known content.
-                    Some((_, Some(data))) => Ok(Some(data)),
-                    _ => Err(format!("cannot get {plural} \"{name}\": {error}")),
-                };
+                return cached.map(|(_, data)| data).ok_or_else(|| format!("cannot get {plural} \"{name}\": {error}"));
             }
         };
         let mut entries = self.entries();
-        if entries.len() >= CONFIG_MAX
+        // A slow response must not replace that of a later request.
+        if entries.get(&key).is_none_or(|(at, _)| *at <= requested_at) {
+            entries.insert(key, (requested_at, data.clone()));
+        }
+        if entries.len() > CONFIG_MAX
             && let Some(oldest) = entries.iter().min_by_key(|(_, (at, _))| *at).map(|(key, _)| key.clone())
         {
             entries.remove(&oldest);
         }
-        entries.insert(key, (Instant::now(), data.clone()));
         Ok(data)
     }
 

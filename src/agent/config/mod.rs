@@ -9,7 +9,7 @@ mod references;
 mod tokens;
 
 pub(crate) use bundle::{ConfigBundle, ConfigData};
-pub(crate) use cache::ConfigCache;
+pub(crate) use cache::{ConfigCache, Freshness};
 #[cfg(test)]
 pub(crate) use references::volume_tokens;
 pub(crate) use references::{TokenSpec, env_references, pull_references, volume_references};

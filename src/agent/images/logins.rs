@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 /// How container engines name Docker Hub in a login.
 const DOCKER_HUB_SERVER: &str = "index.docker.io";
 /// The registry of names without a host, and its other names in files of logins.
-const DOCKER_HUB: &str = "docker.io";
+pub(super) const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_ALIASES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 
 /// A login of a pull secret.
@@ -147,7 +147,7 @@ pub(crate) fn registry(reference: &str) -> String {
 }
 
 /// The registry of an image, and its path there.
-fn split(reference: &str) -> (String, String) {
+pub(super) fn split(reference: &str) -> (String, String) {
     match reference.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => {
             (canonical_host(host), path.to_owned())

@@ -2,10 +2,10 @@
 
 use super::logins::{self, Login};
 use super::progress::PullMeter;
-use crate::config::pull_references;
+use crate::config::{Freshness, pull_references};
 use crate::context::Context;
 use crate::data_folder::PulledImages;
-use crate::limits::{CONFIG_AGE, PULL_PROGRESS_AFTER, PULL_PROGRESS_INTERVAL, PULLED_IMAGES_MAX};
+use crate::limits::{PULL_PROGRESS_AFTER, PULL_PROGRESS_INTERVAL, PULLED_IMAGES_MAX};
 use crate::pod::view;
 use futures::future::{BoxFuture, Shared};
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -128,7 +128,12 @@ impl Puller<'_> {
             return Vec::new();
         }
         let told = |message: String| self.record_event(true, "FailedToRetrieveImagePullSecret", message);
-        let bundle = match self.context.configs.bundle(&self.pod_ref.namespace, &references, CONFIG_AGE).await {
+        let bundle = match self
+            .context
+            .configs
+            .bundle(&self.pod_ref.namespace, &references, Freshness::CurrentOrLastKnown)
+            .await
+        {
             Ok(bundle) => bundle,
             Err(reason) => {
                 told(format!("Pulling without a login: {reason}"));

@@ -1,9 +1,9 @@
 //! The environment variables of a container, with references resolved and `$(NAME)` expanded, and the downward API.
 //! Pure.
 
-use super::view;
+use super::{env_file, view};
 use crate::config::ConfigBundle;
-use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod, ResourceFieldSelector};
+use k8s_openapi::api::core::v1::{Container, EnvVarSource, FileKeySelector, Pod, ResourceFieldSelector};
 use objects::quantity::Quantity;
 use runtime::EnvVar;
 use std::borrow::Cow;
@@ -19,8 +19,9 @@ pub(crate) struct DownwardValues {
     pub hosts: Vec<IpAddr>,
     /// The pod's addresses, once it has some.
     pub addresses: Vec<IpAddr>,
-    /// The node's processor in thousandths of a core and its memory in bytes, for containers without a limit.
-    pub allocatable: (i64, i64),
+    /// The node's processor in thousandths of a core, and its memory and ephemeral storage in bytes, for containers
+    /// without a limit.
+    pub allocatable: (i64, i64, i64),
 }
 
 /// A configuration error of a pod, with the message for its status (`CreateContainerConfigError`).
@@ -96,6 +97,9 @@ fn value_from(
     if let Some(resource) = &source.resource_field_ref {
         return resource_value(pod, Some(container), resource, downward).map(Some);
     }
+    if let Some(selector) = &source.file_key_ref {
+        return file_value(selector, bundle);
+    }
     let (found, what, name, key, optional) = match (&source.config_map_key_ref, &source.secret_key_ref) {
         (Some(it), _) => (bundle.config_map(&it.name), "configmap", &it.name, &it.key, it.optional),
         (None, Some(it)) => (bundle.secret(&it.name), "secret", &it.name, &it.key, it.optional),
@@ -113,6 +117,20 @@ fn value_from(
             let kind = if what == "secret" { "Secret" } else { "ConfigMap" };
             Err(ConfigError(format!("couldn't find key {key} in {kind} {namespace}/{name}")))
         }
+    }
+}
+
+/// The value of a `fileKeyRef`; `None` when it is optional and missing. An empty value counts as missing, as upstream.
+fn file_value(selector: &FileKeySelector, bundle: &ConfigBundle) -> Result<Option<String>, ConfigError> {
+    let FileKeySelector { key, optional, path, volume_name } = selector;
+    let text = bundle.env_file(volume_name, path).unwrap_or_default();
+    let found = env_file::value(text, key)
+        .map_err(|reason| ConfigError(format!("couldn't parse env file {path:?}: {reason}")))?;
+    match found.filter(|value| !value.is_empty()) {
+        None if *optional != Some(true) => Err(ConfigError(format!(
+            "environment variable key {key:?} not found in file {path:?} of volume {volume_name:?}"
+        ))),
+        found => Ok(found.map(str::to_owned)),
     }
 }
 
@@ -173,11 +191,15 @@ pub(crate) fn resource_value(
         "requests" => resources.and_then(|it| it.requests.as_ref()),
         _ => return Err(unsupported()),
     };
-    let set: Option<Quantity> = map.and_then(|map| map.get(name)).and_then(|quantity| quantity.0.parse().ok());
+    let of_pod = view::spec(pod).resources.as_ref().and_then(|it| it.limits.as_ref()).filter(|_| list == "limits");
+    // A limit of zero is no limit.
+    let mut amounts = [map, of_pod].into_iter().flatten().filter_map(|map| map.get(name)?.0.parse::<Quantity>().ok());
+    let set = amounts.find(|amount| amount.sign() > 0);
     let quantity = match (set, list, name) {
         (Some(quantity), ..) => quantity,
         (None, "limits", "cpu") => Quantity::from_milli(downward.allocatable.0),
         (None, "limits", "memory") => Quantity::from_bytes(downward.allocatable.1),
+        (None, "limits", "ephemeral-storage") => Quantity::from_bytes(downward.allocatable.2),
         (None, ..) => Quantity::ZERO,
     };
     let divisor: Quantity = selector
@@ -196,6 +218,27 @@ pub(crate) fn resource_value(
 
 /// Replaces `$(NAME)` by the value of NAME if it is set, and `$$` by `$`.
 pub(crate) fn expand(text: &str, values: &BTreeMap<String, String>) -> String {
+    expand_with(text, |name| values.get(name))
+}
+
+/// Expands a `subPathExpr`.
+///
+/// # Errors
+/// [`ConfigError`] when a variable is not set or empty: the container would get a folder of others.
+pub(crate) fn expand_sub_path(text: &str, values: &BTreeMap<String, String>) -> Result<String, ConfigError> {
+    let mut missing = std::collections::BTreeSet::new();
+    let expanded = expand_with(text, |name| {
+        let value = values.get(name).filter(|value| !value.is_empty());
+        missing.extend(value.is_none().then(|| name.to_owned()));
+        value
+    });
+    if missing.is_empty() {
+        return Ok(expanded);
+    }
+    Err(ConfigError(format!("missing value for {}", Vec::from_iter(missing).join(", "))))
+}
+
+fn expand_with<'a>(text: &str, mut value_of: impl FnMut(&str) -> Option<&'a String>) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(position) = rest.find('$') {
@@ -205,7 +248,7 @@ pub(crate) fn expand(text: &str, values: &BTreeMap<String, String>) -> String {
             result.push('$');
             rest = tail;
         } else if let Some((name, tail)) = after.strip_prefix('(').and_then(|inner| inner.split_once(')')) {
-            match values.get(name) {
+            match value_of(name) {
                 Some(value) => result.push_str(value),
                 None => {
                     result.push_str("$(");
@@ -239,7 +282,7 @@ mod tests {
             node: "n1".into(),
             hosts: vec![[192, 168, 0, 1].into()],
             addresses: vec![[10, 0, 0, 5].into(), "fd00::5".parse().unwrap()],
-            allocatable: (4000, 1 << 30),
+            allocatable: (4000, 1 << 30, 1 << 40),
         }
     }
 

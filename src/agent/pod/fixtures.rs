@@ -66,6 +66,7 @@ pub(crate) fn container(name: &str, attempt: u32, sandbox: u32, state: State) ->
         state,
         image: "img".into(),
         image_id: "sha256:1".into(),
+        image_ref: String::new(),
         spec_hash: String::new(),
         // Those of a container without requests and limits.
         resources: super::runtime_spec::resources(None, "", 1),

@@ -1,9 +1,11 @@
 //! One pod: the decisions about it as pure functions of its desired state, its observed state and the worker's record.
 
 pub(crate) mod admission;
+pub(crate) mod app_armor;
 pub(crate) mod backoff;
 pub(crate) mod dns;
 pub(crate) mod env;
+mod env_file;
 pub(crate) mod failure;
 pub(crate) mod observed;
 pub(crate) mod record;

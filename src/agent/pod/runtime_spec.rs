@@ -1,12 +1,13 @@
 //! The specifications of a pod's sandbox and containers for the container runtime. Pure.
 
+use super::app_armor::{self, Profile};
 use super::env::{ConfigError, DownwardValues, expand};
 use super::{dns, view};
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements, SeccompProfile, VolumeMount};
 use objects::quantity::Quantity;
 use runtime::{
-    ContainerSpec, Device, Dns, EnvVar, Image, ImageUser, IpcNamespace, Mount, MountSource, PidNamespace, PortMapping,
-    Propagation, Protocol, Resources, SandboxSpec, Seccomp, Security,
+    ContainerSpec, Device, Dns, EnvVar, Image, ImageUser, IpcNamespace, Mount, PidNamespace, PortMapping, Protocol,
+    Resources, SandboxSpec, Seccomp, Security,
 };
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -87,14 +88,17 @@ pub(crate) struct LaunchContext<'a> {
     pub target: Option<String>,
     /// Its image, which is present.
     pub image: &'a Image,
+    /// The `imageID` for its status.
+    pub image_ref: String,
     /// Its environment variables.
     pub env: Vec<EnvVar>,
-    /// Its mounts: path in the container, path on the node, whether it is read-only, and the mount propagation.
-    pub mounts: Vec<(String, PathBuf, bool, Option<String>)>,
+    pub mounts: Vec<Mount>,
     /// Its block devices: path in the container, and path on the node.
     pub devices: Vec<(String, PathBuf)>,
-    /// The file for its termination message on the node.
-    pub termination_message: Option<PathBuf>,
+    /// Whether it gets the engine's seccomp profile if it names none.
+    pub seccomp_default: bool,
+    /// The content of the file that [`seccomp_file`] names.
+    pub seccomp_file: Option<String>,
     pub downward: &'a DownwardValues,
 }
 
@@ -120,19 +124,13 @@ pub(crate) fn container_spec(
     }
     let values: BTreeMap<String, String> = launch.env.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
     let expanded = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| expand(text, &values)).collect();
-    let mut mounts: Vec<Mount> = launch
-        .mounts
-        .into_iter()
-        .map(|(container_path, path, read_only, propagation)| Mount {
-            container_path,
-            read_only,
-            source: MountSource::Host { path, propagation: propagated(propagation.as_deref()) },
-        })
-        .collect();
-    if let (Some(path), Some(inside)) = (launch.termination_message, &container.termination_message_path) {
-        let source = MountSource::Host { path, propagation: Propagation::Private };
-        mounts.push(Mount { container_path: inside.clone(), read_only: false, source });
-    }
+    let security = security(pod, container, &launch)?;
+    // The class in the status also counts the resources of the whole pod.
+    let class = pod.status.as_ref().and_then(|it| it.qos_class.as_deref()).unwrap_or_else(|| view::qos_class(pod));
+    let [mut own, of_pod] = [&container.resources, &spec.resources]
+        .map(|wanted| resources(wanted.as_ref(), class, launch.downward.allocatable.1));
+    own.cpu_limit_nanos = own.cpu_limit_nanos.or(of_pod.cpu_limit_nanos);
+    own.memory_limit_bytes = own.memory_limit_bytes.or(of_pod.memory_limit_bytes);
     let pid = match (launch.target, spec.host_pid, spec.share_process_namespace) {
         (Some(id), ..) => PidNamespace::Container(id),
         (None, Some(true), _) => PidNamespace::Host,
@@ -145,14 +143,19 @@ pub(crate) fn container_spec(
         attempt: launch.attempt,
         sandbox_id: launch.sandbox_id.to_owned(),
         image: container.image.clone().unwrap_or_default(),
+        image_ref: launch.image_ref,
         command: expanded(&container.command),
         args: expanded(&container.args),
         env: launch.env,
         working_dir: container.working_dir.clone().filter(|path| !path.is_empty()),
-        mounts,
-        devices: launch.devices.into_iter().map(|(container_path, path)| Device { path, container_path }).collect(),
-        resources: resources(container.resources.as_ref(), view::qos_class(pod), launch.downward.allocatable.1),
-        security: security(pod, container, launch.image)?,
+        mounts: launch.mounts,
+        devices: launch
+            .devices
+            .into_iter()
+            .map(|(inside, path)| Device { path, container_path: absolute(&inside) })
+            .collect(),
+        resources: own,
+        security,
         pid,
         ipc: if spec.host_ipc == Some(true) { IpcNamespace::Host } else { IpcNamespace::Sandbox },
         tty: container.tty == Some(true),
@@ -164,12 +167,27 @@ pub(crate) fn container_spec(
     })
 }
 
-fn propagated(mode: Option<&str>) -> Propagation {
-    match mode {
-        Some("HostToContainer") => Propagation::HostToContainer,
-        Some("Bidirectional") => Propagation::Bidirectional,
-        _ => Propagation::Private,
+/// A path in a container in its shortest form. A relative one begins at the root.
+pub(crate) fn absolute(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            name => parts.push(name),
+        }
     }
+    format!("/{}", parts.join("/"))
+}
+
+/// The name of a container's seccomp profile, if that is a file of the node.
+pub(crate) fn seccomp_file<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
+    seccomp_profile(pod, container).filter(|profile| profile.type_ == "Localhost")?.localhost_profile.as_deref()
+}
+
+fn seccomp_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a SeccompProfile> {
+    let own = container.security_context.as_ref().and_then(|it| it.seccomp_profile.as_ref());
+    own.or_else(|| view::spec(pod).security_context.as_ref()?.seccomp_profile.as_ref())
 }
 
 /// The runtime's limits and weights for a container's resources, in a pod of this QoS class on a node with `capacity`
@@ -198,7 +216,8 @@ pub(crate) fn resources(wanted: Option<&ResourceRequirements>, class: &str, capa
     }
 }
 
-fn security(pod: &Pod, container: &Container, image: &Image) -> Result<Security, ConfigError> {
+fn security(pod: &Pod, container: &Container, launch: &LaunchContext<'_>) -> Result<Security, ConfigError> {
+    let image = launch.image;
     let of_pod = view::spec(pod).security_context.as_ref();
     let own = container.security_context.as_ref();
     let user = own.and_then(|it| it.run_as_user).or(of_pod.and_then(|it| it.run_as_user));
@@ -221,9 +240,6 @@ fn security(pod: &Pod, container: &Container, image: &Image) -> Result<Security,
     let bare = |list: Option<&Vec<String>>| -> Vec<String> {
         list.into_iter().flatten().map(|name| name.trim_start_matches("CAP_").to_owned()).collect()
     };
-    let profile = own.and_then(|it| it.seccomp_profile.as_ref()).or(of_pod.and_then(|it| it.seccomp_profile.as_ref()));
-    let armor =
-        own.and_then(|it| it.app_armor_profile.as_ref()).or(of_pod.and_then(|it| it.app_armor_profile.as_ref()));
     Ok(Security {
         user: match (user, group) {
             (Some(user), Some(group)) => Some(format!("{user}:{group}")),
@@ -244,20 +260,19 @@ fn security(pod: &Pod, container: &Container, image: &Image) -> Result<Security,
         cap_drop: bare(capabilities.and_then(|it| it.drop.as_ref())),
         read_only_root: own.and_then(|it| it.read_only_root_filesystem) == Some(true),
         no_new_privileges: own.and_then(|it| it.allow_privilege_escalation) == Some(false),
-        seccomp: match profile.map(|profile| profile.type_.as_str()) {
+        seccomp: match seccomp_profile(pod, container).map(|profile| profile.type_.as_str()) {
             Some("Unconfined") => Seccomp::Unconfined,
-            Some("Localhost") => {
-                return Err(ConfigError(
-                    "seccomp profiles of type Localhost are not supported by this node".to_owned(),
-                ));
-            }
+            None if !launch.seccomp_default => Seccomp::Unconfined,
+            Some("Localhost") => Seccomp::Profile(launch.seccomp_file.clone().ok_or_else(|| {
+                ConfigError("localhostProfile must be set if seccompProfile type is Localhost".to_owned())
+            })?),
             _ => Seccomp::RuntimeDefault,
         },
-        apparmor: armor.and_then(|profile| match profile.type_.as_str() {
-            "Unconfined" => Some("unconfined".to_owned()),
-            "Localhost" => profile.localhost_profile.clone(),
-            _ => None,
-        }),
+        apparmor: match app_armor::profile(pod, container) {
+            Some(Profile::Unconfined) => Some("unconfined".to_owned()),
+            Some(Profile::Localhost(name)) => Some(name),
+            Some(Profile::RuntimeDefault) | None => None,
+        },
     })
 }
 
@@ -269,12 +284,16 @@ mod tests {
 
     /// The specification of a restarted container, which must have the security of the first start (CVE-2019-11245).
     fn restarted(spec: Value, image: &Image) -> Result<ContainerSpec, ConfigError> {
+        restarted_on_node(spec, image, true)
+    }
+
+    fn restarted_on_node(spec: Value, image: &Image, seccomp_default: bool) -> Result<ContainerSpec, ConfigError> {
         let pod = fixtures::pod(spec);
         let downward = DownwardValues {
             node: "n".into(),
             hosts: vec![[10, 0, 0, 1].into()],
             addresses: vec![],
-            allocatable: (4000, 1 << 30),
+            allocatable: (4000, 1 << 30, 1 << 40),
         };
         let attempt = |attempt| {
             let launch = LaunchContext {
@@ -285,7 +304,11 @@ mod tests {
                 env: vec![EnvVar::new("A", "1")],
                 mounts: vec![],
                 devices: vec![],
-                termination_message: None,
+                image_ref: String::new(),
+                seccomp_default,
+                seccomp_file: seccomp_file(&pod, &view::spec(&pod).containers[0])
+                    .filter(|name| !name.is_empty())
+                    .map(|name| format!("content of {name}")),
                 downward: &downward,
             };
             container_spec(&pod, &view::spec(&pod).containers[0], launch)
@@ -340,6 +363,30 @@ mod tests {
         ] {
             assert!(restarted(spec.clone(), &root).is_err(), "{spec}");
         }
+    }
+
+    #[test]
+    fn the_node_chooses_the_seccomp_profile_only_where_the_pod_names_none() {
+        let file = Seccomp::Profile("content of p.json".to_owned());
+        for (profile, with_default, without) in [
+            (Value::Null, Seccomp::RuntimeDefault, Seccomp::Unconfined),
+            (json!({"type": "RuntimeDefault"}), Seccomp::RuntimeDefault, Seccomp::RuntimeDefault),
+            (json!({"type": "Unconfined"}), Seccomp::Unconfined, Seccomp::Unconfined),
+            (json!({"type": "Localhost", "localhostProfile": "p.json"}), file.clone(), file),
+        ] {
+            let spec = json!({"securityContext": {"seccompProfile": profile}, "containers": [{"name": "c"}]});
+            let on_node =
+                |default| restarted_on_node(spec.clone(), &Image::default(), default).unwrap().security.seccomp;
+            assert_eq!((on_node(true), on_node(false)), (with_default, without), "{profile}");
+        }
+    }
+
+    #[test]
+    fn a_container_without_a_limit_gets_that_of_its_pod() {
+        let spec = json!({"resources": {"limits": {"cpu": "2", "memory": "64Mi"}},
+            "containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]});
+        let found = restarted(spec, &Image::default()).unwrap().resources;
+        assert_eq!((found.cpu_limit_nanos, found.memory_limit_bytes), (Some(1_000_000_000), Some(64 << 20)));
     }
 
     #[test]

@@ -351,7 +351,7 @@ fn instance_status(input: &StatusInput<'_>, wanted: &Wanted, role: Role, over: b
         "image".into(),
         json!(if latest.image.is_empty() { wanted.image.as_deref().unwrap_or_default() } else { &latest.image }),
     );
-    status.insert("imageID".into(), json!(image_id(&latest.image_id)));
+    status.insert("imageID".into(), json!(image_id(latest)));
     status.insert("containerID".into(), json!(container_id(&latest.id)));
     if running && role != Role::Ephemeral {
         let allocated = wanted.resources.clone().unwrap_or_default();
@@ -474,8 +474,12 @@ fn container_id(id: &str) -> String {
     format!("docker://{id}")
 }
 
-fn image_id(id: &str) -> String {
-    if id.is_empty() { String::new() } else { format!("docker://{id}") }
+/// Containers that an older agent has created have no `image_ref`, and keep the `imageID` that it reported.
+fn image_id(instance: &Container) -> String {
+    if instance.image_ref.is_empty() && !instance.image_id.is_empty() {
+        return format!("docker://{}", instance.image_id);
+    }
+    instance.image_ref.clone()
 }
 
 /// Whether two statuses are equal except for the times of their conditions.

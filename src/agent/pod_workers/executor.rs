@@ -1,30 +1,22 @@
 //! The execution of the actions that `sync` returns, one function for each. The worker gets the outcome.
 
+use super::launch::{Launch, MountGuard};
 use super::lifecycle::{self, Stopper};
 use crate::blocking::blocking;
-use crate::config::{env_references, volume_references};
+use crate::config::{Freshness, volume_references};
 use crate::context::Context;
 use crate::images;
-use crate::limits::CONFIG_AGE;
-use crate::mounts::SubpathMounts;
-use crate::pod::dns::{self, RESOLV_CONF};
-use crate::pod::env::environment;
 use crate::pod::resize;
-use crate::pod::runtime_spec::{self, LaunchContext};
-use crate::pod::service_env::service_environment;
+use crate::pod::runtime_spec;
 use crate::pod::sync::Action;
 use crate::pod::view;
 use crate::volumes;
-use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use runtime::{Image, PodRef};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-
-/// The addresses of names, on the node and in a pod.
-const HOSTS: &str = "/etc/hosts";
 
 /// The outcome of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,7 +135,8 @@ impl Executor {
     async fn set_up_volumes(&self, pod: &Arc<Pod>) -> Outcome {
         let references = volume_references(pod);
         let bundle = async {
-            let mut bundle = self.context.configs.bundle(&self.pod_ref.namespace, &references, CONFIG_AGE).await?;
+            let mut bundle =
+                self.context.configs.bundle(&self.pod_ref.namespace, &references, Freshness::Current).await?;
             self.context.tokens.add_to(&mut bundle, pod).await?;
             Ok::<_, String>(bundle)
         }
@@ -289,74 +282,10 @@ impl Executor {
         sandbox_id: &str,
         target: Option<String>,
         image: &Image,
-    ) -> Result<(runtime::ContainerSpec, Option<SubpathMounts>), String> {
-        let bundle =
-            self.context.configs.bundle(&self.pod_ref.namespace, &env_references(container), CONFIG_AGE).await?;
+    ) -> Result<(runtime::ContainerSpec, MountGuard), String> {
         let downward = self.context.downward_values(self.address, self.ipv6);
-        let routed = self.context.network.serves(view::spec(pod).host_network == Some(true), self.address);
-        let known = routed.then(|| self.context.network.view()).flatten().unwrap_or_default();
-        let services = service_environment(pod, known.services.values().map(|service| &**service));
-        let env = environment(pod, container, &downward, &bundle, services).map_err(|error| error.0)?;
-        let variables: BTreeMap<String, String> = env.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
-        let (folder, addresses) = (self.context.data_folder.clone(), downward.addresses.clone());
-        let (owned_pod, owned_container) = (pod.clone(), container.clone());
-        let name_server = self.context.network.name_server().filter(|_| routed);
-        let has_subpath = |mount: &VolumeMount| mount.sub_path.is_some() || mount.sub_path_expr.is_some();
-        let mounts_subpaths = container.volume_mounts.iter().flatten().any(has_subpath)
-            && self.context.runtime.shares_mounts().await.map_err(|error| error.to_string())?;
-        let (mounts, devices, termination_message, subpath_mounts) = blocking(move || {
-            let mut subpath_mounts = mounts_subpaths.then(|| SubpathMounts::new(folder.subpath_mounts_dir()));
-            let mut mounts = Vec::new();
-            for mount in owned_container.volume_mounts.iter().flatten() {
-                let (path, read_only) =
-                    volumes::mount_source(&folder, &owned_pod, mount, &variables, subpath_mounts.as_mut())
-                        .map_err(|error| error.to_string())?;
-                mounts.push((mount.mount_path.clone(), path, read_only, mount.mount_propagation.clone()));
-            }
-            let mut devices = Vec::new();
-            for device in owned_container.volume_devices.iter().flatten() {
-                let path = volumes::device(&folder, &owned_pod, &device.name).map_err(|error| error.to_string())?;
-                devices.push((device.device_path.clone(), path));
-            }
-            let uid = owned_pod.metadata.uid.as_deref().unwrap_or_default();
-            let node_hosts = std::fs::read_to_string(HOSTS).unwrap_or_default();
-            let resolver = std::fs::read_to_string(RESOLV_CONF).unwrap_or_default();
-            let resolver = std::fs::read_to_string(dns::node_file(&resolver)).unwrap_or(resolver);
-            let managed = [
-                (HOSTS, Some(dns::hosts(&owned_pod, &addresses, &node_hosts))),
-                (RESOLV_CONF, dns::resolv_conf(&owned_pod, name_server, &resolver)),
-            ];
-            for (inside, content) in managed {
-                // A volume that the pod mounts there takes precedence.
-                if let Some(content) = content.filter(|_| !mounts.iter().any(|(path, ..)| path == inside)) {
-                    let path =
-                        volumes::managed_file(&folder, uid, inside, &content).map_err(|error| error.to_string())?;
-                    mounts.push((inside.to_owned(), path, false, None));
-                }
-            }
-            let termination_message = match &owned_container.termination_message_path {
-                Some(path) if !path.is_empty() => Some(
-                    volumes::termination_message_file(&folder, uid, &owned_container.name, attempt)
-                        .map_err(|error| error.to_string())?,
-                ),
-                _ => None,
-            };
-            Ok::<_, String>((mounts, devices, termination_message, subpath_mounts))
-        })
-        .await?;
-        let launch = LaunchContext {
-            attempt,
-            sandbox_id,
-            target,
-            image,
-            env,
-            mounts,
-            devices,
-            termination_message,
-            downward: &downward,
-        };
-        let spec = runtime_spec::container_spec(pod, container, launch).map_err(|error| error.0)?;
-        Ok((spec, subpath_mounts))
+        let launch = Launch { context: &self.context, pod, container, attempt, sandbox_id, target, image, downward };
+        Box::pin(launch.prepare()).await
     }
 
     async fn resize(&self, pod: &Arc<Pod>, name: String, id: String) -> Outcome {

@@ -3,6 +3,7 @@
 mod dispatcher;
 mod executor;
 mod lifecycle;
+mod launch;
 mod status_writer;
 mod termination_message;
 mod worker;

@@ -4,8 +4,7 @@
 use super::executor::{Executor, Outcome};
 use super::status_writer::StatusWriter;
 use super::termination_message;
-use crate::blocking::blocking;
-use crate::config::volume_references;
+use crate::config::Freshness;
 use crate::context::Context;
 use crate::limits::{
     AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, CONFIG_AGE, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS,
@@ -23,7 +22,7 @@ use crate::pod::termination::{StopReason, image_changed};
 use crate::pod::view;
 use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
 use crate::runtime_cache::RuntimeSnapshot;
-use crate::volumes;
+use crate::volumes::{self, FilesLock, stamp};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -74,6 +73,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         needed,
         restored: false,
         volumes_refreshed: tokio::time::Instant::now(),
+        volumes_pod: None,
         handled: Vec::new(),
         pre_stops: BTreeMap::new(),
     };
@@ -95,6 +95,8 @@ struct Worker {
     /// Whether the record was restored from the pod's status in the API.
     restored: bool,
     volumes_refreshed: tokio::time::Instant,
+    /// The pod from which its volumes were last written.
+    volumes_pod: Option<Arc<Pod>>,
     /// The ids of ended instances whose termination message was read, and the keys of recorded back-off events.
     handled: Vec<String>,
     /// For each instance that is being stopped, by id: set once its preStop hook has run.
@@ -462,9 +464,14 @@ impl Worker {
         }
     }
 
-    /// Updates the files of mounted ConfigMaps, Secrets and tokens periodically.
+    /// Updates the files of mounted ConfigMaps, Secrets and tokens periodically, and at once when the pod changes.
     fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
-        let due = self.volumes_refreshed.elapsed() >= CONFIG_AGE;
+        let written = self.volumes_pod.get_or_insert_with(|| pod.clone());
+        let changed = !Arc::ptr_eq(written, pod)
+            && (written.metadata.labels != pod.metadata.labels
+                || written.metadata.annotations != pod.metadata.annotations
+                || written.spec != pod.spec);
+        let due = changed || self.volumes_refreshed.elapsed() >= CONFIG_AGE;
         let runs = self.record.volumes_ready
             && !self.record.cleaned_up
             && self.record.failure.is_none()
@@ -474,21 +481,12 @@ impl Worker {
             return;
         }
         self.volumes_refreshed = tokio::time::Instant::now();
-        let (context, pod, namespace) = (self.context.clone(), pod.clone(), self.pod_ref.namespace.clone());
-        let (downward, stamp) =
-            (self.context.downward_values(self.record.address, self.record.ipv6), stamp(base::clock::now()));
+        self.volumes_pod = Some(pod.clone());
+        let (context, pod) = (self.context.clone(), pod.clone());
+        let freshness = if changed { Freshness::CurrentOrLastKnown } else { Freshness::Recent };
         base::task::spawn(format!("volumes of {}", self.pod_ref), async move {
-            // While no master answers, the files stay as they are.
-            if let Ok(mut bundle) = context.configs.bundle(&namespace, &volume_references(&pod), CONFIG_AGE).await {
-                if let Err(reason) = context.tokens.add_to(&mut bundle, &pod).await {
-                    tracing::warn!(pod = %view::pod_ref(&pod), reason, "a mounted token could not be renewed, retrying");
-                }
-                let folder = context.data_folder.clone();
-                let refreshed = blocking(move || {
-                    volumes::refresh(&folder, &pod, &downward, &bundle, &stamp);
-                    Ok::<(), String>(())
-                });
-                let _ = refreshed.await;
+            if let Ok(lock) = FilesLock::acquire(&context, &pod).await {
+                lock.update(&context, &pod, freshness).await;
             }
         });
     }
@@ -506,9 +504,4 @@ async fn until_image_is_needless(mut desired: watch::Receiver<DesiredPod>, conta
     let needs = |pod: &Pod| !view::is_deleted(pod) && !view::is_terminal(pod) && view::image(pod, &container) == image;
     // An error means that the agent ends.
     let _ = desired.wait_for(|desired| desired.gone || !desired.pod.as_deref().is_some_and(needs)).await;
-}
-
-/// The time for the names of updated volumes' folders.
-fn stamp(now: Timestamp) -> String {
-    now.strftime("%Y_%m_%d_%H_%M_%S.%9f").to_string()
 }

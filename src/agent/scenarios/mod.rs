@@ -1,6 +1,7 @@
 //! Tests of whole agents with a fake cluster and simulated containers: pods, restarts of the agent, unavailable
 //! masters.
 
+mod config;
 mod disk_pressure;
 mod docker;
 mod drivers;

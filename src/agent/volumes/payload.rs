@@ -29,6 +29,20 @@ impl fmt::Debug for File {
 /// The files of a volume, by path relative to its root.
 pub(crate) type Payload = BTreeMap<String, File>;
 
+/// The mode and owner that a volume or an item names.
+#[derive(Clone, Copy)]
+struct Access {
+    mode: Option<i32>,
+    user: Option<i64>,
+}
+
+impl Access {
+    /// Those of an item in a volume with these defaults.
+    fn of_item(self, mode: Option<i32>, user: Option<i64>) -> Self {
+        Self { mode: mode.or(self.mode), user: user.or(self.user) }
+    }
+}
+
 /// Whether a volume's files are updated when their sources change.
 pub(crate) fn is_refreshed(volume: &Volume) -> bool {
     volume.config_map.is_some()
@@ -51,37 +65,55 @@ pub(crate) fn payload(
     if let Some(source) = &volume.config_map {
         let optional = source.optional == Some(true);
         let data = required(bundle.config_map(&source.name), "configmap", &source.name, optional)?;
-        put_items(&mut files, data, source.items.as_deref(), source.default_mode, optional, &source.name)?;
+        put_items(
+            &mut files,
+            data,
+            source.items.as_deref(),
+            Access { mode: source.default_mode, user: source.default_user },
+            optional,
+            &source.name,
+        )?;
     } else if let Some(source) = &volume.secret {
         let optional = source.optional == Some(true);
         let name = source.secret_name.as_deref().unwrap_or_default();
         let data = required(bundle.secret(name), "secret", name, optional)?;
-        put_items(&mut files, data, source.items.as_deref(), source.default_mode, optional, name)?;
+        put_items(
+            &mut files,
+            data,
+            source.items.as_deref(),
+            Access { mode: source.default_mode, user: source.default_user },
+            optional,
+            name,
+        )?;
     } else if let Some(source) = &volume.downward_api {
-        put_downward(&mut files, pod, source.items.as_deref().unwrap_or_default(), source.default_mode, downward)?;
+        put_downward(
+            &mut files,
+            pod,
+            source.items.as_deref().unwrap_or_default(),
+            Access { mode: source.default_mode, user: source.default_user },
+            downward,
+        )?;
     } else if let Some(projected) = &volume.projected {
-        let mode = projected.default_mode;
+        let access = Access { mode: projected.default_mode, user: projected.default_user };
         for source in projected.sources.iter().flatten() {
             if let Some(source) = &source.config_map {
                 let optional = source.optional == Some(true);
                 let data = required(bundle.config_map(&source.name), "configmap", &source.name, optional)?;
-                put_items(&mut files, data, source.items.as_deref(), mode, optional, &source.name)?;
+                put_items(&mut files, data, source.items.as_deref(), access, optional, &source.name)?;
             }
             if let Some(source) = &source.secret {
                 let optional = source.optional == Some(true);
                 let data = required(bundle.secret(&source.name), "secret", &source.name, optional)?;
-                put_items(&mut files, data, source.items.as_deref(), mode, optional, &source.name)?;
+                put_items(&mut files, data, source.items.as_deref(), access, optional, &source.name)?;
             }
             if let Some(source) = &source.downward_api {
-                put_downward(&mut files, pod, source.items.as_deref().unwrap_or_default(), mode, downward)?;
+                put_downward(&mut files, pod, source.items.as_deref().unwrap_or_default(), access, downward)?;
             }
             if let Some(source) = &source.service_account_token {
                 let token = bundle.token(&TokenSpec::of(source));
                 let token = token.ok_or_else(|| ConfigError("failed to fetch token: there is none".to_owned()))?;
-                put(&mut files, &source.path, token.as_bytes().to_vec(), mode)?;
-                if let Some(file) = files.get_mut(&source.path) {
-                    restrict(file, pod);
-                }
+                let access = token_access(pod, access.of_item(None, source.user));
+                put(&mut files, &source.path, token.as_bytes().to_vec(), access)?;
             }
         }
     } else {
@@ -110,19 +142,19 @@ fn put_items(
     files: &mut Payload,
     data: &ConfigData,
     items: Option<&[KeyToPath]>,
-    mode: Option<i32>,
+    access: Access,
     optional: bool,
     name: &str,
 ) -> Result<(), ConfigError> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         for (key, bytes) in data {
-            put(files, key, bytes.clone(), mode)?;
+            put(files, key, bytes.clone(), access)?;
         }
         return Ok(());
     };
     for item in items {
         match data.get(&item.key) {
-            Some(bytes) => put(files, &item.path, bytes.clone(), item.mode.or(mode))?,
+            Some(bytes) => put(files, &item.path, bytes.clone(), access.of_item(item.mode, item.user))?,
             None if optional => {}
             None => return Err(ConfigError(format!("references non-existent key {} of {name:?}", item.key))),
         }
@@ -134,7 +166,7 @@ fn put_downward(
     files: &mut Payload,
     pod: &Pod,
     items: &[DownwardAPIVolumeFile],
-    mode: Option<i32>,
+    access: Access,
     downward: &DownwardValues,
 ) -> Result<(), ConfigError> {
     for item in items {
@@ -143,38 +175,38 @@ fn put_downward(
             (None, Some(resource)) => resource_value(pod, None, resource, downward)?,
             (None, None) => continue,
         };
-        put(files, &item.path, text.into_bytes(), item.mode.or(mode))?;
+        put(files, &item.path, text.into_bytes(), access.of_item(item.mode, item.user))?;
     }
     Ok(())
 }
 
-fn put(files: &mut Payload, path: &str, bytes: Vec<u8>, mode: Option<i32>) -> Result<(), ConfigError> {
-    if !is_inside(path) {
+fn put(files: &mut Payload, path: &str, bytes: Vec<u8>, access: Access) -> Result<(), ConfigError> {
+    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let clean = parts.join("/");
+    if path.starts_with('/') || !is_inside(&clean) {
         return Err(ConfigError(format!("the path {path:?} would leave the volume")));
     }
-    let mode = u32::try_from(mode.unwrap_or(MODE_DEFAULT)).unwrap_or(0o644) & 0o777;
-    files.insert(path.to_owned(), File { bytes, mode, owner: None });
+    let mode = u32::try_from(access.mode.unwrap_or(MODE_DEFAULT)).unwrap_or(0o644) & 0o777;
+    files.insert(clean, File { bytes, mode, owner: access.user.and_then(|user| u32::try_from(user).ok()) });
     Ok(())
 }
 
-/// Makes a token readable only for the user as which all containers run, or for the pod's `fsGroup`, to which the
-/// writer gives the file. Without either, all users may read it, as upstream.
-fn restrict(file: &mut File, pod: &Pod) {
-    file.owner = common_user(pod);
+/// Makes a token readable only for the user that the volume names or as which all containers run, or for the pod's
+/// `fsGroup`, to which the writer gives the file. Without either, all users may read it, as upstream.
+fn token_access(pod: &Pod, named: Access) -> Access {
+    let user = named.user.or_else(|| common_user(pod));
     let group = view::spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
-    if file.owner.is_some() || group.is_some() {
-        file.mode = 0o600;
-    }
+    Access { mode: if user.is_some() || group.is_some() { Some(0o600) } else { named.mode }, user }
 }
 
 /// The uid as which all containers run, if each one names it.
-fn common_user(pod: &Pod) -> Option<u32> {
+fn common_user(pod: &Pod) -> Option<i64> {
     let spec = view::spec(pod);
     let of_pod = spec.security_context.as_ref().and_then(|context| context.run_as_user);
     let of = |container: &Container| container.security_context.as_ref().and_then(|it| it.run_as_user).or(of_pod);
     let mut users = view::init_containers(pod).iter().chain(&spec.containers).map(of);
     let first = users.next()??;
-    users.all(|user| user == Some(first)).then(|| u32::try_from(first).ok())?
+    users.all(|user| user == Some(first)).then_some(first)
 }
 
 /// Whether a path is relative and without `..`, and does not begin with `..`, which is reserved for the writer's own

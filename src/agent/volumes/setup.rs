@@ -1,14 +1,14 @@
 //! The setup of a pod's volumes on this node, and the source paths of its containers' mounts.
 
-use super::atomic_writer::{create_public_folder, write};
+use super::atomic_writer::{CURRENT, create_public_folder, write};
 use super::claimed::ClaimedVolumes;
 use super::claims::is_provided;
 use super::payload::{Payload, is_refreshed, payload};
-use super::subpath;
+use super::subpath::{self, Create};
 use crate::config::ConfigBundle;
 use crate::data_folder::DataFolder;
 use crate::mounts::{SubpathMounts, tmpfs};
-use crate::pod::env::{DownwardValues, expand};
+use crate::pod::env::{DownwardValues, expand_sub_path};
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource, Pod, Volume, VolumeMount};
 use objects::quantity::Quantity;
@@ -45,7 +45,7 @@ pub(crate) fn set_up(
 
 /// Updates the files of the pod's volumes from their sources. A volume whose source has been deleted keeps its last
 /// files.
-pub(crate) fn refresh(folder: &DataFolder, pod: &Pod, downward: &DownwardValues, bundle: &ConfigBundle, stamp: &str) {
+pub(super) fn refresh(folder: &DataFolder, pod: &Pod, downward: &DownwardValues, bundle: &ConfigBundle, stamp: &str) {
     for volume in view::spec(pod).volumes.iter().flatten().filter(|volume| is_refreshed(volume)) {
         if let Ok(Some(files)) = payload(pod, volume, downward, bundle)
             && let Err(error) = set_up_one(folder, pod, volume, Some(files), stamp)
@@ -60,7 +60,7 @@ pub(crate) fn are_set_up(folder: &DataFolder, pod: &Pod) -> bool {
     // What comes from elsewhere is not looked at: its server may not answer.
     view::spec(pod).volumes.iter().flatten().filter(|volume| !is_provided(pod, volume)).all(|volume| {
         let root = volume_path(folder, pod, volume);
-        if is_refreshed(volume) { root.join("..data").is_dir() } else { root.exists() }
+        if is_refreshed(volume) { root.join(CURRENT).is_dir() } else { root.exists() }
     })
 }
 
@@ -79,16 +79,13 @@ fn set_up_one(folder: &DataFolder, pod: &Pod, volume: &Volume, files: Option<Pay
         create_public_folder(&root)?;
         return tmpfs::mount_at(&root, &tmpfs_options(source, group));
     }
-    if volume.empty_dir.is_some() {
+    if let Some(source) = &volume.empty_dir {
         if !root.is_dir() {
             fs::DirBuilder::new().recursive(true).mode(0o755).create(&root)?;
-            // All users may write, as upstream.
-            let mut mode = 0o777;
             if group.is_some() {
                 chown(&root, None, group)?;
-                mode = 0o2777;
             }
-            fs::set_permissions(&root, fs::Permissions::from_mode(mode))?;
+            fs::set_permissions(&root, fs::Permissions::from_mode(empty_dir_mode(source, group)))?;
         }
         return Ok(());
     }
@@ -106,10 +103,17 @@ fn is_in_memory(source: &EmptyDirVolumeSource) -> bool {
     source.medium.as_deref() == Some("Memory")
 }
 
-/// The mount options for the tmpfs of an emptyDir: all users may write, up to the size limit.
+/// The permission bits of an emptyDir. By default all users may write, as upstream.
+fn empty_dir_mode(source: &EmptyDirVolumeSource, group: Option<u32>) -> u32 {
+    let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o1777;
+    if group.is_some() { mode | 0o2770 } else { mode }
+}
+
+/// The mount options for the tmpfs of an emptyDir.
 fn tmpfs_options(source: &EmptyDirVolumeSource, group: Option<u32>) -> String {
     let limit: Option<Quantity> = source.size_limit.as_ref().and_then(|limit| limit.0.parse().ok());
-    let mut options = group.map_or_else(|| "mode=0777".to_owned(), |group| format!("mode=2777,gid={group}"));
+    let mut options = format!("mode={:04o}", empty_dir_mode(source, group));
+    options.extend(group.map(|group| format!(",gid={group}")));
     if let Some(limit) = limit.filter(|limit| limit.sign() > 0) {
         options += &format!(",size={}", limit.to_bytes());
     }
@@ -152,7 +156,7 @@ fn check_host_path(source: &HostPathVolumeSource) -> io::Result<()> {
 
 /// The source of a container's mount: an existing path on this node, and whether it is read-only. With `subpath_mounts`
 /// no pod can change what the path leads to until they are dropped.
-pub(crate) fn mount_source(
+pub(super) fn mount_source(
     folder: &DataFolder,
     pod: &Pod,
     mount: &VolumeMount,
@@ -169,27 +173,36 @@ pub(crate) fn mount_source(
     let read_only = written_by_agent || claimed_read_only || mount.read_only == Some(true);
     let sub = match (&mount.sub_path_expr, &mount.sub_path) {
         (Some(expression), _) if !expression.is_empty() => {
-            let expanded = expand(expression, variables);
-            if expanded.contains("$(") {
-                return Err(failed(format!("subPathExpr {expression:?} names a variable that is not set")));
-            }
-            expanded
+            expand_sub_path(expression, variables).map_err(|error| failed(error.0))?
         }
         (_, Some(sub)) => sub.clone(),
         _ => String::new(),
     };
-    if sub.is_empty() {
+    if subpath::parts(&sub).map_err(|error| failed(error.to_string()))?.is_empty() {
         return Ok((root, read_only));
     }
     let resolved = if written_by_agent {
-        subpath::resolve_trusted(&root, &sub)
+        written_subpath(folder, pod, &root, &sub)
     } else {
-        subpath::resolve(&root, &sub).and_then(|(path, opened)| match subpath_mounts {
+        subpath::resolve(&root, &sub, Create::Folder).and_then(|(path, opened)| match subpath_mounts {
             Some(mounts) => mounts.add(&opened, path),
             None => Ok(path),
         })
     };
     resolved.map(|path| (path, read_only)).map_err(|error| failed(error.to_string()))
+}
+
+/// A subpath of a volume whose files the agent writes. For one that does not exist, such as a key of a missing optional
+/// Secret, an empty folder stands in. That is outside the volume, where it would hide a key that is added later.
+fn written_subpath(folder: &DataFolder, pod: &Pod, root: &Path, sub: &str) -> io::Result<PathBuf> {
+    // The root itself has mount points in the place of some files.
+    let files = if sub.starts_with(CURRENT) { root.to_owned() } else { root.join(CURRENT) };
+    if let Some(path) = subpath::resolve_trusted(&files, sub)? {
+        return Ok(path);
+    }
+    let empty = folder.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("empty");
+    create_public_folder(&empty)?;
+    Ok(empty)
 }
 
 /// The block device of a pod's volume.
@@ -205,7 +218,7 @@ pub(crate) fn device(folder: &DataFolder, pod: &Pod, name: &str) -> Result<PathB
 }
 
 /// The path of a volume on this node.
-fn volume_path(folder: &DataFolder, pod: &Pod, volume: &Volume) -> PathBuf {
+pub(super) fn volume_path(folder: &DataFolder, pod: &Pod, volume: &Volume) -> PathBuf {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     if let Some(source) = &volume.host_path {
         return PathBuf::from(&source.path);

@@ -1,66 +1,85 @@
-//! The resolution of subpaths within a volume, without following links: a pod could put a link into its volume and so
-//! get another folder of the node mounted.
+//! The resolution of subpaths within a volume. A pod could put a link into its volume to get another folder of the node
+//! mounted, so links count only while they stay inside, and the result is opened without following any.
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open, openat};
 use nix::sys::stat::{Mode, SFlag, fchmod, fstat, mkdirat};
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// Resolves `sub` below `root` to a path and an open file descriptor. Missing folders are created with the permissions
-/// of `root`. No part of `sub` may be a link.
-pub(super) fn resolve(root: &Path, sub: &str) -> io::Result<(PathBuf, OwnedFd)> {
-    let parts = parts(sub)?;
-    let mut path = root.to_owned();
+/// The longest path that the kernel resolves.
+const PATH_MAX: usize = 4096;
+
+/// What is created where a subpath does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Create {
+    Nothing,
+    Folder,
+    File,
+}
+
+/// Resolves `sub` below `root` to a path and an open file descriptor. New folders get the permissions of `root`.
+pub(super) fn resolve(root: &Path, sub: &str, create: Create) -> io::Result<(PathBuf, OwnedFd)> {
+    let relative = without_links(root, sub)?;
     let mut current = open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     let mode = Mode::from_bits_truncate(fstat(&current)?.st_mode);
-    for (index, part) in parts.iter().enumerate() {
-        path.push(part);
-        current = enter(&current, part, index + 1 == parts.len(), mode).map_err(|errno| {
-            io::Error::other(format!("{sub:?} is not a plain path within the volume: {part:?}: {errno}"))
+    let mut parts = relative.iter().peekable();
+    while let Some(part) = parts.next() {
+        current = enter(&current, part, parts.peek().is_none(), create, mode).map_err(|errno| {
+            let message = format!("failed to open {} of {sub:?} in the volume: {errno}", part.display());
+            io::Error::new(io::Error::from(errno).kind(), message)
         })?;
     }
-    Ok((path, current))
+    Ok((root.join(relative), current))
 }
 
-/// Resolves `sub` below `root` and follows links. Only for folders to which only this agent writes.
-pub(super) fn resolve_trusted(root: &Path, sub: &str) -> io::Result<PathBuf> {
-    parts(sub)?;
-    let root = root.canonicalize()?;
-    let path = root.join(sub).canonicalize()?;
-    if !path.starts_with(&root) {
-        return Err(io::Error::other(format!("{sub:?} leaves the volume")));
-    }
-    Ok(path)
+/// Resolves `sub` below `root` to an existing path. Only for folders to which only this agent writes.
+pub(super) fn resolve_trusted(root: &Path, sub: &str) -> io::Result<Option<PathBuf>> {
+    let path = root.canonicalize()?.join(without_links(root, sub)?);
+    Ok(path.try_exists()?.then_some(path))
 }
 
-fn parts(sub: &str) -> io::Result<Vec<&str>> {
-    let refuse = || io::Error::other(format!("subPath {sub:?} must be a relative path without \"..\""));
-    if sub.starts_with('/') || sub.contains('\0') {
-        return Err(refuse());
-    }
+/// The parts of a subpath; none for the volume's root.
+pub(super) fn parts(sub: &str) -> io::Result<Vec<&str>> {
     let parts: Vec<&str> = sub.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
-    if parts.contains(&"..") {
-        return Err(refuse());
+    if sub.starts_with('/') || sub.contains('\0') || sub.len() > PATH_MAX || parts.contains(&"..") {
+        return Err(io::Error::other(format!("subPath {sub:?} must be a relative path without \"..\"")));
     }
     Ok(parts)
 }
 
-fn enter(folder: &OwnedFd, part: &str, last: bool, mode: Mode) -> Result<OwnedFd, Errno> {
+/// `sub`, relative to `root`, with the links in its existing part resolved.
+fn without_links(root: &Path, sub: &str) -> io::Result<PathBuf> {
+    let (parts, root) = (parts(sub)?, root.canonicalize()?);
+    let (mut existing, mut missing) = (root.clone(), parts.as_slice());
+    while let Some((part, rest)) = missing.split_first()
+        && let Ok(next) = existing.join(part).canonicalize()
+    {
+        (existing, missing) = (next, rest);
+    }
+    let inside = existing.strip_prefix(&root).map_err(|_| io::Error::other(format!("{sub:?} leaves the volume")))?;
+    Ok(inside.iter().chain(missing.iter().map(OsStr::new)).collect())
+}
+
+fn enter(folder: &OwnedFd, part: &OsStr, last: bool, create: Create, mode: Mode) -> Result<OwnedFd, Errno> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let opened = match openat(folder, part, flags, Mode::empty()) {
-        Err(Errno::ENOENT) => {
-            match mkdirat(folder, part, Mode::S_IRWXU) {
+        Err(Errno::ENOENT) if create != Create::Nothing => {
+            let created = if last && create == Create::File {
+                let new = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+                openat(folder, part, new, Mode::S_IRUSR | Mode::S_IWUSR).map(drop)
+            } else {
                 // The umask does not apply, and a link that has replaced the folder since is not followed.
-                Ok(()) => {
-                    let made = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-                    fchmod(openat(folder, part, made, Mode::empty())?, mode)?;
-                }
-                Err(Errno::EEXIST) => {}
+                let made = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+                mkdirat(folder, part, Mode::S_IRWXU)
+                    .and_then(|()| fchmod(openat(folder, part, made, Mode::empty())?, mode))
+            };
+            match created {
+                Ok(()) | Err(Errno::EEXIST) => openat(folder, part, flags, Mode::empty())?,
                 Err(errno) => return Err(errno),
             }
-            openat(folder, part, flags, Mode::empty())?
         }
         other => other?,
     };

@@ -1,7 +1,7 @@
 //! Tests of volumes: their files, updates, and paths that would lead out of them.
 
 use super::payload::{is_inside, payload};
-use super::setup::VolumeError;
+use super::setup::{VolumeError, mount_source, refresh};
 use super::*;
 use crate::config::{ConfigBundle, ConfigData, TokenSpec};
 use crate::data_folder::DataFolder;
@@ -15,14 +15,19 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-fn data_folder(dir: &Path) -> DataFolder {
+pub(super) fn data_folder(dir: &Path) -> DataFolder {
     let mut options = crate::Options::new("n", "c", dir, ([127, 0, 0, 1], 0).into(), [127, 0, 0, 1].into());
     options.memory_dir = None;
     DataFolder::open(&options, false).unwrap().0
 }
 
-fn downward() -> DownwardValues {
-    DownwardValues { node: "n".into(), hosts: vec![[10, 0, 0, 1].into()], addresses: vec![], allocatable: (1000, 1000) }
+pub(super) fn downward() -> DownwardValues {
+    DownwardValues {
+        node: "n".into(),
+        hosts: vec![[10, 0, 0, 1].into()],
+        addresses: vec![],
+        allocatable: (1000, 1000, 1000),
+    }
 }
 
 fn pod_with(volume: Value, mount: Value) -> Pod {
@@ -34,7 +39,7 @@ fn pod_with(volume: Value, mount: Value) -> Pod {
     fixtures::pod(json!({"volumes": [volume], "containers": [{"name": "c", "volumeMounts": [mount]}]}))
 }
 
-fn bundle(pairs: &[(&str, &str)]) -> ConfigBundle {
+pub(super) fn bundle(pairs: &[(&str, &str)]) -> ConfigBundle {
     let data: ConfigData = pairs.iter().map(|(key, value)| ((*key).to_owned(), value.as_bytes().to_vec())).collect();
     let mut bundle = ConfigBundle::default();
     bundle.put_config_map("cm", Some(data.clone()));

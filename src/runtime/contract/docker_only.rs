@@ -122,6 +122,7 @@ pub async fn mounts_and_limits_arrive(fixture: &Fixture) {
     let host = |container_path: &str, read_only| Mount {
         container_path: container_path.to_owned(),
         read_only,
+        recursive_read_only: false,
         source: MountSource::Host { path: folder.path().to_owned(), propagation: Propagation::Private },
     };
     let tmpfs = MountSource::Tmpfs { size_bytes: Some(1 << 20), mode: 0o1777 };
@@ -130,7 +131,7 @@ pub async fn mounts_and_limits_arrive(fixture: &Fixture) {
     spec.mounts = vec![
         host("/ro", true),
         host("/rw", false),
-        Mount { container_path: "/cache".to_owned(), read_only: false, source: tmpfs },
+        Mount { container_path: "/cache".to_owned(), read_only: false, recursive_read_only: false, source: tmpfs },
     ];
     spec.security.user = Some("1000:1001".to_owned());
     spec.security.groups = vec!["1002".to_owned()];
@@ -369,7 +370,8 @@ pub async fn w19_what_a_driver_mounts_reaches_its_node(fixture: &Fixture) {
     let sandbox = fixture.sandbox("driver").await;
     let mut spec = fixture.spec(&sandbox, "sleep 1000");
     let source = MountSource::Host { path: folder.0.path().to_owned(), propagation: Propagation::Bidirectional };
-    spec.mounts = vec![Mount { container_path: "/kubelet".to_owned(), read_only: false, source }];
+    spec.mounts =
+        vec![Mount { container_path: "/kubelet".to_owned(), read_only: false, recursive_read_only: false, source }];
     spec.security.cap_add = vec!["SYS_ADMIN".to_owned()];
     spec.security.apparmor = Some("unconfined".to_owned());
     let id = fixture.start(spec).await;

@@ -84,6 +84,7 @@ pub(super) fn container_body(scope: &Scope, spec: &ContainerSpec) -> Result<(Str
     let mut own = identity.write(scope, &spec.labels)?;
     own.insert(labels::SANDBOX_ID.to_owned(), spec.sandbox_id.clone());
     own.insert(labels::IMAGE.to_owned(), spec.image.clone());
+    own.insert(labels::IMAGE_REF.to_owned(), spec.image_ref.clone());
     let security = &spec.security;
     let body = ContainerCreateBody {
         image: Some(spec.image.clone()),
@@ -224,10 +225,12 @@ fn mount(mount: &crate::Mount) -> Result<EngineMount> {
                 Propagation::HostToContainer => Some(MountBindOptionsPropagationEnum::RSLAVE),
                 Propagation::Bidirectional => Some(MountBindOptionsPropagationEnum::RSHARED),
             };
+            // Docker 25 and newer would make the mounts below it read-only too; older engines ignore the option.
+            let read_only_non_recursive = (mount.read_only && !mount.recursive_read_only).then_some(true);
             EngineMount {
                 typ: Some(MountType::BIND),
                 source: Some(source.to_owned()),
-                bind_options: Some(MountBindOptions { propagation, ..Default::default() }),
+                bind_options: Some(MountBindOptions { propagation, read_only_non_recursive, ..Default::default() }),
                 ..common
             }
         }
@@ -292,6 +295,7 @@ pub(super) fn item(scope: &Scope, inspected: &ContainerInspectResponse) -> Optio
             state,
             image: own.value(labels::IMAGE).unwrap_or_default().to_owned(),
             image_id: inspected.image.clone().unwrap_or_default(),
+            image_ref: own.value(labels::IMAGE_REF).unwrap_or_default().to_owned(),
             spec_hash: identity.spec_hash,
             resources: resources(inspected.host_config.as_ref()),
             created,
@@ -466,6 +470,17 @@ mod tests {
             let (update, older) = (update_body(&resources, false), update_body(&resources, true));
             assert_eq!((update.nano_cpus, update.cpu_quota), (None, Some(quota)));
             assert_eq!((older.nano_cpus, older.cpu_quota, older.cpu_period), (Some(nanos), None, None));
+        }
+    }
+
+    #[test]
+    fn read_only_mounts_are_recursive_only_on_request() {
+        for (read_only, recursive_read_only, expected) in
+            [(true, false, Some(true)), (true, true, None), (false, false, None)]
+        {
+            let source = MountSource::Host { path: "/data".into(), propagation: Propagation::Private };
+            let wanted = crate::Mount { container_path: "/m".into(), read_only, recursive_read_only, source };
+            assert_eq!(mount(&wanted).unwrap().bind_options.unwrap().read_only_non_recursive, expected);
         }
     }
 

@@ -123,6 +123,7 @@ impl ContainerRecord {
             state: self.state(now),
             image: self.spec.image.clone(),
             image_id: image_id(&self.spec.image),
+            image_ref: self.spec.image_ref.clone(),
             spec_hash: self.spec.spec_hash.clone(),
             resources: self.spec.resources.clone(),
             created: Some(self.created),
