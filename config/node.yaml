@@ -68,3 +68,7 @@ labels: {}
 # Parameters of the kernel (sysctls) that pods may set beside those that are safe anywhere: net.core.somaxconn, or kernel.msg* for
 # all that begin so. Pods that set others are refused.
 allowedUnsafeSysctls: []
+
+# Whether containers that name no seccomp profile get the container engine's default one. With false they are unconfined, as on a
+# kubelet by default; browser sandboxes and rootless image builders need that, or `seccompProfile: {type: Unconfined}` in their pod.
+seccompDefault: true

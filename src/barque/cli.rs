@@ -91,6 +91,10 @@ pub struct UpArgs {
     /// Timers of new masters, as under `timers` in a master's configuration: '{electionMsMin: 1000, electionMsMax: 2000}'
     #[arg(long, env = "BARQUE_TIMERS", value_name = "YAML")]
     pub timers: Option<String>,
+    /// Whether containers that name no seccomp profile get Docker's; false leaves them unconfined, as Kubernetes does
+    /// [default: true, or the cluster's last choice]
+    #[arg(long, value_name = "BOOL")]
+    pub seccomp_default: Option<bool>,
     /// Return once every node is Ready, instead of showing a live status
     #[arg(long)]
     pub detach: bool,
@@ -538,6 +542,7 @@ mod tests {
     fn the_contract_of_scripts_is_kept() {
         for line in [
             "barque up --masters 3 --nodes 3 --dir x --runtime sim --detach",
+            "barque up --seccomp-default=false",
             "barque down --dir x --purge",
             "barque status --dir x -o json",
             "barque status --check -o json",

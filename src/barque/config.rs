@@ -278,6 +278,10 @@ pub struct NodeFile {
     pub labels: BTreeMap<String, String>,
     /// Parameters of the kernel that pods may set beside the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether containers that name no seccomp profile get the container engine's; true without it.
+    // Left out of files that `barque up` writes: older releases refuse unknown keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seccomp_default: Option<bool>,
 }
 
 /// What connects the pods of a node.

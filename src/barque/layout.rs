@@ -49,6 +49,9 @@ pub struct Layout {
     /// Its address ranges; older releases knew the default ones only.
     #[serde(default)]
     pub ranges: Ranges,
+    /// The nodes' `seccompDefault`, if `barque up` was given one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seccomp_default: Option<bool>,
 }
 
 /// The address ranges of a local cluster.
@@ -116,7 +119,7 @@ impl Layout {
         let mut used = routes(&read(ROUTES));
         used.extend(RESOLVERS.iter().flat_map(|path| name_servers(&read(path))));
         let ranges = Ranges::draw(&used, base::random::u128());
-        Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges })
+        Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges, seccomp_default: None })
     }
 
     /// Reads the folder's plan; `None` when there is no cluster.

@@ -118,7 +118,15 @@ mod tests {
 
     fn layout() -> Layout {
         let (runtime, ranges) = (RuntimeChoice::Sim, layout::Ranges::default());
-        Layout { version: 1, runtime, masters: Vec::new(), nodes: Vec::new(), gateway: 1, ranges }
+        Layout {
+            version: 1,
+            runtime,
+            masters: Vec::new(),
+            nodes: Vec::new(),
+            gateway: 1,
+            ranges,
+            seccomp_default: None,
+        }
     }
 
     #[test]

@@ -52,6 +52,7 @@ struct Settings {
     share: u32,
     labels: BTreeMap<String, String>,
     allowed_unsafe_sysctls: Vec<String>,
+    seccomp_default: bool,
     join_deadline: Duration,
 }
 
@@ -163,6 +164,7 @@ impl Node {
         options.external_address = settings.external_address;
         options.labels = settings.labels.clone();
         options.allowed_unsafe_sysctls.clone_from(&settings.allowed_unsafe_sysctls);
+        options.seccomp_default = settings.seccomp_default;
         options.share = settings.share;
         options.volumes_dir.clone_from(&settings.volumes_dir);
         // Agents that share a machine would share the drivers' folder as well.
@@ -264,6 +266,7 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
         share: file.share.unwrap_or(1),
         labels: file.labels,
         allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,
+        seccomp_default: file.seccomp_default.unwrap_or(true),
         join_deadline: Duration::from_secs(u64::from(args.join_seconds)),
     })
 }

@@ -33,7 +33,7 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
     let dir = layout::absolute(&args.dir)?;
     let known = Layout::load(&dir)?;
     let again = known.is_some();
-    let layout = match known {
+    let mut layout = match known {
         Some(known) => {
             if known.masters.len() != usize::from(args.masters) || known.nodes.len() != usize::from(args.nodes) {
                 progress.note(&format!(
@@ -63,6 +63,15 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
             plan
         }
     };
+    if args.seccomp_default.is_some() && args.seccomp_default != layout.seccomp_default {
+        layout.seccomp_default = args.seccomp_default;
+        layout.save(&dir)?;
+        if again {
+            progress.note(
+                "--seccomp-default applies to agents that start from now on; `barque down` stops the running ones",
+            );
+        }
+    }
     let layout = without_removed(&dir, layout, &mut progress);
     let supervisor = Supervisor::new(dir.clone(), log_flags);
     let mut up = Up { dir, layout, supervisor, timers };
@@ -264,6 +273,7 @@ impl Up {
                 kubelet_dir: Some(folder.join("kubelet")),
                 share: u32::try_from(self.layout.nodes.len()).ok(),
                 log: config::read::<NodeFile>(&path).ok().and_then(|edited| edited.log),
+                seccomp_default: self.layout.seccomp_default,
                 ..config::NodeFile::default()
             };
             if !self.supervisor.is_running(&node.name) {
