@@ -305,6 +305,9 @@ pub struct ContainerSpec {
     pub pid: PidNamespace,
     /// Whose IPC it shares.
     pub ipc: IpcNamespace,
+    /// Shares the node's host name (its UTS namespace).
+    #[serde(default)]
+    pub host_uts: bool,
     /// Has a terminal.
     pub tty: bool,
     /// Keeps standard input open.

@@ -198,13 +198,10 @@ impl Resolver {
         while searches.join(" ").len() > SEARCH_BYTES_MAX {
             searches.pop();
         }
-        let mut file: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
-        for (key, values) in [("search", searches), ("options", self.options)] {
-            if !values.is_empty() {
-                // Writing to a string cannot fail.
-                let _ = writeln!(file, "{key} {}", values.join(" "));
-            }
-        }
+        let line = |key: &str, values: &[String]| (!values.is_empty()).then(|| format!("{key} {}\n", values.join(" ")));
+        let mut file = line("search", &searches).unwrap_or_default();
+        file.extend(servers.iter().map(|server| format!("nameserver {server}\n")));
+        file.extend(line("options", &self.options));
         file
     }
 }
@@ -298,11 +295,11 @@ mod tests {
         let config = json!({"nameservers": ["192.0.2.1", "192.0.2.9"], "searches": ["a.example", "lan.example"],
             "options": [{"name": "ndots", "value": "3"}, {"name": "rotate"}]});
         let names = "ns.svc.cluster.local svc.cluster.local cluster.local lan.example";
-        let cluster = format!("nameserver 10.96.0.10\nsearch {names}\noptions ndots:5\n");
-        let searches = "search lan.example cluster.local\noptions edns0 ndots:2\n";
-        let host = format!("nameserver 127.0.0.1\nnameserver 192.0.2.9\n{searches}");
+        let cluster = format!("search {names}\nnameserver 10.96.0.10\noptions ndots:5\n");
+        let (search, options) = ("search lan.example cluster.local\n", "options edns0 ndots:2\n");
+        let host = format!("{search}nameserver 127.0.0.1\nnameserver 192.0.2.9\n{options}");
         let merged = format!(
-            "nameserver 10.96.0.10\nnameserver 192.0.2.1\nnameserver 192.0.2.9\nsearch {names} a.example\n\
+            "search {names} a.example\nnameserver 10.96.0.10\nnameserver 192.0.2.1\nnameserver 192.0.2.9\n\
              options ndots:3 rotate\n"
         );
         for (spec, expected) in [
@@ -311,11 +308,11 @@ mod tests {
             (json!({"dnsPolicy": "ClusterFirst", "hostNetwork": true}), host.clone()),
             (json!({"dnsPolicy": "ClusterFirstWithHostNet", "hostNetwork": true}), cluster),
             (json!({"dnsPolicy": "Default", "hostNetwork": true}), host),
-            (json!({"dnsPolicy": "Default"}), format!("nameserver 192.0.2.9\n{searches}")),
+            (json!({"dnsPolicy": "Default"}), format!("{search}nameserver 192.0.2.9\n{options}")),
             (json!({"dnsPolicy": "ClusterFirst", "dnsConfig": config}), merged),
             (
                 json!({"dnsPolicy": "None", "dnsConfig": config}),
-                "nameserver 192.0.2.1\nnameserver 192.0.2.9\nsearch a.example lan.example\noptions ndots:3 rotate\n"
+                "search a.example lan.example\nnameserver 192.0.2.1\nnameserver 192.0.2.9\noptions ndots:3 rotate\n"
                     .to_owned(),
             ),
         ] {
@@ -354,7 +351,7 @@ mod tests {
             resolv_conf(&pod, None, "nameserver 192.0.2.9\n")
         };
         let expected =
-            "nameserver 192.0.2.1\nnameserver 192.0.2.2\nsearch a.example b.example\noptions ndots:2 edns0\n";
+            "search a.example b.example\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2 edns0\n";
         assert_eq!(own("None").as_deref(), Some(expected));
         assert_eq!(own("ClusterFirst"), None);
     }

@@ -158,6 +158,7 @@ pub(crate) fn container_spec(
         security,
         pid,
         ipc: if spec.host_ipc == Some(true) { IpcNamespace::Host } else { IpcNamespace::Sandbox },
+        host_uts: spec.host_network == Some(true),
         tty: container.tty == Some(true),
         stdin: container.stdin == Some(true),
         stdin_once: container.stdin_once == Some(true),

@@ -2,8 +2,8 @@
 
 mod dispatcher;
 mod executor;
-mod lifecycle;
 mod launch;
+mod lifecycle;
 mod status_writer;
 mod termination_message;
 mod worker;

@@ -96,7 +96,7 @@ async fn live(id: String, docker: Arc<Docker>, image: String) {
     let (address, full) = (up["status"]["podIP"].as_str().unwrap(), "p.sub.ns.svc.cluster.local");
     let expected = format!("{full}\n{address}\t{full}\tp\n192.0.2.7\tdb\tdb2\n");
     assert_eq!(named("hostname; grep -e svc -e db /etc/hosts").await, expected);
-    assert_eq!(named("cat /etc/resolv.conf").await, "nameserver 192.0.2.1\nsearch a.example\n");
+    assert_eq!(named("cat /etc/resolv.conf").await, "search a.example\nnameserver 192.0.2.1\n");
     let got = std::fs::read_to_string(dir.path().join("pods/u/volumes/shared/got")).unwrap();
     assert_eq!(got, "hunter2");
 

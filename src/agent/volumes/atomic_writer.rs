@@ -27,7 +27,6 @@ pub(super) fn write(root: &Path, payload: &Payload, group: Option<u32>, stamp: &
         show(root)?;
         return Ok(false);
     }
-    give_folder(root, group)?;
     let folder_name = format!("..{stamp}");
     let folder = root.join(&folder_name);
     if let Err(error) = fill(&folder, payload, group) {
@@ -113,7 +112,7 @@ fn copy_in_place(source: &Path, mount_point: &Path) -> io::Result<()> {
     fs::set_permissions(mount_point, found.permissions())
 }
 
-/// Gives a folder to the pod's `fsGroup`, if it has one. Links that are created in it inherit the group.
+/// Gives a folder to the pod's `fsGroup`, if it has one.
 fn give_folder(folder: &Path, group: Option<u32>) -> io::Result<()> {
     if group.is_none() {
         return Ok(());

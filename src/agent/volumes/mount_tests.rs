@@ -162,7 +162,7 @@ fn files_and_folders_get_their_owner_group_and_mode() {
         {"name": "e", "emptyDir": {"mode": 0o1700}},
     ]}));
     for (path, expected) in [
-        ("v", (0, 0o2755)),
+        ("v", (0, 0o2777)),
         ("v/d", (0, 0o2755)),
         ("v/d/default", (5, 0o640)),
         ("v/own", (6, 0o540)),

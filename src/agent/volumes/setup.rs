@@ -69,6 +69,7 @@ fn set_up_one(folder: &DataFolder, pod: &Pod, volume: &Volume, files: Option<Pay
     let group = group.and_then(|group| u32::try_from(group).ok());
     let root = volume_path(folder, pod, volume);
     if let Some(files) = files {
+        create_root(&root, volume, group)?;
         write(&root, &files, group, stamp)?;
         return Ok(());
     }
@@ -99,13 +100,29 @@ fn set_up_one(folder: &DataFolder, pod: &Pod, volume: &Volume, files: Option<Pay
     }
 }
 
+/// Creates the root of a volume whose files the agent writes, with the mode that a kubelet gives it. Containers mount it
+/// read-only, and on the node it is inside a private folder.
+fn create_root(root: &Path, volume: &Volume, group: Option<u32>) -> io::Result<()> {
+    if root.is_dir() {
+        return Ok(());
+    }
+    create_public_folder(root)?;
+    let mut mode = if volume.config_map.is_some() { 0o777 } else { 0o1777 };
+    if group.is_some() {
+        chown(root, None, group)?;
+        mode |= 0o2000;
+    }
+    fs::set_permissions(root, fs::Permissions::from_mode(mode))
+}
+
 fn is_in_memory(source: &EmptyDirVolumeSource) -> bool {
     source.medium.as_deref() == Some("Memory")
 }
 
 /// The permission bits of an emptyDir. By default all users may write, as upstream.
 fn empty_dir_mode(source: &EmptyDirVolumeSource, group: Option<u32>) -> u32 {
-    let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o1777;
+    let default = if is_in_memory(source) { 0o1777 } else { 0o777 };
+    let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(default) & 0o1777;
     if group.is_some() { mode | 0o2770 } else { mode }
 }
 
@@ -201,7 +218,9 @@ fn written_subpath(folder: &DataFolder, pod: &Pod, root: &Path, sub: &str) -> io
         return Ok(path);
     }
     let empty = folder.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("empty");
+    let empty = empty.join(root.file_name().unwrap_or_default());
     create_public_folder(&empty)?;
+    fs::set_permissions(&empty, fs::metadata(root)?.permissions())?;
     Ok(empty)
 }
 

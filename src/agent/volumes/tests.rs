@@ -241,7 +241,7 @@ fn a_pod_that_fills_its_volume_in_memory_leaves_others_their_room() {
     }
     let (root, _) = source(&folder, &pod).unwrap();
     let found = fs::metadata(&root).unwrap();
-    assert_eq!((found.permissions().mode() & 0o7777, std::os::unix::fs::MetadataExt::gid(&found)), (0o2777, 7));
+    assert_eq!((found.permissions().mode() & 0o7777, std::os::unix::fs::MetadataExt::gid(&found)), (0o3777, 7));
     let full = fs::write(root.join("file"), vec![1; 65 * 1024]).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
     let mut other = pod_with(json!({"secret": {"secretName": "s"}}), json!({}));
@@ -320,7 +320,7 @@ fn configuration_in_deep_folders_is_for_every_user_under_any_mask() {
     set_up(&folder, &pod, &downward(), &bundle(&[("k", "v")]), "1").unwrap();
     let (root, _) = source(&folder, &pod).unwrap();
     let mode = |path: &str| fs::metadata(root.join(path)).unwrap().permissions().mode() & 0o777;
-    assert_eq!(["", "..data", "a", "a/b", "a/b/c"].map(mode), [0o755, 0o755, 0o755, 0o755, 0o644]);
+    assert_eq!(["", "..data", "a", "a/b", "a/b/c"].map(mode), [0o777, 0o755, 0o755, 0o755, 0o644]);
     let above = fs::metadata(folder.pod_dir("u").parent().unwrap()).unwrap().permissions().mode() & 0o777;
     assert_eq!(above, 0o700, "other users of the machine have no access");
 }

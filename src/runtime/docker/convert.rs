@@ -122,6 +122,7 @@ fn host_config(spec: &ContainerSpec) -> Result<HostConfig> {
         ipc_mode: Some(if spec.ipc == IpcNamespace::Host { "host".to_owned() } else { sandbox.clone() }),
         network_mode: Some(sandbox),
         pid_mode: pid,
+        uts_mode: spec.host_uts.then(|| "host".to_owned()),
         mounts: some(spec.mounts.iter().map(mount).collect::<Result<_>>()?),
         devices: some(spec.devices.iter().map(device).collect()),
         cpu_period: spec.resources.cpu_limit_nanos.map(|_| CPU_PERIOD_MICROS),
