@@ -10,7 +10,8 @@ export ROCKSDB_STATIC ?= 1
 # Where `make env` finds barque, and kubectl where the machine has none.
 export BARQUE_BIN ?= $(HOME)/.cache/barque/bin
 BARQUE := $(CARGO_TARGET_DIR)/debug/barque
-RUFF := $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients)/ruff/bin/ruff
+CLIENTS := $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients)
+RUFF := $(CLIENTS)/ruff/bin/ruff
 DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
@@ -53,6 +54,7 @@ lint: tools-build tools-lint
 	cargo fmt --all --check
 	shellcheck --severity=warning $$(git ls-files '*.sh') .ci/run
 	$(RUFF) check . && $(RUFF) format --check --line-length 120 .
+	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/kubelet/*.py tests/kubelet/scenarios/*.py
 	cargo clippy --locked --workspace --all-targets -- -D warnings -D clippy::large_futures
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
@@ -74,6 +76,15 @@ chaos: tools-build tools-test
 bench: tools-build tools-bench
 	$(RELEASE) --bins
 	$(CARGO_TARGET_DIR)/release/bench $(BENCH)
+
+# The scenarios of tests/kubelet on a real Kubernetes and on Barque, as root. SCENARIOS=hooks selects; RECORD=1 rewrites the answers.
+.PHONY: differential
+differential: tools-build
+	@tests/tools.sh kubernetes
+	tests/kubelet/images.sh $(CLIENTS)/kubernetes/images.tar
+	PATH="$(CLIENTS)/kubernetes/bin:$$PATH" tests/kubelet/kubernetes.sh $(CLIENTS)/kubernetes/bin $(CLIENTS)/kubernetes/images.tar \
+		python3 -B tests/kubelet/run.py kubernetes '$(SCENARIOS)' $(if $(RECORD),--record)
+	CI=true SCENARIOS='$(SCENARIOS)' cargo test --locked --features shared-build --test kubelet -- --nocapture
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 .PHONY: package test-package

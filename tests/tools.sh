@@ -4,14 +4,17 @@
 #   tools.sh up       kubectl, where none is on the PATH
 #   tools.sh engine   a Docker engine, installed and running
 #   tools.sh images   what the images of the tests and of config/web.yaml are made of
-#   tools.sh lint     linters: clippy, rustfmt, shellcheck, ruff
+#   tools.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   tools.sh test     what the tests need besides: a Docker engine, clients, images
 #   tools.sh bench    etcd, for comparison, and a Docker engine
+#   tools.sh kubernetes  a real Kubernetes, for comparison
 #   tools.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
 set -euo pipefail
 
 RUST_MIN=1.95
 RUFF_VERSION=0.17.8
+MYPY_VERSION=1.18.2
+KUBERNETES_VERSION=1.34.3
 CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
 BIN=${BARQUE_BIN:-$HOME/.cache/barque/bin}
 HERE=$(cd "$(dirname "$0")" && pwd)
@@ -238,14 +241,35 @@ image_tools() {
 lint_tools() {
   rust_components
   command -v shellcheck >/dev/null || install shellcheck
-  local folder=$CLIENTS/ruff
-  [ -x "$folder/bin/ruff" ] && return
+  python_tool ruff "$RUFF_VERSION"
+  python_tool mypy "$MYPY_VERSION"
+}
+
+# A program from PyPI, in an environment of its own.
+python_tool() { # NAME VERSION
+  local folder=$CLIENTS/$1
+  [ -x "$folder/bin/$1" ] && return
   python3 -m ensurepip --version >/dev/null 2>&1 || install python3-venv
-  say "fetching ruff"
-  python3 -m venv "$folder" && "$folder/bin/python" -m pip install -q "ruff==$RUFF_VERSION" && return
+  say "fetching $1"
+  python3 -m venv "$folder" && "$folder/bin/python" -m pip install -q "$1==$2" && return
   rm -rf "$folder"
-  say "ruff could not be fetched"
+  say "$1 could not be fetched"
   exit 1
+}
+
+# A real Kubernetes to compare with: its programs from conda-forge, the rest from Debian.
+kubernetes_tools() {
+  local package folder=$CLIENTS/kubernetes
+  start_engine
+  for package in busybox-static containernetworking-plugins etcd-server iproute2 iptables nftables openssl; do need_package "$package"; done
+  command -v containerd >/dev/null || install containerd runc
+  fetch_clients
+  if [ ! -x "$folder/bin/kubelet" ]; then
+    command -v micromamba >/dev/null || { say "Kubernetes comes from conda-forge: install micromamba, then repeat"; exit 1; }
+    say "fetching Kubernetes $KUBERNETES_VERSION"
+    micromamba create -y -q -p "$folder" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION" >&2
+  fi
+  ln -sfn "$CLIENTS/kubectl-1.37" "$folder/bin/kubectl"
 }
 
 test_tools() {
@@ -277,7 +301,8 @@ case "${1:-}" in
   lint) lint_tools ;;
   test) test_tools ;;
   bench) need_package etcd-server; start_engine ;;
+  kubernetes) kubernetes_tools ;;
   package) need_package dpkg-dev ;;
   test-package) start_engine; need_package debootstrap ;;
-  *) say "usage: tools.sh build|up|engine|images|lint|test|bench|package|test-package"; exit 2 ;;
+  *) say "usage: tools.sh build|up|engine|images|lint|test|bench|kubernetes|package|test-package"; exit 2 ;;
 esac
