@@ -338,7 +338,9 @@ async fn enrol(settings: &Settings) -> Result<Record, Error> {
     if record.issuer_of(token, &settings.dir)? != Issuer::Unknown {
         return Ok(record);
     }
-    let access = Access::load(settings, &record)?;
+    let mut access = Access::load(settings, &record)?;
+    // The token is most likely for the configured masters.
+    access.masters = Endpoints::in_order(configured()?.addresses().into_iter().chain(access.masters.addresses()))?;
     match access.rejoin(settings, &record).join_again(token).await {
         Ok(joined) => Ok(joined),
         Err(error @ Error::OtherCluster { .. }) => Err(error),
