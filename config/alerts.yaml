@@ -144,6 +144,10 @@ groups:
     for: 5m
     labels: {severity: warning, finding: node-disk-pressure}
     annotations: {summary: "Nodes of {{ $labels.job }} have disk pressure. `barque status` names them."}
+  - alert: BarqueClusterWentBack
+    expr: max by (job) (barque_nodes_cluster_went_back) > 0
+    labels: {severity: critical, finding: cluster-went-back}
+    annotations: {summary: "{{ $labels.job }} has lost writes that its nodes saw. Run `barque status`."}
   - alert: BarqueUnknownPods
     expr: max by (job) (barque_nodes_unknown_pods) > 0
     for: 5m

@@ -72,9 +72,8 @@ pub async fn roll_back_all(fleet: &mut Fleet, younger: &str, flaw: Option<Flaw>)
     fleet.all_ready().await?;
     let client = fleet.client(0)?;
     let is_reported = async || {
-        let node = client.json(Call::get(NODE).deadline(QUESTION)).await?;
-        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-        Ok::<_, Error>(conditions.any(|condition| condition["type"] == "ClusterWentBack"))
+        let status = client.json(Call::get("/barque/v1/status").deadline(QUESTION)).await?;
+        Ok::<_, Error>(status["nodes"][0]["went_back"].is_string())
     };
     let reported =
         wait("a report that the cluster went back", PATIENCE, async || Ok(is_reported().await?.then_some(())));

@@ -137,6 +137,9 @@ impl Cluster for Serving {
                 if let Some(unknown) = conditions::find(&status, "UnknownPods") {
                     shown["unknown_pods"] = unknown["message"].clone();
                 }
+                if let Some(rollback) = conditions::find(&status, "ClusterWentBack") {
+                    shown["went_back"] = rollback["message"].clone();
+                }
                 if let Some(pressure) = conditions::find(&status, "DiskPressure").filter(|it| it["status"] == "True") {
                     shown["disk_pressure"] = json!(pressure["message"].as_str().unwrap_or_default());
                 }

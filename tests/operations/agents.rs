@@ -57,7 +57,7 @@ fn expire_certificate(cluster: &Cluster) {
 #[test]
 fn a_node_joins_again_after_its_certificate_has_expired_or_keys_were_replaced() {
     let shape = Shape { masters: 1, nodes: 1, runtime: "sim" };
-    let cluster = Cluster::start(Path::new(BARQUE), shape).expect("a cluster");
+    let cluster = Cluster::for_failover(Path::new(BARQUE), shape).expect("a cluster");
     let first = runs(&cluster, "first");
     let pid = cluster.nodes().unwrap()[0].pid;
     cluster.signal(pid, Signal::SIGKILL).unwrap();

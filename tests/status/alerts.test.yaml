@@ -32,6 +32,7 @@ tests:
   - {series: 'barque_nodes_not_ready{job="barque"}', values: 0x120}
   - {series: 'barque_nodes_disk_pressure{job="barque"}', values: 0x120}
   - {series: 'barque_nodes_unknown_pods{job="barque"}', values: 0x120}
+  - {series: 'barque_nodes_cluster_went_back{job="barque"}', values: 0x120}
   promql_expr_test:
   - expr: group by (alertname) (ALERTS{alertstate="firing"})
     eval_time: 2h
@@ -67,6 +68,7 @@ tests:
   - {series: 'barque_nodes_not_ready{job="barque"}', values: 1x120}
   - {series: 'barque_nodes_disk_pressure{job="barque"}', values: 1x120}
   - {series: 'barque_nodes_unknown_pods{job="barque"}', values: 1x120}
+  - {series: 'barque_nodes_cluster_went_back{job="barque"}', values: 1x120}
   - {series: 'up{job="barque", instance="b"}', values: 0x120}
   - {series: 'barque_cluster_epoch{job="barque", epoch="9-a-1"}', values: 1x120}
   promql_expr_test:
@@ -93,6 +95,7 @@ tests:
     - {labels: '{alertname="BarqueNodeNotReady"}', value: 1}
     - {labels: '{alertname="BarqueNodeDiskPressure"}', value: 1}
     - {labels: '{alertname="BarqueUnknownPods"}', value: 1}
+    - {labels: '{alertname="BarqueClusterWentBack"}', value: 1}
 - name: a broken cluster
   input_series:
   - {series: 'up{job="barque"}', values: 0x120}

@@ -93,6 +93,8 @@ pub struct NodeFacts {
     pub ready: bool,
     /// The message of its condition `UnknownPods`.
     pub unknown_pods: Option<String>,
+    /// The message of its condition `ClusterWentBack`.
+    pub went_back: Option<String>,
     /// The message of its condition `DiskPressure`, while that is True.
     pub disk_pressure: Option<String>,
 }

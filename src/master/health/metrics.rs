@@ -34,6 +34,8 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
     gauges.one("nodes_disk_pressure", "Nodes with disk pressure", nodes(|node| node.disk_pressure.is_some()));
     let unknown = nodes(|node| node.unknown_pods.is_some());
     gauges.one("nodes_unknown_pods", "Nodes that run pods which the cluster does not know", unknown);
+    let went_back = nodes(|node| node.went_back.is_some());
+    gauges.one("nodes_cluster_went_back", "Nodes that saw writes which the cluster has lost", went_back);
     gauges.one("evictions_paused", "Whether evictions are paused because most nodes are away", facts.evictions_held);
     let mut text = String::new();
     // Writing to a string cannot fail.

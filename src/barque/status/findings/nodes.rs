@@ -15,6 +15,23 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             "Check the network between nodes and masters; remove nodes that are lost for good with `kubectl delete node`.",
         ));
     }
+    let mut witnesses = seen.cluster.nodes.iter().filter(|node| node.went_back.is_some());
+    if let Some(first) = witnesses.next() {
+        let others = match witnesses.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        found.push(Critical.finding(
+            "cluster-went-back",
+            format!(
+                "The cluster went back to an older state, as after a restore of the masters' disks: it lacks writes that \
+                 node {}{others} saw.",
+                first.name
+            ),
+            "Apply the lost changes again and restart pods that watch the API, then run `kubectl annotate nodes --all \
+             --overwrite barque.io/rollback-acknowledged=$(date +%s)`.",
+        ));
+    }
     for node in &seen.cluster.nodes {
         let name = &node.name;
         if !node.ready {

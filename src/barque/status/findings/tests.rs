@@ -192,6 +192,7 @@ fn nodes_in_trouble_are_named() {
     check(&with(ALL, "nodes.0.ready", json!(false)), &["node-not-ready"], &["Node n1 is not Ready."]);
     check(&with(ALL, "nodes.0.disk_pressure", json!("3% are free")), &["node-disk-pressure"], &["3% are free"]);
     check(&with(ALL, "nodes.0.unknown_pods", json!("2 pods run")), &["unknown-pods"], &["Node n1: 2 pods run."]);
+    check(&with(ALL, "nodes.0.went_back", json!("lost")), &["cluster-went-back"], &["went back", "node n1 saw"]);
     check(&with(ALL, "evictions_held", json!(true)), &["evictions-paused"], &["no pod is moved"]);
 }
 
