@@ -2,8 +2,8 @@
 //! beside today's.
 //!
 //! `tests/released` holds, for each, the folder of a stopped local cluster, a list of the objects in it, the flags of
-//! its commands, and a backup with its keys if it could make one. The
-//! programs are too large for that: `BARQUE_RELEASED` names a folder that has them as `RELEASE/barque.xz`.
+//! its commands, and a backup with its keys if it could make one. The programs are too large for that:
+//! `BARQUE_RELEASED` names a folder that has them as `RELEASE/barque.xz`.
 
 mod deployed;
 

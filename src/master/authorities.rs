@@ -187,9 +187,17 @@ impl Authorities {
         }
     }
 
+    /// Saves the generation that is about to be replaced. Nothing trusts that file, but earlier backups open with it only, and
+    /// there may be no other copy.
+    fn save_replaced(&self) -> Result<(), Error> {
+        let replaced = self.authority.newest();
+        Ok(replaced.write(&self.dir.join(record::replaced_keys(&replaced.fingerprint()?)))?)
+    }
+
     fn adopt(&self, record: &Record) -> Result<(), Error> {
         let next = self.authority.bundle().next().map(Generation::fingerprint).transpose()?;
         if next.as_deref() == Some(record.fingerprint.as_str()) {
+            self.save_replaced()?;
             self.change(AuthorityBundle::take_over)?;
             info!("the cluster's new keys are in use, the former ones are still accepted");
         }

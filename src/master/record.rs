@@ -54,6 +54,11 @@ pub fn load(dir: &Path) -> Result<Option<(Record, Authority)>, Error> {
     Ok(Some((record, load_keys(dir)?)))
 }
 
+/// The name of the file in [`AUTHORITY`] that has the keys with this fingerprint after they were replaced.
+pub fn replaced_keys(fingerprint: &str) -> String {
+    format!("replaced-{}.json", fingerprint.chars().take(16).collect::<String>())
+}
+
 /// Reads the authority alone.
 pub fn load_keys(dir: &Path) -> Result<Authority, Error> {
     Authority::load(&dir.join(AUTHORITY))?.ok_or_else(|| Error::NoKeys(dir.join(KEYS)))

@@ -90,6 +90,10 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     assert_eq!(answers_with(&client(cluster, &stolen, None), &token).await, 403);
     let [known, in_use] = data_keys(cluster, &stolen).await;
     assert!(!in_use.is_empty() && in_use.is_subset(&known), "{in_use:?} {known:?}");
+    let made = make_backup(&cluster.master_client("master-1").unwrap()).await.unwrap();
+    let earlier_backup = cluster.dir().join("earlier.backup");
+    std::fs::copy(cluster.dir().join("master-1/backups").join(made["name"].as_str().unwrap()), &earlier_backup)
+        .unwrap();
     let old = cluster.dir().join("kubeconfig.old");
     std::fs::copy(cluster.kubeconfig(), &old).unwrap();
 
@@ -119,6 +123,8 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let newest = Authority::load(&cluster.dir().join("master-1/pki")).unwrap().expect("its authorities").newest();
     let serving = newest.serving().unwrap().hash().unwrap();
     wait(&own, "/barque/v1/status", "the former keys are gone", |status| status["serving_authority"] == *serving).await;
+    let replaced = format!("master-1/pki/replaced-{}.json", &stolen.fingerprint().unwrap()[..16]);
+    master::backups::verify(&earlier_backup, Some(&cluster.dir().join(replaced))).expect("the replaced keys are kept");
     assert!(passes_for_a_master(cluster, &newest, BRIEFLY).await, "the masters' port serves");
     assert!(!passes_for_a_master(cluster, &stolen, PATIENTLY).await, "nobody passes for a master");
     assert!(ask(&thief, SECRET).await.is_none(), "its connection has ended");

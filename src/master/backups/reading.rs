@@ -91,10 +91,12 @@ pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Er
     if let Some(keys) = keys
         && keys.fingerprint()? != head.keys
     {
-        return Err(refused(
-            "the keys are those of another cluster, or were replaced since it was made: use the file of its time"
-                .into(),
-        ));
+        return Err(refused(format!(
+            "the keys are those of another cluster, or were replaced since it was made: use the file of its time, which masters \
+             keep as {}/{} after a replacement",
+            record::AUTHORITY,
+            record::replaced_keys(&head.keys)
+        )));
     }
     let sealer = keys.map(|keys| keys.data_keys()).transpose()?.map(|keys| Arc::new(keys) as Arc<dyn objects::Sealer>);
     backup::read(io::BufReader::new(open()?), path, sealer).map_err(|error| refused(reason(error)))
