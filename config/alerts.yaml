@@ -139,6 +139,11 @@ groups:
     for: 5m
     labels: {severity: warning, finding: node-not-ready}
     annotations: {summary: "Nodes of {{ $labels.job }} are not Ready. `barque status` names them."}
+  - alert: BarqueNodeClockOffset
+    expr: max by (job) (barque_nodes_clock_offset) > 0
+    for: 5m
+    labels: {severity: warning, finding: node-clock-offset}
+    annotations: {summary: "Nodes of {{ $labels.job }} have wrong clocks. `barque status` names them."}
   - alert: BarqueNodeDiskPressure
     expr: max by (job) (barque_nodes_disk_pressure) > 0
     for: 5m

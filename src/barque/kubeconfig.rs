@@ -147,7 +147,9 @@ pub fn check_dates(file: &Kubeconfig, places: &[PathBuf]) -> Result<(), Error> {
     };
     let places: Vec<String> = places.iter().map(|path| path.display().to_string()).collect();
     let remedy = match reason {
-        identity::Error::NotYetValid { .. } => "set the clock",
+        identity::Error::NotYetValid { .. } => {
+            "correct the clock; if it is right, print a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`"
+        }
         _ => {
             "`barque kubeconfig --servers HOST:PORT` on a master prints a new one, and `barque up` writes that of a \
              local cluster"

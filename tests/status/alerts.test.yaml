@@ -66,6 +66,7 @@ tests:
   - {series: 'barque_keys_saved{job="barque"}', values: 0x120}
   - {series: 'barque_evictions_paused{job="barque"}', values: 0x120}
   - {series: 'barque_nodes_not_ready{job="barque"}', values: 1x120}
+  - {series: 'barque_nodes_clock_offset{job="barque"}', values: 1x120}
   - {series: 'barque_nodes_disk_pressure{job="barque"}', values: 1x120}
   - {series: 'barque_nodes_unknown_pods{job="barque"}', values: 1x120}
   - {series: 'barque_nodes_cluster_went_back{job="barque"}', values: 1x120}
@@ -93,6 +94,7 @@ tests:
     - {labels: '{alertname="BarqueBackupFailed"}', value: 1}
     - {labels: '{alertname="BarqueKeysNotSaved"}', value: 1}
     - {labels: '{alertname="BarqueNodeNotReady"}', value: 1}
+    - {labels: '{alertname="BarqueNodeClockOffset"}', value: 1}
     - {labels: '{alertname="BarqueNodeDiskPressure"}', value: 1}
     - {labels: '{alertname="BarqueUnknownPods"}', value: 1}
     - {labels: '{alertname="BarqueClusterWentBack"}', value: 1}

@@ -8,6 +8,9 @@ use serde_json::Value;
 
 use super::survey::{self, Survey};
 
+/// A master that has lacked an entry for more seconds is stuck: no sync takes that long.
+const LAG_SECONDS_MAX: u64 = 10;
+
 /// The cluster as it was observed at one moment.
 #[derive(Debug)]
 pub struct Observation {
@@ -96,10 +99,15 @@ impl Observation {
         self.voters().filter(|voter| self.answering().any(|(_, facts)| facts.id == voter.id)).count()
     }
 
-    /// How many voters answer this machine and are not cut off from the leader.
+    /// How many voters answer this machine and are neither cut off from the leader nor stuck.
     pub fn participating(&self) -> usize {
         let takes_part = |id: u64| self.answering().any(|(master, facts)| facts.id == id && !self.is_cut_off(master));
-        self.voters().filter(|voter| takes_part(voter.id)).count()
+        self.voters().filter(|voter| takes_part(voter.id) && self.stuck_for(voter).is_none()).count()
+    }
+
+    /// For how many seconds a member has lacked an entry, if that is too long.
+    pub fn stuck_for(&self, member: &MemberFacts) -> Option<u64> {
+        self.cluster.health.as_ref()?.lag_seconds.get(&member.id).copied().filter(|seconds| *seconds > LAG_SECONDS_MAX)
     }
 
     /// Whether a master answers this machine, but has no contact with a leader that the others have.

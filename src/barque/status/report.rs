@@ -18,7 +18,7 @@ pub struct Report {
     term: u64,
     masters: Vec<Master>,
     nodes: Vec<Node>,
-    /// How many more masters may fail, counting only those that answer here and have contact with the leader.
+    /// How many more masters may fail, counting only those that answer here and keep up with the leader.
     tolerates: usize,
     /// The text of each finding.
     warnings: Vec<String>,

@@ -158,6 +158,8 @@ pub struct Health {
     pub certificate: Option<Validity>,
     /// On the leader: for how many seconds each member has lacked an entry, by Raft id.
     pub lag_seconds: BTreeMap<u64, u64>,
+    /// On the leader: the nodes whose clocks differ from its own by more than a minute, with the seconds that each is ahead.
+    pub node_clock_offsets: BTreeMap<String, i64>,
     /// API URLs of the masters from before a recent restore or rebuild.
     pub former_masters: Vec<String>,
 }

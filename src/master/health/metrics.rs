@@ -36,6 +36,8 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
     gauges.one("nodes_unknown_pods", "Nodes that run pods which the cluster does not know", unknown);
     let went_back = nodes(|node| node.went_back.is_some());
     gauges.one("nodes_cluster_went_back", "Nodes that saw writes which the cluster has lost", went_back);
+    let offsets = health.node_clock_offsets.len() as u64;
+    gauges.one("nodes_clock_offset", "On the leader: nodes whose clocks are off by more than a minute", offsets);
     gauges.one("evictions_paused", "Whether evictions are paused because most nodes are away", facts.evictions_held);
     let mut text = String::new();
     // Writing to a string cannot fail.

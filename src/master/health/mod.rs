@@ -5,6 +5,7 @@ mod former_masters;
 mod lag;
 mod metrics;
 mod monitor;
+mod node_clocks;
 mod saved_keys;
 
 pub use facts::{BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, SizeFacts, Validity};

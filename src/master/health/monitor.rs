@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base::Stopping;
-use consensus::Consensus;
+use consensus::{Consensus, Role};
 use identity::Authority;
 use store::Store;
 use tokio::time::Instant;
@@ -14,12 +14,15 @@ use tracing::debug;
 use super::facts::{Health, Validity};
 use super::former_masters::FormerMasters;
 use super::lag::LagTracker;
+use super::node_clocks::NodeClocks;
 use super::saved_keys;
 use crate::backups;
 use crate::certificates::Certificates;
 
 /// Interval between samples of the members' lag, and between checks for saved keys.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between samples of the nodes' clocks.
+const NODE_CLOCKS_EVERY: Duration = Duration::from_secs(5);
 
 /// The source of a master's [`Health`].
 pub struct Monitor {
@@ -31,6 +34,7 @@ pub struct Monitor {
     certificates: Certificates,
     former_masters: FormerMasters,
     lag: Mutex<LagTracker>,
+    node_clocks: Mutex<NodeClocks>,
 }
 
 impl Monitor {
@@ -43,9 +47,9 @@ impl Monitor {
         authority: Arc<Authority>,
         certificates: Certificates,
     ) -> Arc<Self> {
-        let (former_masters, lag) = (FormerMasters::load(dir), Mutex::default());
+        let (former_masters, lag, node_clocks) = (FormerMasters::load(dir), Mutex::default(), Mutex::default());
         let (dir, name) = (dir.to_owned(), name.to_owned());
-        Arc::new(Self { dir, name, backups, store, authority, certificates, former_masters, lag })
+        Arc::new(Self { dir, name, backups, store, authority, certificates, former_masters, lag, node_clocks })
     }
 
     /// The present facts.
@@ -58,11 +62,12 @@ impl Monitor {
             authority: self.authority.serving().and_then(|bundle| bundle.newest_validity()).ok().map(Validity::from),
             certificate: self.certificates.first_to_expire().map(Validity::from),
             lag_seconds: self.lag().seconds(Instant::now()),
+            node_clock_offsets: self.node_clocks().offsets(),
             former_masters: self.former_masters.urls(base::clock::now()),
         }
     }
 
-    /// Samples the lag of members and replicates the marker of saved keys, until `stopping`.
+    /// Samples the lag of members and the clocks of nodes, and replicates the marker of saved keys, until `stopping`.
     pub async fn run(self: Arc<Self>, consensus: Arc<Consensus>, stopping: Stopping) {
         let sampling = async {
             while stopping.sleep(CHECK_EVERY).await {
@@ -79,7 +84,20 @@ impl Monitor {
                 }
             }
         };
-        tokio::join!(sampling, replicating);
+        let comparing = async {
+            while stopping.sleep(NODE_CLOCKS_EVERY).await {
+                // A follower may apply a renewal long after it was made.
+                match consensus.status().role {
+                    Role::Leader => self.node_clocks().observe(&self.store.current(), base::clock::now()),
+                    _ => *self.node_clocks() = NodeClocks::default(),
+                }
+            }
+        };
+        tokio::join!(sampling, replicating, comparing);
+    }
+
+    fn node_clocks(&self) -> MutexGuard<'_, NodeClocks> {
+        self.node_clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lag(&self) -> MutexGuard<'_, LagTracker> {

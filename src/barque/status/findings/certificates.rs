@@ -18,6 +18,9 @@ const CLOCK_OFFSET_MAX: i64 = 10;
 /// The findings of clocks, then those of certificates: a wrong clock can be the cause of the latter.
 pub fn find(seen: &Observation) -> Vec<Finding> {
     let mut found = clocks(seen);
+    for (node, offset) in seen.cluster.health.iter().flat_map(|health| &health.node_clock_offsets) {
+        found.push(clock_offset("node-clock-offset", &format!("node {node}"), *offset, "the leader's"));
+    }
     let reported = seen.cluster.health.as_ref().and_then(|health| health.authority);
     if let Some(authority) = reported.or(seen.trusted_authority) {
         let remedy = "If the clocks are right, replace it: `barque keys replace`.";
@@ -98,16 +101,15 @@ fn clocks(seen: &Observation) -> Vec<Finding> {
     let deviations = clocks.into_iter().map(|(owner, offset)| (owner, offset - median));
     deviations
         .filter(|(_, deviation)| deviation.abs() > CLOCK_OFFSET_MAX)
-        .map(|(owner, deviation)| {
-            let direction = if deviation > 0 { "ahead of" } else { "behind" };
-            Warning.finding(
-                "clock-offset",
-                format!(
-                    "The clock of {owner} is {} s {direction} {others}: certificates, tokens and schedules depend on it.",
-                    deviation.abs()
-                ),
-                "Synchronize the clocks: `timedatectl set-ntp true`.",
-            )
-        })
+        .map(|(owner, deviation)| clock_offset("clock-offset", &owner, deviation, others))
         .collect()
+}
+
+fn clock_offset(code: &'static str, owner: &str, seconds: i64, reference: &str) -> Finding {
+    let (direction, seconds) = (if seconds > 0 { "ahead of" } else { "behind" }, seconds.unsigned_abs());
+    Warning.finding(
+        code,
+        format!("The clock of {owner} is {seconds} s {direction} {reference}: certificates, tokens and schedules depend on it."),
+        "Synchronize the clocks: `timedatectl set-ntp true`.",
+    )
 }

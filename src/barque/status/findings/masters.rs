@@ -7,9 +7,8 @@ use crate::status::finding::Severity::{Critical, Warning};
 use crate::status::observation::{Observation, ObservedMaster};
 use crate::status::survey::{OTHER_CLUSTER, OTHER_EPOCH};
 
-/// Lag beyond which a master is reported: more entries than a burst of writes leaves, or longer than any sync should take.
+/// Lag beyond which a master is reported: more entries than a burst of writes leaves.
 const LAG_ENTRIES_MAX: u64 = 5_000;
-const LAG_SECONDS_MAX: u64 = 10;
 /// Part of the reason of a handshake with a server of another certificate authority.
 const OTHER_AUTHORITY: &str = "another authority";
 
@@ -84,6 +83,8 @@ fn unreachable(seen: &Observation, master: &ObservedMaster, reason: &str) -> Opt
             .to_owned()
     } else if seen.local.is_some() {
         "Start it with `barque up`.".to_owned()
+    } else if seen.lacks_quorum() {
+        "On its machine see `systemctl status barque-master`.".to_owned()
     } else {
         format!(
             "On its machine see `systemctl status barque-master`. If it is lost for good, join another master under its name, or \
@@ -105,8 +106,7 @@ fn cut_off(seen: &Observation, master: &ObservedMaster) -> Option<Finding> {
 fn lag(seen: &Observation, master: &ObservedMaster) -> Option<Finding> {
     let (member, facts) = (master.member.as_ref()?, master.facts.as_ref().ok()?);
     let entries = member.lag.unwrap_or(0).max(seen.cluster.last_applied.saturating_sub(facts.last_applied));
-    let seconds = seen.cluster.health.as_ref().and_then(|health| health.lag_seconds.get(&member.id)).copied();
-    let seconds = seconds.filter(|seconds| *seconds > LAG_SECONDS_MAX);
+    let seconds = seen.stuck_for(member);
     (entries > LAG_ENTRIES_MAX || seconds.is_some()).then(|| {
         let time = seconds.map(|seconds| format!(" and {seconds} s")).unwrap_or_default();
         Warning.finding(

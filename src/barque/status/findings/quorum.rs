@@ -52,6 +52,12 @@ fn worst(seen: &Observation) -> Option<Finding> {
     } else if voters == 1 {
         let severity = if seen.local.is_some() { Info } else { Warning };
         severity.finding("single-master", "One master alone tolerates no failure.", format!("Join two more: {join}."))
+    } else if participating <= needed && participating < reachable {
+        Warning.finding(
+            "no-fault-tolerance",
+            format!("{participating} of {voters} masters keep up with the log: one more failure stops all changes."),
+            "Restart no master until `barque status` shows that the others have caught up.",
+        )
     } else if participating <= needed {
         Warning.finding(
             "no-fault-tolerance",

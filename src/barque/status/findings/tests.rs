@@ -110,7 +110,7 @@ fn masters_that_do_not_keep_up_are_named() {
     check(&with(&[1], "members.1.lag", json!(40)), &[], &[]);
     check(&with(&[1], "members.1.lag", json!(6_000)), &["master-lags"], &["m2 is 6000 entries behind"]);
     check(&with(&[2], "last_applied", json!(10)), &["master-lags"], &["m2 is 8990 entries behind"]);
-    check(&with(&[1], "health.lag_seconds", json!({"3": 45})), &["master-lags"], &["m3", "45 s"]);
+    check(&with(&[1], "health.lag_seconds", json!({"3": 45})), &["no-fault-tolerance", "master-lags"], &["m3", "45 s"]);
     check(&with(ALL, "members.2.voter", json!(false)), &["no-fault-tolerance", "learner"], &["m3 is a learner"]);
     let cut_off = observed(|views| {
         set(views, &[3], "quorum", &json!(false));
@@ -136,6 +136,8 @@ fn full_and_slow_disks_are_named() {
 
 #[test]
 fn the_clock_that_differs_from_most_is_named() {
+    let node = with(&[1], "health.node_clock_offsets", json!({"n1": -300}));
+    check(&node, &["node-clock-offset"], &["node n1 is 300 s behind"]);
     let offset = "clock_offset_seconds";
     check(&with(&[2], offset, json!(3)), &[], &[]);
     check(&with(&[2], offset, json!(-90)), &["clock-offset"], &["master m2 is 90 s behind"]);
