@@ -96,7 +96,8 @@ async fn run_hook(
             tokio::time::sleep(seconds(action.seconds)).await;
             Ok(())
         } else {
-            Err("it has no exec, httpGet or sleep handler".to_owned())
+            // `tcpSocket`, of which the API warns that it has no effect.
+            Ok(())
         }
     });
     let (uid, ids) = (pod.metadata.uid.as_deref().unwrap_or_default(), [id.to_owned()]);

@@ -119,6 +119,22 @@ async fn post_start_holds_back_the_next_container() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_https_hook_falls_back_to_http_without_credentials() {
+    let node = Node::start().await;
+    let mut port = node.sim.serve(7000);
+    let get = json!({"port": 7000, "scheme": "HTTPS", "httpHeaders": [{"name": "Authorization", "value": "secret"}]});
+    node.run(json!({"containers": [container("a", "serve", json!({"lifecycle": {"postStart": {"httpGet": get}}}))]}));
+    let mut handshake = until_async("a TLS handshake", async || port.try_recv().ok()).await;
+    handshake.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+    let (head, hook) = request(&mut port).await;
+    assert!(!head.contains("secret"), "{head}");
+    respond(hook, 200).await;
+    node.event("LifecycleHTTPFallback", "").await;
+    ready(&node.cluster).await;
+    node.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hooks_that_hang_block_neither_other_pods_nor_a_deletion() {
     let node = Node::start().await;
     let hook = json!({"lifecycle": {"postStart": {"sleep": {"seconds": HOUR}}}});

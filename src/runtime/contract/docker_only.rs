@@ -116,6 +116,19 @@ pub async fn the_sandbox_reaps_orphans_and_stops_at_once(fixture: &Fixture) {
     assert_eq!(listing.sandboxes[0].state.exit().map(|exit| exit.code), Some(0));
 }
 
+pub async fn a_killed_exec_leaves_no_children(fixture: &Fixture) {
+    let id = fixture.run("exec sleep 1000").await;
+    let command = ["/bin/sh", "-c", "sleep 777 & echo forked; wait"].map(str::to_owned).into();
+    let mut session = fixture.runtime.exec(&id, ExecSpec { command, ..Default::default() }).await.unwrap();
+    in_time("its output", session.output.next()).await.unwrap().unwrap();
+    assert!(session.control.started().await.unwrap() && session.control.kill().await.unwrap());
+    eventually("the child is gone", async || {
+        let (processes, code) = output(fixture, &id, "ps -o args").await;
+        (code == 0 && !processes.contains("sleep 777")).then_some(())
+    })
+    .await;
+}
+
 pub async fn mounts_and_limits_arrive(fixture: &Fixture) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("fact"), "42\n").unwrap();

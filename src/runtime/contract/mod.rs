@@ -78,6 +78,7 @@ mod real {
         containers_of_a_pod_share_localhost_hostname_and_hosts,
         containers_of_a_pod_share_their_ipc,
         the_sandbox_reaps_orphans_and_stops_at_once,
+        a_killed_exec_leaves_no_children,
         mounts_and_limits_arrive,
         w19_what_a_driver_mounts_reaches_its_node,
         host_networking_has_no_address,

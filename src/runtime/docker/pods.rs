@@ -341,3 +341,22 @@ fn gone_is_fine(outcome: Result<()>) -> Result<()> {
         outcome => outcome,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::docker::fake_engine::{Facts, FakeEngine, ID};
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn a_list_does_not_inspect_a_container_that_is_being_started() {
+        let engine = FakeEngine::start(Facts { state: json!({"Status": "created"}), ..Default::default() });
+        let starting =
+            CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None, starting: true };
+        engine.docker.cache().insert(ID.to_owned(), starting);
+        assert!(engine.docker.list_own().await.unwrap().containers.is_empty());
+        // The start has ended.
+        engine.docker.invalidate(ID);
+        assert_eq!(engine.docker.list_own().await.unwrap().containers.len(), 1);
+    }
+}
