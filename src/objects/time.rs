@@ -51,7 +51,9 @@ pub fn parse(text: &str) -> Result<Timestamp, Error> {
 /// [`Error::Time`] when `text` is no time.
 pub fn plus_seconds(text: &str, seconds: i64) -> Result<String, Error> {
     let time = parse(text)?;
-    Ok(format(time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(time)))
+    // RFC 3339 has no years before 0.
+    let sum = time.checked_add(SignedDuration::from_secs(seconds)).ok().map(format).filter(|sum| !sum.starts_with('-'));
+    Ok(sum.unwrap_or_else(|| format(time)))
 }
 
 /// Parses a duration in Go's notation, as `1h30m` or `-1.5s` (`time.ParseDuration`).

@@ -19,7 +19,7 @@ use crate::{Kind, columns, defaulting, lifecycle, managed_fields, patch, validat
 const PARTS: u32 = 16;
 
 /// The length at which all steps are tried. Those that look slow are measured at four times this length.
-const LENGTH: usize = 1280;
+const LENGTH: usize = 2560;
 
 type Step = (&'static str, fn(&Kind, &Value));
 
@@ -96,7 +96,7 @@ fn named(length: usize) -> Value {
 
 #[test]
 fn a_quadratic_loop_is_detected() {
-    let names = |length: usize| -> Vec<String> { (0..2 * length).map(|at| format!("e{at}")).collect() };
+    let names = |length: usize| -> Vec<String> { (0..length).map(|at| format!("e{at}")).collect() };
     assert!(is_superlinear::<Vec<String>>(&names, &|names| {
         black_box((0..names.len()).filter(|&at| names[..at].contains(&names[at])).count());
     }));

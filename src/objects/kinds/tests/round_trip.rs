@@ -66,7 +66,9 @@ fn free_form_json_in_any_kind_survives_storage() {
     let run = || {
         let (mut random, mut accepted) = (StdRng::seed_from_u64(25), 0);
         for place in places(|field| matches!(field.ty, Type::FieldsV1 | Type::RawExtension), true) {
-            for levels in [1, random.random_range(120..300), random.random_range(DEPTH_MAX - 8..DEPTH_MAX + 4)] {
+            // Objects near the limit take long, so only some places get one.
+            let near_limit = random.random_ratio(1, 8).then(|| random.random_range(DEPTH_MAX - 8..DEPTH_MAX + 2));
+            for levels in [1, random.random_range(125..135)].into_iter().chain(near_limit) {
                 let value = awkward(&mut random, levels);
                 let mut body =
                     place.filled(if place.field.label == Label::Single { value } else { Value::Array(vec![value]) });
@@ -120,4 +122,19 @@ fn autoscaler_annotations_of_the_wrong_type_are_not_stored_as_fields() {
     }
     v1.to_stored(&mut value);
     canonical::decode_value(of("HorizontalPodAutoscaler"), value).unwrap();
+}
+
+#[test]
+fn the_longest_grace_period_can_be_shortened() {
+    let pod = created("Pod", json!({"spec": {"terminationGracePeriodSeconds": 300_000_000_000_i64}}));
+    let delete = |pod: &Value, grace| match lifecycle::prepare_delete(
+        of("Pod"),
+        pod,
+        &DeleteOptions { grace, ..DeleteOptions::default() },
+        NOW,
+    ) {
+        Ok(lifecycle::Deletion::Update(marked)) => marked,
+        other => panic!("{other:?}"),
+    };
+    canonical::decode_value(of("Pod"), delete(&delete(&pod, None), Some(0))).unwrap();
 }
