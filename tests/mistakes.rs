@@ -212,3 +212,59 @@ fn log_follows_flag_variable_and_key_and_has_journal_priorities() {
     let log = first.log();
     assert!(log.starts_with("<4>") && log.contains("\n<3>barque: cannot listen") && !log.contains("INFO"), "{log}");
 }
+
+fn copy_folder(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp").success());
+}
+
+#[test]
+fn clones_are_refused_and_a_rebuild_saves_what_a_restored_master_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let (here, token) = (folder.path(), folder.path().join("token"));
+    let a = Place::for_failover(here, "a", "127.0.0.1", None);
+    let (mut running_a, kubeconfig) = found(&a);
+    until("the namespace of tokens", || matches!(a.caller().get("/api/v1/namespaces/kube-system"), Some((200, _))));
+    let create = ["token", "create", "--role", "master", "--uses", "2", "--kubeconfig", text(&kubeconfig)];
+    std::fs::write(&token, barque(&create)).unwrap();
+    let [b, c, clone] =
+        ["b", "c", "clone"].map(|name| Place::for_failover(here, name, "127.0.0.1", Some((&a.api, &token))));
+    let (mut running_b, mut running_c) = (b.start_ready(), c.start_ready());
+    for caller in [&a, &b, &c].map(Place::caller) {
+        until("three voters", || {
+            let status: Value = serde_json::from_str(&caller.get("/barque/v1/status")?.1).ok()?;
+            let voters = status["members"].as_array()?.iter().filter(|member| member["voter"] == true).count();
+            (voters == 3 && status["changing"] == false).then_some(())
+        });
+    }
+    let last_line = |mut running: Running| {
+        assert_eq!(running.wait().code(), Some(3), "{}", running.log());
+        running.log().lines().last().unwrap_or_default().to_owned()
+    };
+
+    // c is down from before the snapshot of b, so only a knows of the next write.
+    running_c.kill();
+    running_b.kill();
+    copy_folder(&b.dir, &clone.dir);
+    let mut running_b = b.start_ready();
+    let snapshot = here.join("snapshot");
+    copy_folder(&clone.dir, &snapshot);
+    let refusal = last_line(clone.start());
+    assert!(refusal.contains("is a clone") && refusal.contains(&b.peers), "{refusal}");
+
+    let (at_a, at_b) = (a.caller(), b.caller());
+    until("a write", || matches!(at_a.try_create("acknowledged", 1), Some((201 | 409, _))));
+    running_a.stop();
+    running_b.kill();
+    std::fs::remove_dir_all(&b.dir).unwrap();
+    std::fs::rename(&snapshot, &b.dir).unwrap();
+    let others = [b.start(), c.start()];
+    until("a write without a", || matches!(at_b.try_create("later", 1), Some((201 | 409, _))));
+    let remedy = last_line(a.start());
+    assert!(remedy.contains("barque master rebuild --config FILE --lost b --lost c"), "{remedy}");
+
+    drop(others);
+    barque(&["master", "rebuild", "--config", a.arguments()[2], "--lost", "b", "--lost", "c"]);
+    let _a = a.start_ready();
+    let path = "/api/v1/namespaces/default/configmaps/acknowledged";
+    until("the saved write", || matches!(at_a.get(path), Some((200, _))));
+}
