@@ -35,6 +35,19 @@ groups:
     for: 5m
     labels: {severity: warning, finding: master-lags}
     annotations: {summary: "Master {{ $labels.member }} is behind the leader. Check its disk and network."}
+  - alert: BarqueMasterRolledBack
+    expr: barque_raft_rolled_back == 1
+    for: 1m
+    labels: {severity: warning, finding: master-rolled-back}
+    annotations: {summary: "Master {{ $labels.instance }} was rolled back and does not vote. Start all other masters."}
+  - alert: BarqueMasterDiverged
+    expr: max by (job) (barque_raft_members_diverged) > 0
+    labels: {severity: critical, finding: master-diverged}
+    annotations: {summary: "Masters of {{ $labels.job }} have lost committed entries. Run `barque status`."}
+  - alert: BarqueCloneRefused
+    expr: max by (job) (barque_raft_members_cloned) > 0
+    labels: {severity: warning, finding: clone-refused}
+    annotations: {summary: "A clone of a master of {{ $labels.job }} was refused. Run `barque status`."}
   - alert: BarqueLearner
     expr: max by (job) (barque_raft_learners) > 0
     for: 15m

@@ -12,6 +12,9 @@ tests:
   - {series: 'barque_raft_member_lag_seconds{job="barque"}', values: 0x120}
   - {series: 'barque_raft_member_lag_entries{job="barque"}', values: 9x120}
   - {series: 'barque_raft_learners{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_rolled_back{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_members_diverged{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_members_cloned{job="barque"}', values: 0x120}
   - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 900x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
@@ -48,6 +51,9 @@ tests:
   - {series: 'barque_raft_member_lag_seconds{job="barque"}', values: 60x120}
   - {series: 'barque_raft_member_lag_entries{job="barque"}', values: 9x120}
   - {series: 'barque_raft_learners{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_rolled_back{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_members_diverged{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_members_cloned{job="barque"}', values: 1x120}
   - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 150x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
@@ -80,6 +86,9 @@ tests:
     - {labels: '{alertname="BarqueMasterDown"}', value: 1}
     - {labels: '{alertname="BarqueMasterCutOff"}', value: 1}
     - {labels: '{alertname="BarqueMasterLags"}', value: 1}
+    - {labels: '{alertname="BarqueMasterRolledBack"}', value: 1}
+    - {labels: '{alertname="BarqueMasterDiverged"}', value: 1}
+    - {labels: '{alertname="BarqueCloneRefused"}', value: 1}
     - {labels: '{alertname="BarqueLearner"}', value: 1}
     - {labels: '{alertname="BarqueSplitCluster"}', value: 1}
     - {labels: '{alertname="BarqueDiskFilling"}', value: 1}

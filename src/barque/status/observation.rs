@@ -99,9 +99,11 @@ impl Observation {
         self.voters().filter(|voter| self.answering().any(|(_, facts)| facts.id == voter.id)).count()
     }
 
-    /// How many voters answer this machine and are neither cut off from the leader nor stuck.
+    /// How many voters answer this machine and are not cut off from the leader, stuck or rolled back.
     pub fn participating(&self) -> usize {
-        let takes_part = |id: u64| self.answering().any(|(master, facts)| facts.id == id && !self.is_cut_off(master));
+        let takes_part = |id: u64| {
+            self.answering().any(|(master, facts)| facts.id == id && !facts.rolled_back && !self.is_cut_off(master))
+        };
         self.voters().filter(|voter| takes_part(voter.id) && self.stuck_for(voter).is_none()).count()
     }
 

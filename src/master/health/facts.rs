@@ -34,6 +34,8 @@ pub struct Facts {
     /// Why the log has an old address of this master, while it does.
     #[serde(rename = "astray")]
     pub outdated_address: Option<String>,
+    /// Whether it has lost entries or a vote, and has not caught up yet.
+    pub rolled_back: bool,
     /// The time that nine of ten recent syncs of its log stayed below, in microseconds; 0 with too few syncs.
     pub fsync_recent_us: u64,
     /// Raft ids of the other members that last reported a nearly full disk.
@@ -74,6 +76,10 @@ pub struct MemberFacts {
     pub last_contact_ms: Option<u64>,
     /// The address that it has announced, while the log has another one.
     pub moved_to: Option<String>,
+    /// Whether its log contradicts that of the reporting master.
+    pub diverged: bool,
+    /// Peer address of a clone of it that was refused lately.
+    pub refused_clone: Option<String>,
 }
 
 impl MemberFacts {

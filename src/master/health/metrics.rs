@@ -55,6 +55,10 @@ impl Gauges {
         let reachable = count(|member| member.voter && member.is_connected());
         self.one("raft_voters_reachable", "Voters that this master reaches, itself included", reachable);
         self.one("raft_learners", "Masters without a vote", count(|member| !member.voter));
+        self.one("raft_rolled_back", "Whether this master was rolled back and has not caught up", facts.rolled_back);
+        self.one("raft_members_diverged", "Members whose log contradicts this master's", count(|it| it.diverged));
+        let cloned = count(|member| member.refused_clone.is_some());
+        self.one("raft_members_cloned", "Members of which a clone was refused in the last ten minutes", cloned);
         let by_member = |value: &dyn Fn(&MemberFacts) -> Option<u64>| -> Vec<(Labels, u64)> {
             let labels = |member: &MemberFacts| vec![("member", member.name.clone()), ("id", member.id.to_string())];
             facts.members.iter().filter_map(|member| Some((labels(member), value(member)?))).collect()

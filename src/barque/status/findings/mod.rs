@@ -8,6 +8,7 @@ mod certificates;
 mod masters;
 mod nodes;
 mod quorum;
+mod rollbacks;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,8 @@ use super::observation::Observation;
 
 /// All findings, the most urgent first.
 pub fn find(seen: &Observation) -> Vec<Finding> {
-    let subjects = [quorum::find, masters::find, storage::find, certificates::find, backups::find, nodes::find];
+    let subjects =
+        [quorum::find, masters::find, rollbacks::find, storage::find, certificates::find, backups::find, nodes::find];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
     findings.sort_by_key(|finding| Reverse(finding.severity));
     findings

@@ -43,6 +43,15 @@ fn worst(seen: &Observation) -> Option<Finding> {
             ),
             "Run `barque status` on a machine that reaches the API of every master.",
         )
+    } else if seen.leader().is_none() && reachable < voters && participating < needed {
+        Critical.finding(
+            "no-quorum",
+            format!(
+                "No quorum: {reachable} of {voters} masters answer, but only {participating} can vote, and {needed} are needed. \
+                 A missing master may have the only copy of acknowledged writes."
+            ),
+            format!("Start the missing masters with {start}; if they are lost for good, see `barque master rebuild --help`."),
+        )
     } else if seen.leader().is_none() {
         Critical.finding(
             "no-leader",

@@ -122,6 +122,20 @@ fn masters_that_do_not_keep_up_are_named() {
 }
 
 #[test]
+fn rollbacks_and_clones_are_named() {
+    let rolled_back = with(&[2], "rolled_back", json!(true));
+    check(&rolled_back, &["no-fault-tolerance", "master-rolled-back"], &["m2 was rolled back"]);
+    let waiting = observed(|views| {
+        set(views, &[2], "rolled_back", &json!(true));
+        fail(views, 1, REFUSED);
+        without_leader(views);
+    });
+    check(&waiting, &["no-quorum", "master-unreachable", "master-rolled-back"], &["only 1 can vote"]);
+    check(&with(&[1, 2], "members.2.diverged", json!(true)), &["master-diverged"], &["m3", "barque master rebuild"]);
+    check(&with(&[3], "members.2.refused_clone", json!("10.0.0.9:6444")), &["clone-refused"], &["m3 at 10.0.0.9:6444"]);
+}
+
+#[test]
 fn full_and_slow_disks_are_named() {
     for (free_mib, codes) in
         [(0_u64, &["disk-full"][..]), (1_023, &["disk-full"]), (2_047, &["disk-filling"]), (2_048, &[])]

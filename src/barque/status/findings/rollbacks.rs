@@ -1,0 +1,45 @@
+//! Findings about masters that were restored from a snapshot or cloned.
+
+use crate::status::finding::Finding;
+use crate::status::finding::Severity::{Critical, Warning};
+use crate::status::observation::Observation;
+
+/// The masters that are rolled back, have diverged, or have a clone.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (master, _) in seen.answering().filter(|(_, facts)| facts.rolled_back) {
+        found.push(Warning.finding(
+            "master-rolled-back",
+            format!(
+                "Master {} was rolled back, as by restoring a snapshot of its machine. It does not vote until it has caught up.",
+                master.name
+            ),
+            format!(
+                "It catches up as soon as there is a leader. Without one, start all other masters with {}.",
+                seen.start_command()
+            ),
+        ));
+    }
+    for member in &seen.cluster.members {
+        let name = &member.name;
+        if member.diverged {
+            found.push(Critical.finding(
+                "master-diverged",
+                format!("The log of master {name} contradicts that of other masters: one side has lost committed entries."),
+                format!(
+                    "Read the end of `journalctl -u barque-master` on {name}. To keep its history, stop the others and run \
+                     `barque master rebuild` there; otherwise empty its folder and join it again."
+                ),
+            ));
+        }
+        let mut views = seen.answering().flat_map(|(_, facts)| &facts.members).filter(|view| view.id == member.id);
+        if let Some(address) = views.find_map(|view| view.refused_clone.as_ref()) {
+            found.push(Warning.finding(
+                "clone-refused",
+                format!("A clone of master {name} at {address} was refused. It takes that master's place if it starts while {name} is down."),
+                "Empty the clone's folder. To make it another master, join it under its own name: `barque token create --role master`.",
+            ));
+        }
+    }
+    found
+}
