@@ -16,7 +16,9 @@ DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
 # The programs of earlier releases are not part of a checkout. Without them their tests are reported as skipped, not as passed.
-RUNNABLE := $(if $(BARQUE_RELEASED),all(),not (binary(releases) & test(/^a_cluster_of_release_/)))
+RELEASED_TESTS := test(=a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back) \
+	| test(=masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones)
+RUNNABLE := $(if $(BARQUE_RELEASED),all(),not ($(RELEASED_TESTS)))
 
 .PHONY: up down env images test stress lint check fuzz chaos bench build tools-build tools-up tools-images tools-lint tools-test tools-bench
 

@@ -439,6 +439,20 @@ fn no_test_passes_without_running() {
     assert!(found.is_empty(), "use testkit's require!: {found:#?}");
 }
 
+/// Else it would fail in a CI that has no programs of earlier releases.
+#[test]
+fn the_makefile_names_every_test_that_runs_an_earlier_release() {
+    let makefile = fs::read_to_string(root().join("Makefile")).unwrap();
+    for (file, code) in test_code() {
+        for (head, body) in blocks(&code, |line| line.starts_with("fn ") || line.starts_with("async fn ")) {
+            if body.iter().any(|line| line.contains("require!") && line.contains("BARQUE_RELEASED")) {
+                let name = head.split(['(', ' ']).skip_while(|word| *word != "fn").nth(1).unwrap();
+                assert!(makefile.contains(&format!("test(={name})")), "{file}: add {name} to RELEASED_TESTS");
+            }
+        }
+    }
+}
+
 #[test]
 fn polling_loops_and_silent_skips_are_recognized() {
     let code = "
