@@ -11,7 +11,7 @@ use identity::{ReloadableCert, tls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use testkit::{PATIENCE, precondition};
+use testkit::{PATIENCE, Wait, precondition};
 
 use crate::shared::Shared;
 use crate::{Error, Timers, settle_blocking, wait_blocking};
@@ -249,12 +249,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Late`] when it goes on.
     pub fn ended(&self, pid: i32) -> Result<(), Error> {
-        self.wait(&format!("the end of process {pid}"), PATIENCE, || {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-            // Beside a zombie, other threads may still hold ports and locks.
-            let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
-            Ok((status.is_empty() || is_zombie).then_some(()))
-        })
+        self.wait(&format!("the end of process {pid}"), PATIENCE, || Ok(has_ended(pid).then_some(())))
     }
 
     /// Waits until `barque status` says that so many masters may fail; it does not count one that answers slowly.
@@ -401,6 +396,12 @@ impl Cluster {
     }
 }
 
+fn has_ended(pid: i32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    // Beside a zombie, other threads may still hold ports and locks.
+    status.is_empty() || (status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
+}
+
 fn barque(binary: &Path, dir: &Path, arguments: &[&str]) -> Result<String, Error> {
     run(Command::new(binary).args(arguments).arg("--dir").arg(dir))
 }
@@ -442,10 +443,11 @@ impl Drop for Cluster {
         // A frozen process takes no SIGTERM.
         signal_all(&masters, Signal::SIGCONT);
         signal_all(&nodes, Signal::SIGCONT);
-        if self.timers == Timers::CALM && masters.len() > 1 {
-            // A leader that stops in order would first wait for an election timeout. Agents end before it, as in `barque down`.
+        if masters.len() > 1 {
+            // A leader that stops in order waits seconds for a successor. Agents end before it, as in `barque down`.
             signal_all(&nodes, Signal::SIGTERM);
-            nodes.iter().for_each(|pid| drop(self.ended(*pid)));
+            let agents = Wait::new("the end of the agents").within(Duration::from_secs(8));
+            let _left_to_down = agents.poll(|| nodes.iter().all(|pid| has_ended(*pid)));
             signal_all(&masters, Signal::SIGKILL);
         }
         if let Err(error) = self.barque(&["down", "--purge"]) {
