@@ -10,7 +10,7 @@ use runtime::{
     Resources, SandboxSpec, Seccomp, Security,
 };
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 /// The specification of a pod's sandbox.
@@ -42,7 +42,8 @@ pub(crate) fn sandbox_spec(
     })
 }
 
-/// The host ports of a pod. Those that name no `hostIP` are at `default_address`; with host networking there are none.
+/// The host ports of a pod. Those without a `hostIP`, or with 0.0.0.0, are at `default_address`; with host networking
+/// there are none.
 pub(crate) fn host_ports(pod: &Pod, default_address: Option<IpAddr>) -> Vec<PortMapping> {
     let spec = view::spec(pod);
     if spec.host_network == Some(true) {
@@ -51,8 +52,9 @@ pub(crate) fn host_ports(pod: &Pod, default_address: Option<IpAddr>) -> Vec<Port
     let sidecars = view::init_containers(pod).iter().filter(|it| view::is_sidecar(it));
     let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
     let mapped = ports.filter_map(|port| {
+        let named = port.host_ip.as_ref().and_then(|ip| ip.parse().ok());
         Some(PortMapping {
-            host_ip: port.host_ip.as_ref().and_then(|ip| ip.parse().ok()).or(default_address),
+            host_ip: named.filter(|ip: &IpAddr| *ip != Ipv4Addr::UNSPECIFIED).or(default_address),
             host_port: port.host_port.and_then(|number| u16::try_from(number).ok()).filter(|number| *number > 0)?,
             container_port: u16::try_from(port.container_port).ok()?,
             protocol: match port.protocol.as_deref() {
@@ -397,6 +399,9 @@ mod tests {
         let made = sandbox_spec(&fixtures::pod(spec.clone()), 2, Some([127, 0, 0, 1].into())).unwrap();
         assert_eq!((made.hostname.as_str(), made.attempt, made.ports.len()), ("h", 2, 1));
         assert_eq!(made.ports[0].host_ip, Some([127, 0, 0, 1].into()));
+        let mut anywhere = spec.clone();
+        anywhere["containers"][0]["ports"][0]["hostIP"] = json!("0.0.0.0");
+        assert_eq!(host_ports(&fixtures::pod(anywhere), made.ports[0].host_ip), made.ports);
         let mut host = spec;
         host["hostNetwork"] = json!(true);
         assert!(sandbox_spec(&fixtures::pod(host), 0, None).unwrap().ports.is_empty());
