@@ -34,7 +34,7 @@ async fn new_pods_and_restarted_containers_get_current_values() {
         until_async("the colour in its log", async || {
             let response = server::ask(agent.port, "GET", &format!("/containerLogs/ns/{name}/a"), &[]).await;
             let (_, log) = server::text(response).await;
-            if log.trim() == colour { Ok(()) } else { Err(log) }
+            if log.lines().last() == Some(colour) { Ok(()) } else { Err(log) }
         })
         .await;
         container
