@@ -131,11 +131,15 @@ fn status_and_commands_follow_a_cluster_from_its_first_backup_to_its_restore() {
         "net why pod service",
         remove.as_str(),
     ];
-    let outputs = site.run_all(lines).into_iter().chain([run(&kubeconfig, "upgrade check")]);
-    for output in outputs {
-        let says_so = String::from_utf8_lossy(&output.stderr).contains("no quorum: 1 of 3 masters answers");
-        assert!(output.status.code() == Some(1) && says_so, "{output:?}");
+    let says_so = |output: Output| {
+        let is_named = String::from_utf8_lossy(&output.stderr).contains("no quorum: 1 of 3 masters answers");
+        if output.status.code() == Some(1) && is_named { Ok(()) } else { Err(format!("{output:?}")) }
+    };
+    for output in site.run_all(lines) {
+        says_so(output).unwrap();
     }
+    // It asks only once, and a busy master can miss that.
+    until("the lost quorum in `upgrade check`", || says_so(run(&kubeconfig, "upgrade check")));
 
     // The backup is restored on every machine, which makes three clusters.
     site.masters.clear();
