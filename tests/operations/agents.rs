@@ -25,7 +25,9 @@ fn await_ready(cluster: &Cluster, ready: bool) {
 }
 
 fn runs(cluster: &Cluster, pod: &str) -> String {
-    cluster.kubectl(&["run", pod, "--image=sim"]).expect("a pod");
+    // Otherwise it would be evicted while its node is away.
+    let tolerations = r#"--overrides={"spec": {"tolerations": [{"operator": "Exists"}]}}"#;
+    cluster.kubectl(&["run", pod, "--image=sim", tolerations]).expect("a pod");
     until("the pod runs", || container(cluster, pod))
 }
 
