@@ -171,6 +171,11 @@ pub fn best(views: &[View]) -> Option<&Value> {
     })
 }
 
+/// Whether a master is unreachable because one side refuses the dates of the other's certificate.
+pub fn is_about_dates(reason: &str) -> bool {
+    reason.contains("clocks") || reason.contains("CertificateExpired")
+}
+
 fn answers(views: &[View]) -> impl Iterator<Item = &Value> {
     views.iter().filter_map(|(_, _, view)| view.as_ref().ok())
 }

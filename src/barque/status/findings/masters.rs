@@ -5,7 +5,7 @@ use client::Address;
 use crate::status::finding::Finding;
 use crate::status::finding::Severity::{Critical, Warning};
 use crate::status::observation::{Observation, ObservedMaster};
-use crate::status::survey::{OTHER_CLUSTER, OTHER_EPOCH};
+use crate::status::survey::{OTHER_CLUSTER, OTHER_EPOCH, is_about_dates};
 
 /// Lag beyond which a master is reported: more entries than a burst of writes leaves.
 const LAG_ENTRIES_MAX: u64 = 5_000;
@@ -76,7 +76,7 @@ fn unreachable(seen: &Observation, master: &ObservedMaster, reason: &str) -> Opt
     let had_full_disk =
         seen.answering().any(|(_, facts)| id.is_some_and(|id| facts.members_with_disk_pressure.contains(&id)));
     let disk = if had_full_disk { " It last reported a nearly full disk." } else { "" };
-    let remedy = if reason.contains("clocks") || reason.contains("CertificateExpired") {
+    let remedy = if is_about_dates(reason) {
         "Compare its clock with this machine's (`timedatectl`), and correct the wrong one.".to_owned()
     } else if is_connected {
         "The other masters reach it: check its `api.advertise`, and the network between this machine and its API port."

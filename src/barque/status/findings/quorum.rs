@@ -3,6 +3,7 @@
 use crate::status::finding::Finding;
 use crate::status::finding::Severity::{Critical, Info, Warning};
 use crate::status::observation::Observation;
+use crate::status::survey::is_about_dates;
 
 /// At most one finding: the worst.
 pub fn find(seen: &Observation) -> Vec<Finding> {
@@ -17,7 +18,11 @@ fn worst(seen: &Observation) -> Option<Finding> {
         Critical.finding(
             "no-master-answers",
             format!("No master answers: the cluster is stopped, or this machine cannot reach it ({}).", seen.reasons()),
-            format!("Check the addresses, and start the masters with {start}."),
+            if is_about_dates(&seen.reasons()) {
+                "Compare their clocks with this machine's (`timedatectl`), and correct the wrong ones.".to_owned()
+            } else {
+                format!("Check the addresses, and start the masters with {start}.")
+            },
         )
     } else if voters > 0 && reachable < needed && (seen.lacks_quorum() || !seen.cluster.quorum) {
         Critical.finding(

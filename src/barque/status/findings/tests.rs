@@ -81,6 +81,8 @@ fn a_lost_quorum_differs_from_an_election_and_from_a_partial_view() {
     let stopped = observed(|views| ALL.iter().for_each(|id| fail(views, *id, REFUSED)));
     check(&stopped, &["no-master-answers"], &[REFUSED]);
     assert!(!stopped.lacks_quorum(), "nothing is known");
+    let ahead = observed(|views| ALL.iter().for_each(|id| fail(views, *id, "not valid yet; check the clocks")));
+    check(&ahead, &["no-master-answers"], &["timedatectl"]);
 }
 
 #[test]
