@@ -15,8 +15,8 @@ use url::{Position, Url};
 /// The `User-Agent` header of hooks.
 const HOOK_USER_AGENT: &str = "kube-lifecycle/1.37";
 
-/// How rustls reports a response that is not TLS.
-const NOT_TLS: &str = "InvalidContentType";
+/// How [`identity::handshake::connect`] reports a server that speaks plain HTTP.
+const NOT_TLS: &str = "is not TLS";
 
 /// A server's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
