@@ -147,7 +147,10 @@ async fn all_verbs(at: &Door, kind: &Kind, collection: &str, sample: &Value) -> 
         at.send("POST", &format!("{collection}?fieldValidation=Strict"), &typed, protobuf::body(kind, sample)).await;
     outcomes.push(Some(said(&encoded, 201).and_then(|()| same(&created.value(), &encoded.value()))));
     let many = at.delete(&format!("{collection}?labelSelector=x%3Dy"), &Value::Null).await;
-    outcomes.push(Some(gone(at, &path, many).await));
+    outcomes.push(match kind.deletes_collection() {
+        true => Some(gone(at, &path, many).await),
+        false => said(&many, 405).err().map(Err),
+    });
     for (verb, outcome) in VERBS.iter().zip(&outcomes) {
         if let Some(Err(reason)) = outcome {
             eprintln!("{kind:?}: {verb}: {reason}");

@@ -72,10 +72,13 @@ fn is_superlinear<T>(input: &dyn Fn(usize) -> T, work: &dyn Fn(&T)) -> bool {
 fn superlinear(kind: &Kind, object: &dyn Fn(usize) -> Value, steps: &[Step]) -> Vec<&'static str> {
     let (short, long) = (object(LENGTH / PARTS as usize), object(LENGTH));
     let is_slow = |step: &&Step| {
-        // Too short for the processor's clock. It only selects what is worth measuring.
-        let started = Instant::now();
-        step.1(kind, &short);
-        let expected = started.elapsed() * PARTS;
+        // Too short for the processor's clock. It only selects what is worth measuring; the first run builds tables.
+        let elapsed = || {
+            let started = Instant::now();
+            step.1(kind, &short);
+            started.elapsed()
+        };
+        let expected = elapsed().min(elapsed()) * PARTS;
         processor_time(|| step.1(kind, &long)) > expected * 3 / 2 + Duration::from_millis(8)
             && is_superlinear::<Value>(object, &|object| step.1(kind, object))
     };
