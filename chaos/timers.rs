@@ -31,9 +31,3 @@ impl Timers {
         })
     }
 }
-
-impl Default for Timers {
-    fn default() -> Self {
-        Self::PRODUCTION
-    }
-}

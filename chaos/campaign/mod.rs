@@ -149,7 +149,7 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
     let barque = Cluster::binary_beside()?;
     let world = World::make(plan.masters)?;
     let mut fleet =
-        Fleet::start(world, folder.path(), &barque, plan.program.clone(), plan.masters, Timers::default()).await?;
+        Fleet::start(world, folder.path(), &barque, plan.program.clone(), plan.masters, Timers::PRODUCTION).await?;
     if plan.faults.iter().any(|fault| fault.needs_clocks()) {
         fleet.give_clocks()?;
         for host in 0..fleet.len() {

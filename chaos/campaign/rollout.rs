@@ -32,7 +32,7 @@ pub async fn run(program: Program, rounds: u64) -> Result<Verdict, Error> {
     let folder = tempfile::Builder::new().prefix("barque-chaos-").tempdir().map_err(Error::system("make a folder"))?;
     let barque = Cluster::binary_beside()?;
     let world = World::make(3)?;
-    let mut fleet = Fleet::start(world, folder.path(), &barque, program, 3, Timers::default()).await?;
+    let mut fleet = Fleet::start(world, folder.path(), &barque, program, 3, Timers::PRODUCTION).await?;
     fleet.add_nodes(2).await?;
     create(&fleet.client(0)?).await?;
     settled(&fleet, 0, 0).await?;
