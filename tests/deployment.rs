@@ -39,6 +39,7 @@ impl Site {
             let running = place.start_ready();
             masters.push((place, running));
         }
+        deployed::settle(&masters.iter().map(|(place, _)| place).collect::<Vec<_>>());
         // It is read at the first start only.
         std::fs::remove_file(token).expect("a file");
         let servers: Vec<&str> = masters.iter().map(|(place, _)| &*place.api).collect();
