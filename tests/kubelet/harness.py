@@ -267,12 +267,13 @@ class Case:
             key, _, output = part.partition("\n")
             yield f"{name}/{of} {key}", output.strip().splitlines()
 
-    def event(self, reason: str, name: str = "p") -> Json:
-        """Type and subject of an object's first event with this reason."""
+    def event(self, reason: str, name: str = "p", of: str = "") -> Json:
+        """Type and subject of any event with this reason. Where several containers get one, `of` must choose."""
 
         def poll() -> Json | None:
             found = (it for it in self.items("Event") if it["involvedObject"]["name"] == name)
-            return next((it for it in found if it.get("reason") == reason), None)
+            chosen = (it for it in found if not of or it["involvedObject"].get("fieldPath", "").endswith(f"{{{of}}}"))
+            return next((it for it in chosen if it.get("reason") == reason), None)
 
         event = self.until(f"the event {reason} of {name}", poll)
         return {"type": event["type"], "fieldPath": event["involvedObject"].get("fieldPath", "")}

@@ -146,6 +146,8 @@ def limits_and_resizing(case: Case) -> Observations:
         restartPolicy="Always",
     )
     yield from case.reported()
+    # Until the status has the first resources, it cannot show that a resize is still to be applied.
+    case.running()
 
     def is_resized(status: Json) -> bool:
         return bool(status["resources"]["limits"] == amounts)

@@ -24,6 +24,9 @@ def logs_in_a_crash_loop(case: Case) -> Observations:
         if state(before["state"]) != "waiting CrashLoopBackOff" or before != statuses(case.get())[0]:
             return None
         last = before["lastState"]["terminated"]["exitCode"]
+        if len(case.journal(name="runs")) != last:
+            # The next run has begun, and the status does not show it yet.
+            return None
         return {
             "restarts": before["restartCount"] - last,
             **{key: int(log.split()[1]) - last for key, log in logs.items()},
@@ -80,6 +83,7 @@ def standard_input_and_terminal(case: Case) -> Observations:
         status = case.status("terminated", lambda it: it["state"]["terminated"], name)
         yield name, [state(status["state"]), case.logs(name).splitlines()]
     yield "input", case.journal(name="input")
+    case.running()
     yield "exec", case.kubectl("exec", "p", "-ic", "c", "--", "sh", "-c", "cat; exit 42", stdin="echoed")
 
 

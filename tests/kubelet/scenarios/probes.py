@@ -146,7 +146,7 @@ def network_probe_results(case: Case) -> Observations:
         case.status("ready", lambda it: it["ready"], name)
     case.running("grpc")
     yield "status", summary(case.get())
-    yield "event", case.event("ProbeWarning")
+    yield "event", case.event("ProbeWarning", of="status399")
 
 
 @scenario
