@@ -79,16 +79,19 @@ pub(crate) fn status(input: &StatusInput<'_>) -> Value {
         "podIP": addresses.first(),
         "podIPs": (!addresses.is_empty()).then(|| listed(&addresses)),
         "startTime": record.start_time.map(time::format),
-        "containerStatuses": regular,
         "qosClass": pod.status.as_ref().and_then(|it| it.qos_class.as_deref()).unwrap_or_else(|| view::qos_class(pod)),
         "reason": reason,
         "message": message,
     });
-    if !init.is_empty() {
-        status["initContainerStatuses"] = Value::Array(init);
-    }
-    if !ephemeral.is_empty() {
-        status["ephemeralContainerStatuses"] = Value::Array(ephemeral);
+    // Waiting containers would hide the reason of a rejection in `kubectl get pods`.
+    let was_reported = pod.status.as_ref().is_some_and(|it| it.container_statuses.is_some());
+    let rejected = failure.is_some() && !record.admitted && observed.is_empty() && !was_reported;
+    for (name, list) in
+        [("containerStatuses", regular), ("initContainerStatuses", init), ("ephemeralContainerStatuses", ephemeral)]
+    {
+        if !rejected && !list.is_empty() {
+            status[name] = Value::Array(list);
+        }
     }
     if let Some(generation) = pod.metadata.generation {
         status["observedGeneration"] = json!(generation);

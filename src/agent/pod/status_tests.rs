@@ -203,14 +203,21 @@ fn a_status_never_goes_back_and_keeps_what_others_own() {
 }
 
 #[test]
-fn a_rejected_pod_has_a_reason() {
+fn a_rejected_pod_has_a_reason_and_no_container_statuses() {
     let record =
         PodRecord { failure: Some(Failure { reason: "OutOfcpu".into(), message: "m".into() }), ..PodRecord::default() };
-    let status = status_of(&pod(json!({"containers": [{"name": "a"}]})), &ObservedPod::default(), &record, &[]);
+    let mut pod = pod(json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}]}));
+    let status = status_of(&pod, &ObservedPod::default(), &record, &[]);
     assert_eq!(
         (&status["phase"], &status["reason"], &status["message"]),
         (&json!("Failed"), &json!("OutOfcpu"), &json!("m"))
     );
+    assert_eq!((status.get("containerStatuses"), status.get("initContainerStatuses")), (None, None));
+    // One that ran under an earlier agent must not stay running in the API.
+    let earlier = status_of(&pod, &observed(up(), vec![container("a", 0, 0, running(1))]), &admitted(), &[]);
+    pod.status = Some(serde_json::from_value(earlier).unwrap());
+    let status = status_of(&pod, &ObservedPod::default(), &record, &[]);
+    assert_eq!(status["containerStatuses"][0]["state"]["terminated"]["reason"], "ContainerStatusUnknown");
 }
 
 #[test]
