@@ -58,6 +58,17 @@ fn containers_start_in_order_unless_one_cannot() {
 }
 
 #[test]
+fn a_restart_in_progress_is_no_back_off_and_holds_back_later_containers() {
+    let pod = pod(json!({"containers": [{"name": "a"}, {"name": "b"}]}));
+    let seen = seen(vec![first("a", exited(1, 9)), first("b", exited(1, 9))]);
+    let mut record = with_images(&[("a", 1), ("b", 1)]);
+    record.container_mut("a").crash_backoff.restarted(at(9), 0, at(9));
+    record.in_progress.insert("start a".into());
+    let plan = decide(Some(&pod), false, &seen, &record, 10);
+    assert!(plan.backing_off.is_empty() && plan.actions.is_empty(), "{plan:?}");
+}
+
+#[test]
 fn a_post_start_hook_holds_back_later_containers_and_the_status() {
     let regular = json!({"containers": [{"name": "a", "lifecycle": hook()}, {"name": "b"}]});
     let with_sidecar = json!({

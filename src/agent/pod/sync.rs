@@ -268,6 +268,11 @@ impl<'a> Planner<'a> {
     }
 
     fn restart(&mut self, pod: &'a Pod, container: &'a Wanted, instance: &'a Container, sandbox_id: &str) {
+        // The back-off has grown with this restart, and applies only to the next one.
+        if self.input.record.in_progress.contains(&start_key(&container.name)) {
+            self.held = true;
+            return;
+        }
         let exit = instance.state.exit();
         let finished = exit.and_then(|exit| exit.finished).or(instance.created).unwrap_or(self.input.now);
         let record = self.input.record.container(&container.name);
