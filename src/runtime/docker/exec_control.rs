@@ -9,6 +9,7 @@ use crate::session::Control;
 use crate::{Answer, Error, Result, TerminalSize};
 use bollard::exec::ResizeExecOptions;
 use bollard::models::ExecInspectResponse;
+use bollard::query_parameters::InspectContainerOptions;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
@@ -26,6 +27,16 @@ impl ExecControl {
     async fn inspect(&self) -> Result<ExecInspectResponse> {
         let call = |client: bollard::Docker| async move { client.inspect_exec(&self.exec).await };
         self.docker.call("inspecting a command", EXIT_CODE_DEADLINE, call).await
+    }
+
+    /// Whether the engine's PIDs are valid here, as the container's main process shows.
+    async fn sees_processes_of(&self, container: &str) -> Result<bool> {
+        let call = |client: bollard::Docker| async move {
+            client.inspect_container(container, None::<InspectContainerOptions>).await
+        };
+        let inspected = self.docker.call("inspecting a container", QUERY_DEADLINE, call).await?;
+        let Some(main) = pid(inspected.state.and_then(|state| state.pid)) else { return Ok(false) };
+        Ok(runs_in(main, container).await)
     }
 }
 
@@ -56,8 +67,8 @@ impl Control for ExecControl {
             loop {
                 backoff.wait().await;
                 let state = self.inspect().await?;
-                if pid(&state).is_some() || exit_code(&state).is_some() {
-                    return Ok::<_, Error>(pid(&state).is_some());
+                if pid(state.pid).is_some() || exit_code(&state).is_some() {
+                    return Ok::<_, Error>(pid(state.pid).is_some());
                 }
             }
         };
@@ -70,8 +81,16 @@ impl Control for ExecControl {
             if exit_code(&state).is_some() {
                 return Ok(false);
             }
-            let pid = pid(&state).ok_or_else(|| Error::invalid("the command has not started"))?;
-            kill_in_container(pid, &state.container_id.unwrap_or_default()).await.map(|()| true)
+            let pid = pid(state.pid).ok_or_else(|| Error::invalid("the command has not started"))?;
+            let container = state.container_id.unwrap_or_default();
+            if runs_in(pid, &container).await {
+                return kill_with_group(pid);
+            }
+            // A busy engine records an exit seconds after it has happened.
+            if has_exited(pid).await && self.sees_processes_of(&container).await? {
+                return Ok(false);
+            }
+            Err(Error::NotFound { what: format!("process {pid} of container {container}") })
         })
     }
 }
@@ -81,20 +100,26 @@ fn exit_code(state: &ExecInspectResponse) -> Option<i32> {
 }
 
 /// The PID in the engine's PID namespace; `None` until the process is started, and if that has failed.
-fn pid(state: &ExecInspectResponse) -> Option<Pid> {
-    state.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1).map(Pid::from_raw)
+fn pid(reported: Option<i64>) -> Option<Pid> {
+    reported.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1).map(Pid::from_raw)
 }
 
-/// Kills a process and the process group that it leads. Outside the engine's PID namespace the PID means another
-/// process, so it must be in the container's cgroup.
-async fn kill_in_container(pid: Pid, container: &str) -> Result<()> {
-    let cgroups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await.unwrap_or_default();
-    if !is_in_container(&cgroups, container) {
-        return Err(Error::NotFound { what: format!("process {pid} of container {container}") });
-    }
+/// Whether the process is in the container's cgroup. Outside the engine's PID namespace the PID means another process.
+async fn runs_in(pid: Pid, container: &str) -> bool {
+    is_in_container(&tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await.unwrap_or_default(), container)
+}
+
+/// Whether there is no such process, or only a zombie, which has no command line.
+async fn has_exited(pid: Pid) -> bool {
+    tokio::fs::read(format!("/proc/{pid}/cmdline")).await.unwrap_or_default().is_empty()
+}
+
+/// Kills a process and the process group that it leads. `false` if it is gone.
+fn kill_with_group(pid: Pid) -> Result<bool> {
     let sent = if getpgid(Some(pid)) == Ok(pid) { killpg(pid, Signal::SIGKILL) } else { kill(pid, Signal::SIGKILL) };
     match sent {
-        Ok(()) | Err(Errno::ESRCH) => Ok(()),
+        Ok(()) => Ok(true),
+        Err(Errno::ESRCH) => Ok(false),
         Err(errno) => Err(Error::invalid(format!("failed to kill process {pid} ({errno}): run the agent as root"))),
     }
 }
@@ -108,6 +133,18 @@ fn is_in_container(cgroups: &str, container: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_process_has_exited_before_it_is_reaped() {
+        assert!(!has_exited(Pid::this()).await);
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
+        let status = format!("/proc/{pid}/status");
+        testkit::until("a zombie", || std::fs::read_to_string(&status).unwrap().contains("State:\tZ"));
+        assert!(has_exited(pid).await);
+        child.wait().unwrap();
+        assert!(has_exited(Pid::from_raw(i32::MAX)).await);
+    }
 
     #[test]
     fn only_processes_in_the_cgroup_of_the_container_count() {
