@@ -102,7 +102,8 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
     }
     let encoded: Vec<&str> = path.strip_prefix('/').ok_or_else(Status::no_such_path)?.split('/').collect();
     let free_name_at = match encoded.as_slice() {
-        ["apis", "rbac.authorization.k8s.io", _, _, _]
+        ["apis", "certificates.k8s.io", _, "clustertrustbundles", _]
+        | ["apis", "rbac.authorization.k8s.io", _, _, _]
         | ["apis", "rbac.authorization.k8s.io", _, "namespaces", _, _, _] => Some(encoded.len() - 1),
         _ => None,
     };

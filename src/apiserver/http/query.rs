@@ -99,8 +99,8 @@ pub fn path_segment(text: &str) -> Result<String, Status> {
     if canonical && segment.len() <= SEGMENT_BYTES_MAX { Ok(segment.into_owned()) } else { Err(Status::no_such_path()) }
 }
 
-/// Decodes the name of a role or a binding. Unlike other names it may be long, and contain backslashes (`DOMAIN\user`) and
-/// control characters.
+/// Decodes the name of a role, a binding or a trust bundle. Unlike other names it may be long, and contain backslashes
+/// (`DOMAIN\user`) and control characters.
 ///
 /// # Errors
 /// As [`path_segment`].

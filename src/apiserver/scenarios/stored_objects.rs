@@ -96,6 +96,22 @@ async fn roles_are_reachable_by_every_name_that_is_accepted() {
 }
 
 #[tokio::test]
+async fn trust_bundles_are_reachable_by_every_name_that_is_accepted() {
+    let world = World::new().await;
+    let bundles = "/apis/certificates.k8s.io/v1/clustertrustbundles";
+    let (domain, path) = (vec!["d".repeat(62); 4].join("."), "p".repeat(63));
+    let bundle = |name: &str| {
+        let spec = json!({"signerName": format!("{domain}/{path}"), "trustBundle": "-----BEGIN CERTIFICATE-----"});
+        json!({"metadata": {"name": name}, "spec": spec})
+    };
+    let longest = format!("{domain}:{path}:{domain}");
+    world.post(bundles, &bundle(&longest)).await.expect(201);
+    world.get(&format!("{bundles}/{longest}")).await.expect(200);
+    world.delete(&format!("{bundles}/{longest}")).await.expect(200);
+    world.post(bundles, &bundle(&format!("{domain}:{path}:a/b:c"))).await.expect(422);
+}
+
+#[tokio::test]
 async fn an_object_at_the_size_limit_can_be_deleted() {
     let world = World::new().await;
     let revisions = "/apis/apps/v1/namespaces/d/controllerrevisions";

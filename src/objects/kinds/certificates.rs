@@ -241,6 +241,10 @@ fn bundle(faults: &mut Faults, value: &Value) {
             let detail = format!("ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}");
             faults.invalid("metadata.name", &json!(name), detail);
         }
+        // The kind's rule for names has checked only what follows the last colon.
+        if let Some(own) = name.strip_prefix(&prefix).filter(|own| own.contains(':')) {
+            faults.named("metadata.name", name, names::dns_subdomain(own));
+        }
     }
     if !text(spec, "trustBundle").contains("-----BEGIN CERTIFICATE-----") {
         faults.invalid("spec.trustBundle", &json!("<value omitted>"), "at least one trust anchor must be provided");
