@@ -26,6 +26,9 @@ const URL_ATTRIBUTES: [(&str, &[&str]); 15] = [
 const RAW_TEXT: [&str; 9] =
     ["iframe", "noembed", "noframes", "noscript", "script", "style", "textarea", "title", "xmp"];
 
+/// Most attributes of a tag; the page is copied from one that has more. Each takes 16 times its bytes in memory.
+const ATTRIBUTES_MAX: usize = 4096;
+
 /// Where links have to lead.
 #[derive(Debug, Clone)]
 pub struct Links {
@@ -142,7 +145,8 @@ struct Tag<'a> {
 }
 
 impl<'a> Tag<'a> {
-    /// The tag whose `<` is at `start`, and the position after it; `None` if the page ends inside of it.
+    /// The tag whose `<` is at `start`, and the position after it; `None` if the page ends inside of it, or it has
+    /// too many attributes.
     fn read(page: &'a [u8], start: usize) -> Option<(Self, usize)> {
         let until = |from: usize, ends: &dyn Fn(u8) -> bool| -> Option<usize> {
             page.get(from..)?.iter().position(|byte| ends(*byte)).map(|at| from + at)
@@ -155,6 +159,9 @@ impl<'a> Tag<'a> {
             if page[begin] == b'>' {
                 tag.self_closing = begin > at && page[begin - 1] == b'/';
                 return Some((tag, begin + 1));
+            }
+            if tag.attributes.len() == ATTRIBUTES_MAX {
+                return None;
             }
             at = until(begin + 1, &|byte| ends_name(byte) || byte == b'=')?;
             let (name, mut value) = (&page[begin..at], &page[at..at]);
@@ -261,5 +268,7 @@ mod tests {
             assert_eq!(links().rewrite_page(&tag[..end], 1000).unwrap(), &tag[..end]);
         }
         assert_eq!(links().rewrite_page(tag, tag.len() - 10), None);
+        let crowded = format!("<a href=/a{}>", " b".repeat(ATTRIBUTES_MAX));
+        assert!(links().rewrite_page(crowded.as_bytes(), usize::MAX).unwrap() == crowded.as_bytes());
     }
 }

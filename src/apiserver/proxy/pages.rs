@@ -11,6 +11,7 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Frame;
 use objects::Status;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::links::Links;
@@ -22,6 +23,12 @@ const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// How long the end of a page is waited for; after that it is streamed unchanged.
 const PAGE_DEADLINE: Duration = Duration::from_secs(30);
+
+/// The bytes that all buffered pages may have together. A page that does not fit is passed on unchanged.
+static MEMORY: Semaphore = Semaphore::const_new(16 * PAGE_BYTES_MAX);
+
+/// Limits the pages that are rewritten at a time: a few compressed kilobytes can take a core and tens of megabytes.
+static REWRITING: Semaphore = Semaphore::const_new(2);
 
 /// Whether a response may contain links.
 pub fn has_links(response: &Response) -> bool {
@@ -35,6 +42,10 @@ pub fn has_links(response: &Response) -> bool {
 /// # Errors
 /// 503 when the server breaks off in a page.
 pub async fn rewrite(response: Response, links: Links) -> Result<Response, Status> {
+    rewrite_within(&MEMORY, response, links).await
+}
+
+async fn rewrite_within(memory: &'static Semaphore, response: Response, links: Links) -> Result<Response, Status> {
     let (mut parts, mut body) = response.into_parts();
     if let Some(location) = parts.headers.get(LOCATION) {
         let rewritten = std::str::from_utf8(location.as_bytes()).ok().and_then(|location| links.rewrite_url(location));
@@ -43,24 +54,61 @@ pub async fn rewrite(response: Response, links: Links) -> Result<Response, Statu
         }
         return Ok(Response::from_parts(parts, body));
     }
-    let (mut page, deadline) = (Vec::new(), Instant::now() + PAGE_DEADLINE);
-    while page.len() <= PAGE_BYTES_MAX
+    let (mut page, deadline) = (Page { bytes: Vec::new(), reserved: None }, Instant::now() + PAGE_DEADLINE);
+    while page.bytes.len() <= PAGE_BYTES_MAX
+        && page.reserve(memory)
         && let Ok(frame) = timeout_at(deadline, body.frame()).await
     {
         let Some(frame) = frame else {
+            // A body ends early when this master stops. The client has to see that by its length.
+            let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+            if length.is_some_and(|length: usize| length != page.bytes.len()) {
+                break;
+            }
+            let Ok(Ok(turn)) = timeout_at(deadline, REWRITING.acquire()).await else { break };
             let encoding = parts.headers.get(CONTENT_ENCODING).map(|name| name.as_bytes().to_ascii_lowercase());
-            let rewriting = move || rewrite_encoded(&page, &encoding.unwrap_or_default(), &links).unwrap_or(page);
+            let rewriting = move || {
+                let _turn = turn;
+                let rewritten = rewrite_encoded(&page.bytes, &encoding.unwrap_or_default(), &links);
+                let Some(mut rewritten) = rewritten.map(|bytes| Page { bytes, reserved: None }) else { return page };
+                if rewritten.reserve(memory) { rewritten } else { page }
+            };
             let page = tokio::task::spawn_blocking(rewriting).await.map_err(Status::internal)?;
             parts.headers.remove(CONTENT_LENGTH);
-            return Ok(Response::from_parts(parts, reply::full(page)));
+            return Ok(Response::from_parts(parts, reply::full(Bytes::from_owner(page))));
         };
         let frame = frame.map_err(|error| Status::unavailable(format!("failed to read the proxied page: {error}")))?;
         if let Some(bytes) = frame.data_ref() {
-            page.extend_from_slice(bytes);
+            page.bytes.extend_from_slice(bytes);
         }
     }
-    let frames = stream::iter([Ok(Frame::data(Bytes::from(page)))]).chain(BodyStream::new(body));
+    let frames = stream::iter([Ok(Frame::data(Bytes::from_owner(page)))]).chain(BodyStream::new(body));
     Ok(Response::from_parts(parts, StreamBody::new(frames).boxed_unsync()))
+}
+
+/// A buffered page. It counts against the memory for pages until it has been sent.
+struct Page {
+    bytes: Vec<u8>,
+    reserved: Option<SemaphorePermit<'static>>,
+}
+
+impl Page {
+    /// Reserves memory for the bytes that have none yet; false if not enough is left.
+    fn reserve(&mut self, memory: &'static Semaphore) -> bool {
+        let missing = self.bytes.len() - self.reserved.as_ref().map_or(0, SemaphorePermit::num_permits);
+        let Ok(Ok(more)) = u32::try_from(missing).map(|bytes| memory.try_acquire_many(bytes)) else { return false };
+        match &mut self.reserved {
+            Some(reserved) => reserved.merge(more),
+            None => self.reserved = Some(more),
+        }
+        true
+    }
+}
+
+impl AsRef<[u8]> for Page {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// The rewritten page in its content encoding; `None` for one that cannot be decoded or is too large.
@@ -95,8 +143,37 @@ mod tests {
     async fn rewritten(encoding: &'static str, page: Vec<u8>) -> Vec<u8> {
         let mut response = reply::of(200, "text/html", page);
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static(encoding));
-        let links = Links { prefix: "/p".into(), servers: Vec::new(), requested_host: None };
-        rewrite(response, links).await.unwrap().into_body().collect().await.unwrap().to_bytes().to_vec()
+        content(rewrite(response, links()).await.unwrap()).await
+    }
+
+    fn links() -> Links {
+        Links { prefix: "/p".into(), servers: Vec::new(), requested_host: None }
+    }
+
+    async fn content(response: Response) -> Vec<u8> {
+        response.into_body().collect().await.unwrap().to_bytes().to_vec()
+    }
+
+    #[tokio::test]
+    async fn pages_take_memory_until_they_are_sent() {
+        // Enough for one page and its rewritten form.
+        static SMALL: Semaphore = Semaphore::const_new(2 * PAGE.len() + 2);
+        let respond = async || rewrite_within(&SMALL, reply::of(200, "text/html", PAGE), links()).await.unwrap();
+        for _ in 0..2 {
+            let (first, second, third) = (respond().await, respond().await, respond().await);
+            assert_eq!(content(first).await, br#"<a href="/p/a">"#);
+            assert_eq!(content(second).await, PAGE);
+            assert_eq!(content(third).await, PAGE);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_truncated_page_keeps_its_declared_length() {
+        let mut response = reply::of(200, "text/html", PAGE);
+        response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("100"));
+        let response = rewrite(response, links()).await.unwrap();
+        assert_eq!(response.headers()[CONTENT_LENGTH], "100");
+        assert_eq!(content(response).await, PAGE);
     }
 
     #[tokio::test]
