@@ -63,7 +63,9 @@ fn processor_time(work: impl FnOnce()) -> Duration {
 fn is_superlinear<T>(input: &dyn Fn(usize) -> T, work: &dyn Fn(&T)) -> bool {
     let (short, long) = (input(4 * LENGTH / PARTS as usize), input(4 * LENGTH));
     (0..3).all(|_| {
-        let in_parts = processor_time(|| (0..PARTS).for_each(|_| work(&short)));
+        // The faster of two: a pause of a virtual machine can count as processor time, and would hide a quadratic loop.
+        let parts = || processor_time(|| (0..PARTS).for_each(|_| work(&short)));
+        let in_parts = parts().min(parts());
         processor_time(|| work(&long)) > 3 * in_parts + Duration::from_millis(50)
     })
 }
