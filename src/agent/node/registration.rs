@@ -51,7 +51,7 @@ pub(crate) async fn keep_registered(
             disk: disk.borrow_and_update().clone(),
             network: connected,
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
-            rollback: reflector.snapshot().rollback.and_then(|rollback| rollback_message(rollback, seen.as_deref())),
+            rollback: context.floor.seen().rollback.and_then(|rollback| rollback_message(rollback, seen.as_deref())),
         };
         let missing = reflector.snapshot().synced && seen.is_none();
         let marked = seen.as_deref().is_some_and(is_marked_unreachable) && problems.runtime.is_none();
@@ -163,7 +163,10 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
     let volumes = context.local_volumes.clone();
     let room = blocking(move || volumes.room()).await;
     let room = room.inspect_err(|error| tracing::warn!(error, "the room for volumes cannot be read")).ok();
-    let status = facts.status(&node["status"], problems, room, base::clock::now());
+    // After a start the reflector may not have the Node yet, and with it the acknowledgement.
+    let rollback = context.floor.seen().rollback.and_then(|rollback| rollback_message(rollback, Some(&node)));
+    let problems = NodeProblems { rollback, ..problems.clone() };
+    let status = facts.status(&node["status"], &problems, room, base::clock::now());
     let patch = json!({"metadata": {"uid": node["metadata"]["uid"]}, "status": status});
     let call = Call::new(Method::PATCH, format!("{path}/status"))
         .body("application/merge-patch+json", patch.to_string())
