@@ -131,8 +131,7 @@ fn invalid_address_costs_no_token_and_any_name_joins() {
     let folder = tempfile::tempdir().unwrap();
     let first = Place::make(folder.path(), "a", "127.0.0.1", None);
     let (_first, kubeconfig) = found(&first);
-    let (token, caller) = (folder.path().join("token"), first.caller());
-    until("the namespace of tokens", || matches!(caller.get("/api/v1/namespaces/kube-system"), Some((200, _))));
+    let token = folder.path().join("token");
     std::fs::write(&token, barque(&["token", "create", "--role", "master", "--kubeconfig", text(&kubeconfig)]))
         .unwrap();
     let second = Place::make(folder.path(), "münchen-1", "127.0.0.1", Some((&first.api, &token)));
@@ -223,7 +222,6 @@ fn clones_are_refused_and_a_rebuild_saves_what_a_restored_master_lost() {
     let (here, token) = (folder.path(), folder.path().join("token"));
     let a = Place::for_failover(here, "a", "127.0.0.1", None);
     let (mut running_a, kubeconfig) = found(&a);
-    until("the namespace of tokens", || matches!(a.caller().get("/api/v1/namespaces/kube-system"), Some((200, _))));
     let create = ["token", "create", "--role", "master", "--uses", "2", "--kubeconfig", text(&kubeconfig)];
     std::fs::write(&token, barque(&create)).unwrap();
     let [b, c, clone] =

@@ -114,9 +114,11 @@ impl Cluster for Serving {
                 },
             });
         }
-        // Clients write as soon as a master is ready, most of them to this namespace.
-        if self.store.current().get(&Key::new("namespaces", "", "default")).is_none() {
-            reasons.push("the namespace default is not here yet: the first leader creates it".to_owned());
+        // Clients write as soon as a master is ready: most of them to `default`, `barque token create` to `kube-system`.
+        for name in ["default", "kube-system"] {
+            if self.store.current().get(&Key::new("namespaces", "", name)).is_none() {
+                reasons.push(format!("the namespace {name} is not here yet: the first leader creates it"));
+            }
         }
         let leads = matches!(*self.consensus.leadership().borrow(), Leadership::Leader { .. });
         Readiness { ready: reasons.is_empty(), reasons, leads }
