@@ -88,7 +88,9 @@ fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(
     };
     let parsed: Value = serde_saphyr::from_str(&String::from_utf8_lossy(&content)).unwrap_or_default();
     let only_user = parsed["users"][0]["name"].as_str().filter(|_| parsed["users"][1].is_null());
-    if content.is_empty() || only_user.is_some_and(|user| user == "admin" || is_own(user)) {
+    // Other tools name their user `admin` too.
+    let is_of_first_release = |user: &str| user == "admin" && parsed["clusters"][0]["name"] == "barque";
+    if content.is_empty() || only_user.is_some_and(|user| is_of_first_release(user) || is_own(user)) {
         return Ok(());
     }
     let mut names = (1..=u32::MAX).map(|number| path.with_added_extension(format!("before-{number}")));
@@ -218,5 +220,9 @@ mod tests {
         let saved =
             ["before-1", "before-2"].map(|end| std::fs::read_to_string(path.with_added_extension(end)).unwrap());
         assert_eq!(saved, [merged, "not a kubeconfig".to_owned()]);
+        let foreign = "clusters:\n- name: cloud\nusers:\n- name: admin\n  user: {token: secret}\n";
+        std::fs::write(&path, foreign).unwrap();
+        replace(&path, made(&authority)).unwrap();
+        assert_eq!(std::fs::read_to_string(path.with_added_extension("before-3")).unwrap(), foreign);
     }
 }
