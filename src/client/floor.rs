@@ -48,6 +48,9 @@ pub struct Rollback {
     pub number: u64,
     /// The highest revision seen before it.
     pub seen: u64,
+    /// An administrator has acknowledged it.
+    #[serde(default)]
+    pub acknowledged: bool,
 }
 
 /// What a process has seen, shared by all its reflectors. They list again whenever its generation changes.
@@ -127,6 +130,17 @@ impl RevisionFloor {
     /// The number of breaks in the cluster's history since this process started.
     pub fn generation(&self) -> u64 {
         self.state.borrow().generation
+    }
+
+    /// Marks the last rollback as acknowledged, if its number is at most `until`.
+    pub fn acknowledge(&self, until: u64) {
+        self.state.send_if_modified(|state| {
+            if let Some(rollback) = &mut state.seen.rollback {
+                rollback.acknowledged |= rollback.number <= until;
+            }
+            // Nobody waits for it.
+            false
+        });
     }
 
     /// Waits until the generation is another than this one.
@@ -229,7 +243,7 @@ impl RevisionFloor {
             let now = u64::try_from(base::clock::now().as_second()).unwrap_or(0);
             let number = now.max(seen.rollback.map_or(0, |last| last.number + 1));
             let highest = std::mem::take(&mut seen.revision).max(floor);
-            seen.rollback = Some(Rollback { number, seen: highest });
+            seen.rollback = Some(Rollback { number, seen: highest, acknowledged: false });
             tracing::warn!(seen = highest, %master, "the cluster went back to an older state, listing everything again");
         });
         Ok(())

@@ -1,7 +1,7 @@
 //! The registration of the Node object: it is created when it is missing, and its status is written when it changes,
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
-use super::status::{NodeFacts, NodeProblems, is_marked_unreachable, rollback_message};
+use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unreachable, rollback_message};
 use crate::blocking::blocking;
 use crate::context::Context;
 use crate::data_folder::STOP;
@@ -51,7 +51,7 @@ pub(crate) async fn keep_registered(
             disk: disk.borrow_and_update().clone(),
             network: connected,
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
-            rollback: context.floor.seen().rollback.and_then(|rollback| rollback_message(rollback, seen.as_deref())),
+            rollback: unacknowledged_rollback(&context, seen.as_deref()),
         };
         let missing = reflector.snapshot().synced && seen.is_none();
         let marked = seen.as_deref().is_some_and(is_marked_unreachable) && problems.runtime.is_none();
@@ -110,6 +110,15 @@ pub(crate) async fn keep_registered(
     }
 }
 
+/// The message about the last rollback, until it is acknowledged in the `node`. The agent remembers that, because a Node
+/// that is deleted and registered again has no annotations.
+fn unacknowledged_rollback(context: &Context, node: Option<&Value>) -> Option<String> {
+    if let Some(until) = node.and_then(acknowledged_until) {
+        context.floor.acknowledge(until);
+    }
+    context.floor.seen().rollback.and_then(rollback_message)
+}
+
 /// Has the pods stopped that the cluster does not know, if an administrator asks for it, and takes the request back.
 async fn stop_unknown_pods(context: &Context, node: &Value) {
     let wanted = &node["metadata"]["annotations"][STOP];
@@ -164,7 +173,7 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
     let room = blocking(move || volumes.room()).await;
     let room = room.inspect_err(|error| tracing::warn!(error, "the room for volumes cannot be read")).ok();
     // After a start the reflector may not have the Node yet, and with it the acknowledgement.
-    let rollback = context.floor.seen().rollback.and_then(|rollback| rollback_message(rollback, Some(&node)));
+    let rollback = unacknowledged_rollback(context, Some(&node));
     let problems = NodeProblems { rollback, ..problems.clone() };
     let status = facts.status(&node["status"], &problems, room, base::clock::now());
     let patch = json!({"metadata": {"uid": node["metadata"]["uid"]}, "status": status});

@@ -137,12 +137,15 @@ pub(crate) struct NodeProblems {
     pub rollback: Option<String>,
 }
 
-/// The message about a rollback; `None` once it is acknowledged in the `node`.
-pub(crate) fn rollback_message(rollback: Rollback, node: Option<&Value>) -> Option<String> {
-    let acknowledged: Option<u64> =
-        node.and_then(|node| node["metadata"]["annotations"][ACKNOWLEDGED].as_str()?.parse().ok());
+/// The time up to which rollbacks are acknowledged in the `node`.
+pub(crate) fn acknowledged_until(node: &Value) -> Option<u64> {
+    node["metadata"]["annotations"][ACKNOWLEDGED].as_str()?.parse().ok()
+}
+
+/// The message about a rollback; `None` once it is acknowledged.
+pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
     let at = Timestamp::from_second(i64::try_from(rollback.number).unwrap_or(0)).unwrap_or_default();
-    (acknowledged < Some(rollback.number)).then(|| {
+    (!rollback.acknowledged).then(|| {
         format!(
             "the cluster went back to an older state, as after a restore of the masters' disks: at {at} it lacked writes \
              up to revision {} that this node had seen. Apply the lost changes again, then: kubectl annotate nodes --all \

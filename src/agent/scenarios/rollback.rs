@@ -80,6 +80,11 @@ async fn rolls_back(writes: usize, restarts: bool) {
         (are_gone && running(&sim).await.len() == 3).then_some(())
     })
     .await;
+
+    // The acknowledgement outlives the Node.
+    restored.remove(NODE).unwrap();
+    eventually("the node is registered again", async || condition(&restored, "Ready")).await;
+    assert_eq!(condition(&restored, "ClusterWentBack"), None);
     agent.stop().await;
 }
 
