@@ -80,7 +80,7 @@ def callers(function: Function) -> list[Function]:
 
 def package(path: pathlib.Path) -> str:
     manifest = next(folder / "Cargo.toml" for folder in path.parents if (folder / "Cargo.toml").exists())
-    return re.search(r'^name = "(.+)"', manifest.read_text(), re.MULTILINE)[1]
+    return str(re.findall(r'^name = "(.+)"', manifest.read_text(), re.MULTILINE)[0])
 
 
 def touched(base: str) -> str:
@@ -92,7 +92,7 @@ def touched(base: str) -> str:
         if (function := pending.pop()) not in found:
             found.add(function)
             pending.extend(callers(function))
-    names = {}
+    names: dict[str, set[str]] = {}
     for function in found:
         names.setdefault(package(function.path), set()).add(function.name)
     return " | ".join(f"(package({key}) & test(/(^|::)({'|'.join(sorted(names[key]))})$/))" for key in sorted(names))
