@@ -15,8 +15,6 @@ use testkit::require;
 const SMALL: [usize; 2] = [256, 220];
 /// One that is smaller than it should be, but a log and some state have room on it.
 const MODEST: [usize; 2] = [640, 320];
-/// A new master refuses a data folder with files anywhere else.
-const BALLAST: &str = "lost+found/ballast";
 /// What each write carries; a disk is full after some forty.
 const WRITE_BYTES: usize = 400_000;
 
@@ -39,8 +37,7 @@ impl SmallDisk {
         BufReader::new(holder.stdout.take().expect("a pipe")).read_line(&mut line).expect("a pipe");
         let disk = Self { holder, dir: dir.to_owned() };
         if line.trim() == "mounted" {
-            std::fs::create_dir(disk.inside("lost+found")).expect("a folder");
-            std::fs::write(disk.inside(BALLAST), vec![0; ballast_mib << 20]).expect("a file");
+            std::fs::write(disk.inside("ballast"), vec![0; ballast_mib << 20]).expect("a file");
             return Some(disk);
         }
         None
@@ -64,7 +61,7 @@ impl SmallDisk {
     }
 
     fn make_space(&self) {
-        self.remove(BALLAST);
+        self.remove("ballast");
     }
 
     fn remove(&self, name: &str) {

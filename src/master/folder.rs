@@ -7,6 +7,7 @@ use std::path::Path;
 
 use identity::Authority;
 use rustix::fs::FlockOperation;
+use storage::Storage;
 
 use crate::Error;
 use crate::record::{AUTHORITY, DATA, FILE, KEYS, NEW_DATA, PENDING};
@@ -28,7 +29,7 @@ pub fn lock(dir: &Path) -> Result<File, Error> {
 pub fn check_unused(dir: &Path) -> Result<(), Error> {
     check_no_data(dir)?;
     let shown = dir.display();
-    if has_entries(&dir.join(NEW_DATA))? {
+    if has_data(&dir.join(NEW_DATA))? {
         return Err(Error::Refused(format!(
             "{shown} has {NEW_DATA} from an interrupted restore: repeat `barque master restore`, or move the folder away to found \
              or join a cluster"
@@ -66,7 +67,7 @@ pub fn check_restorable(dir: &Path, keys: &Authority) -> Result<(), Error> {
 
 /// Refuses a folder that has lost its record but not its data.
 fn check_no_data(dir: &Path) -> Result<(), Error> {
-    if !has_entries(&dir.join(DATA))? {
+    if !has_data(&dir.join(DATA))? {
         return Ok(());
     }
     Err(Error::Refused(format!(
@@ -86,10 +87,12 @@ fn has_keys(dir: &Path) -> Result<bool, Error> {
     }
 }
 
-/// Whether a folder has more in it than a new file system does.
-fn has_entries(folder: &Path) -> Result<bool, Error> {
+/// Whether a data folder has any part of a database.
+fn has_data(folder: &Path) -> Result<bool, Error> {
     match fs::read_dir(folder) {
-        Ok(mut entries) => Ok(entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found"))),
+        Ok(mut entries) => {
+            Ok(entries.any(|entry| !entry.is_ok_and(|entry| !Storage::owns(&entry.file_name().to_string_lossy()))))
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         Err(error) => Err(Error::file("read", folder)(error)),
     }
@@ -109,7 +112,13 @@ mod tests {
 
     #[test]
     fn only_a_folder_without_keys_and_data_is_unused() {
-        for files in [&[][..], &["audit.log", "joining.json"], &["data/lost+found/1"], &[PENDING], &[PENDING, KEYS]] {
+        for files in [
+            &[][..],
+            &["audit.log", "joining.json"],
+            &["data/lost+found/1", "data/.keep"],
+            &[PENDING],
+            &[PENDING, KEYS],
+        ] {
             assert!(check_unused(folder_with(files).path()).is_ok(), "{files:?}");
         }
         for (files, remedy) in [

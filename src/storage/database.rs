@@ -133,6 +133,12 @@ impl Storage {
         Err(Error::Damaged { place: dir.to_owned(), reason })
     }
 
+    /// Whether an entry of a data folder with this name holds data, unlike `lost+found` or a file of the administrator.
+    #[must_use]
+    pub fn owns(name: &str) -> bool {
+        [FORMAT_FILE, DATABASE_FOLDER, SNAPSHOT_FOLDER].contains(&name)
+    }
+
     /// As [`Storage::open`], but batches become durable only when the database is opened next: a power cut loses
     /// acknowledged writes. For tests that such a fault is noticed; no configuration leads here.
     ///
