@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use client::{Client, Endpoints, Kubeconfig};
+use client::Client;
 use identity::epoch::founded_as;
-use identity::{ReloadableCert, tls};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use testkit::{PATIENCE, Wait, precondition};
 
+use crate::fixture::{self, Access, run};
 use crate::shared::Shared;
 use crate::{Error, Timers, settle_blocking, wait_blocking};
 
@@ -239,9 +238,7 @@ impl Cluster {
         if pid <= 1 || !String::from_utf8_lossy(&command_line).contains(&*ours) {
             return Err(Error::Answer(format!("process {pid} is not of this cluster")));
         }
-        kill(Pid::from_raw(pid), signal)
-            .map_err(|errno| std::io::Error::from_raw_os_error(errno as i32))
-            .map_err(Error::system(format!("signal process {pid}")))
+        fixture::signal(pid, signal)
     }
 
     /// Waits until a process that was told to end has ended, so that [`Cluster::up`] finds it gone.
@@ -287,16 +284,11 @@ impl Cluster {
     /// # Errors
     /// [`Error::System`] when it cannot be copied.
     pub fn keep_logs(&self) -> Result<PathBuf, Error> {
-        let kept = tempfile::Builder::new().prefix("barque-logs-").tempdir().map_err(Error::system("make a folder"))?;
-        let entries = std::fs::read_dir(self.dir()).map_err(Error::system("list the cluster's folder"))?;
-        for entry in entries.filter_map(Result::ok).filter(|entry| entry.path().join("log").is_file()) {
-            let copy = kept.path().join(entry.file_name());
-            std::fs::copy(entry.path().join("log"), copy).map_err(Error::system("copy a log"))?;
-        }
+        let kept = fixture::keep_logs(self.dir())?;
         // A cluster in trouble may have no status; its error says something too.
         let status = self.status().map_or_else(|error| error.to_string(), |status| format!("{status:#}"));
-        std::fs::write(kept.path().join("status"), status).map_err(Error::system("keep the status"))?;
-        Ok(kept.keep())
+        std::fs::write(kept.join("status"), status).map_err(Error::system("keep the status"))?;
+        Ok(kept)
     }
 
     /// Ids of this cluster's running containers.
@@ -314,13 +306,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Answer`] when the founder's record cannot be read.
     pub fn id(&self) -> Result<String, Error> {
-        let path = self.dir().join("master-1/master.json");
-        let record = std::fs::read_to_string(&path).map_err(Error::system(format!("read {}", path.display())))?;
-        let record: Value = serde_json::from_str(&record).map_err(|error| Error::Answer(error.to_string()))?;
-        record["cluster"]
-            .as_str()
-            .map(|id| founded_as(id).to_owned())
-            .ok_or_else(|| Error::Answer("the record has no cluster".into()))
+        Ok(founded_as(&fixture::cluster_id(&self.dir().join("master-1"))?).to_owned())
     }
 
     /// A client that goes through the gateway only, as kubectl does.
@@ -348,10 +334,7 @@ impl Cluster {
     }
 
     fn client(&self, wanted: impl Fn(&str) -> bool) -> Result<Client, Error> {
-        let file = Kubeconfig::load(&self.kubeconfig())?;
-        let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
-        let servers = file.servers.iter().filter(|server| wanted(&server.name)).map(|server| server.address.clone());
-        Ok(Client::new(Endpoints::in_order(servers)?, tls::api_client(&file.trust, own)?))
+        Access::load(&self.kubeconfig())?.client(wanted)
     }
 
     /// The same cluster; what is started from now on runs another `barque` program.
@@ -467,18 +450,6 @@ pub fn kubectl_binary() -> PathBuf {
 /// Whether a Docker engine answers.
 pub fn engine_answers() -> bool {
     run(Command::new("docker").arg("version")).is_ok()
-}
-
-/// Runs a command to its end and returns what it printed on stdout.
-pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
-    let shown = format!("{command:?}");
-    let Output { status, stdout, stderr } = command.output().map_err(Error::system(format!("run {shown}")))?;
-    let text = String::from_utf8_lossy(&stdout).into_owned();
-    if status.success() {
-        return Ok(text);
-    }
-    let output = format!("{}{text}", String::from_utf8_lossy(&stderr)).trim().to_owned();
-    Err(Error::Command { command: shown, status: status.to_string(), output })
 }
 
 fn list(value: &Value) -> &[Value] {

@@ -5,19 +5,17 @@ mod recovery;
 mod snapshots;
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::process::Command;
 use std::time::Duration;
 
-use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use identity::{Credential, ReloadableCert, ReloadableTrust, tls};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use client::{Call, Client};
+use identity::Credential;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::clock::Clock;
-use crate::cluster::run;
-pub use crate::timers::Timers;
+pub use crate::fixture::Timers;
+use crate::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, log_tail, write_config};
 pub use crate::wait::wait;
 use crate::{Disk, Error, Trouble, World};
 
@@ -27,10 +25,8 @@ const PEER_PORT: u16 = 6444;
 const SYNC: Duration = Duration::from_millis(1);
 /// Few entries between snapshots, so that members which were away get one.
 const SNAPSHOT_EVERY: u64 = 300;
-/// How long one question may take.
-const QUESTION: Duration = Duration::from_millis(1_500);
-/// How much of a log is quoted.
-const LOG_LINES: usize = 12;
+/// How long a master may take to get ready.
+const READY: Duration = Duration::from_secs(30);
 
 /// What runs as a master: the program, and what comes before `--config FILE`.
 #[derive(Debug, Clone)]
@@ -66,7 +62,7 @@ pub struct View {
 }
 
 struct Seat {
-    child: Option<Child>,
+    child: Option<Process>,
     frozen: bool,
     /// Whether it runs the other release.
     is_other: bool,
@@ -84,19 +80,12 @@ pub struct Fleet {
     program: Program,
     /// Another release, to which masters go at a restart and back.
     other: Option<Program>,
-    barque: PathBuf,
+    admin: Admin,
     timers: Timers,
     seats: Vec<Seat>,
-    nodes: Vec<Child>,
-    gateway: Option<Child>,
-    kubeconfig: PathBuf,
+    nodes: Vec<Process>,
+    gateway: Option<Process>,
     access: Option<Access>,
-}
-
-/// The kubeconfig, as all clients share it: they go on when it is replaced.
-struct Access {
-    trust: Arc<ReloadableTrust>,
-    own: Arc<ReloadableCert>,
 }
 
 impl Fleet {
@@ -118,42 +107,34 @@ impl Fleet {
                 Ok(Seat { child: None, frozen: false, is_other: false, clock: None, peer_port: PEER_PORT, disk })
             })
             .collect::<Result<_, Error>>()?;
-        let kubeconfig = folder.join("kubeconfig");
-        let (folder, barque) = (folder.to_owned(), barque.to_owned());
+        let admin = Admin { barque: barque.to_owned(), kubeconfig: folder.join("kubeconfig") };
         let mut fleet = Self {
             world,
-            folder,
+            folder: folder.to_owned(),
             program,
             other: None,
-            barque,
+            admin,
             timers,
             seats,
             nodes: Vec::new(),
             gateway: None,
-            kubeconfig,
             access: None,
         };
         fleet.configure(0, None)?;
         fleet.launch(0)?;
-        let record = seat_dir(&fleet.folder, 0).join("master.json");
-        wait("the first master's identity", Duration::from_secs(20), async || Ok(record.exists().then_some(())))
-            .await?;
-        fleet.print_kubeconfig()?;
-        fleet.ready(0).await?;
-        // Tokens are kept in it; the founder makes it as the first thing that it does as a leader.
-        let first = fleet.client(0)?;
-        wait("the system's namespace", Duration::from_secs(20), async || {
-            Ok(Some(first.json(Call::get("/api/v1/namespaces/kube-system").deadline(QUESTION)).await?))
-        })
-        .await?;
-        for host in 1..masters {
-            let token = fleet.token("master")?;
-            let path = fleet.folder.join(format!("token-{host}"));
-            std::fs::write(&path, token).map_err(Error::system("write a token"))?;
-            fleet.configure(host, Some(&path))?;
+        let founding = Founding {
+            admin: fleet.admin.clone(),
+            apis: fleet.apis(),
+            dir: fleet.dir(0),
+            log: fleet.log_path(&name_of(0)),
+            ready_within: READY,
+            patience: Duration::from_secs(20),
+        };
+        fleet.access = Some(founding.found().await?);
+        for (host, join) in (1..).zip(founding.joins()?) {
+            fleet.configure(host, Some(join))?;
+            fleet.launch(host)?;
         }
-        // All join through the first one: a follower with a planted stale read would not know their tokens.
-        (1..masters).try_for_each(|host| fleet.launch(host))?;
         fleet.all_ready().await?;
         Ok(fleet)
     }
@@ -165,16 +146,16 @@ impl Fleet {
     pub async fn add_nodes(&mut self, nodes: usize) -> Result<(), Error> {
         let masters = self.addresses();
         for number in 1..=nodes {
-            let (name, token) = (format!("node-{number}"), self.token("node")?);
+            let (name, token) = (format!("node-{number}"), self.admin.token("node", 1)?);
             // It asks any master, and one with a planted stale read may not know the token yet.
             self.all_caught_up().await?;
             let dir = self.folder.join(&name);
-            let mut command = Command::new(&self.barque);
+            let mut command = Command::new(&self.admin.barque);
             command.args(["node", "--masters", &masters, "--token", token.trim(), "--name", &name, "--dir"]);
             command.arg(&dir).args(["--runtime", "sim", "--address", "10.77.0.1"]);
             let file = json!({"port": 10_250 + number, "gateway": format!("127.0.0.1:{}", 7_500 + number)});
             let config = self.folder.join(format!("{name}.json"));
-            std::fs::write(&config, file.to_string()).map_err(Error::system("write a node's configuration"))?;
+            write_config(&config, &file)?;
             command.arg("--config").arg(&config);
             self.nodes.push(self.spawn(command, &name)?);
         }
@@ -213,7 +194,11 @@ impl Fleet {
 
     /// The API addresses of all masters, as flags take them.
     fn addresses(&self) -> String {
-        (0..self.len()).map(|host| Self::address(host).to_string()).collect::<Vec<_>>().join(",")
+        self.apis().join(",")
+    }
+
+    fn apis(&self) -> Vec<String> {
+        (0..self.len()).map(|host| Self::address(host).to_string()).collect()
     }
 
     fn peer_address(&self, host: usize) -> String {
@@ -230,7 +215,7 @@ impl Fleet {
     /// # Errors
     /// [`Error::Client`] when the kubeconfig cannot be used.
     pub fn client(&self, host: usize) -> Result<Client, Error> {
-        self.connect(&Self::address(host).to_string(), None)
+        self.access()?.client_at(&Self::address(host).to_string(), None)
     }
 
     /// The same with another certificate.
@@ -238,34 +223,17 @@ impl Fleet {
     /// # Errors
     /// As [`Fleet::client`].
     pub fn client_as(&self, host: usize, credential: Credential) -> Result<Client, Error> {
-        self.connect(&Self::address(host).to_string(), Some(ReloadableCert::new(credential)?))
+        self.access()?.client_at(&Self::address(host).to_string(), Some(credential))
     }
 
-    fn connect(&self, address: &str, own: Option<Arc<ReloadableCert>>) -> Result<Client, Error> {
-        let access = self.access.as_ref().ok_or_else(|| Error::Answer("there is no kubeconfig yet".into()))?;
-        let tls = tls::api_client(&access.trust, own.or_else(|| Some(Arc::clone(&access.own))))?;
-        Ok(Client::new(Endpoints::in_order([address.parse::<Address>()?])?, tls))
+    fn access(&self) -> Result<&Access, Error> {
+        self.access.as_ref().ok_or_else(|| Error::Answer("there is no kubeconfig yet".into()))
     }
 
     /// Prints a kubeconfig on the first master; all clients use it from now on.
-    fn print_kubeconfig(&mut self) -> Result<(), Error> {
-        let servers = self.addresses();
-        let mut print = Command::new(&self.barque);
-        print.args(["kubeconfig", "--servers", &servers, "--dir"]).arg(seat_dir(&self.folder, 0));
-        std::fs::write(&self.kubeconfig, run(&mut print)?).map_err(Error::system("write the kubeconfig"))?;
-        let file = Kubeconfig::load(&self.kubeconfig)?;
-        let own = file.credential.ok_or_else(|| Error::Answer("the kubeconfig has no certificate".into()))?;
-        match &self.access {
-            Some(access) => {
-                access.trust.replace(&file.trust, &file.trust)?;
-                access.own.replace(own)?;
-            }
-            None => {
-                let (trust, own) = (ReloadableTrust::new(&file.trust)?, ReloadableCert::new(own)?);
-                self.access = Some(Access { trust, own });
-            }
-        }
-        Ok(())
+    fn print_kubeconfig(&self) -> Result<(), Error> {
+        self.admin.print_kubeconfig(&self.dir(0), &self.addresses())?;
+        self.access()?.reload(&self.admin.kubeconfig)
     }
 
     /// Starts a master that does not run.
@@ -292,7 +260,7 @@ impl Fleet {
     /// [`Error::System`] when the signal cannot be sent.
     pub fn kill(&mut self, host: usize) -> Result<(), Error> {
         if let Some(mut child) = self.seats[host].child.take() {
-            child.kill().and_then(|()| child.wait()).map_err(Error::system("kill a master"))?;
+            child.kill()?;
         }
         self.seats[host].frozen = false;
         Ok(())
@@ -396,7 +364,7 @@ impl Fleet {
     /// [`Error::System`] when the process cannot be asked.
     pub fn reap(&mut self, host: usize) -> Result<bool, Error> {
         let Some(child) = &mut self.seats[host].child else { return Ok(false) };
-        let ended = child.try_wait().map_err(Error::system("ask for a master's end"))?.is_some();
+        let ended = child.ended()?.is_some();
         if ended {
             self.seats[host].child = None;
         }
@@ -474,19 +442,7 @@ impl Fleet {
     /// # Errors
     /// [`Error::Late`] with the end of its log.
     pub async fn ready(&self, host: usize) -> Result<(), Error> {
-        let client = self.client(host)?;
-        let master = Self::address(host).to_string().parse::<Address>()?;
-        let what = format!("master {} ready", host + 1);
-        let ready = wait(&what, Duration::from_secs(30), async || {
-            let answer = client.request_to(&master, Call::get("/readyz").deadline(QUESTION)).await?;
-            Ok(answer.status.is_success().then_some(()))
-        });
-        ready.await.map_err(|error| match error {
-            Error::Late { what, seconds, detail } => {
-                Error::Late { what, seconds, detail: format!("{detail}; its log ends:\n{}", self.log_tail(host)) }
-            }
-            other => other,
-        })
+        fixture::ready(&self.client(host)?, host + 1, &self.log_path(&name_of(host)), READY).await
     }
 
     /// Checks that no master has ended by itself.
@@ -496,17 +452,12 @@ impl Fleet {
     pub fn none_ended(&mut self) -> Result<(), Error> {
         for host in 0..self.len() {
             if self.reap(host)? {
-                let text = format!("{} has ended by itself; its log ends:\n{}", name_of(host), self.log_tail(host));
+                let name = name_of(host);
+                let text = format!("{name} has ended by itself; its log ends:\n{}", log_tail(&self.log_path(&name)));
                 return Err(Error::broken("processes", text));
             }
         }
         Ok(())
-    }
-
-    fn log_tail(&self, host: usize) -> String {
-        let log = std::fs::read_to_string(self.log_path(&name_of(host))).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
     }
 
     /// Log of a process.
@@ -518,56 +469,33 @@ impl Fleet {
         self.folder.join(format!("master-{}.json", host + 1))
     }
 
-    fn configure(&self, host: usize, token: Option<&Path>) -> Result<(), Error> {
-        let text = self.configuration(host, token).to_string();
-        std::fs::write(self.config_path(host), text).map_err(Error::system("write a configuration"))
+    fn configure(&self, host: usize, join: Option<Join>) -> Result<(), Error> {
+        write_config(&self.config_path(host), &self.configuration(host, join))
     }
 
-    fn configuration(&self, host: usize, token: Option<&Path>) -> Value {
-        let address = World::address(host);
-        let mut file = json!({
-            "name": name_of(host), "dir": seat_dir(&self.folder, host),
-            "api": {"listen": format!("{address}:{API_PORT}")}, "peers": {"listen": self.peer_address(host)},
-            "timers": self.timers.configuration(),
-        });
+    fn configuration(&self, host: usize, join: Option<Join>) -> Value {
+        let (api, peers) = (Self::address(host).to_string(), self.peer_address(host));
+        let config = MasterConfig { name: name_of(host), dir: self.dir(host), api, peers, timers: self.timers, join };
+        let mut file = config.minimal();
         file["timers"]["snapshotEvery"] = json!(SNAPSHOT_EVERY);
-        if let Some(token) = token {
-            let others = (0..self.seats.len()).filter(|other| *other != host && self.seats[*other].child.is_some());
-            let masters: Vec<String> = others.map(|other| Self::address(other).to_string()).collect();
-            file["join"] = json!({"masters": masters, "tokenFile": token});
-        }
         file
     }
 
-    fn token(&self, role: &str) -> Result<String, Error> {
-        let mut command = Command::new(&self.barque);
-        run(command.args(["token", "create", "--role", role, "--kubeconfig"]).arg(&self.kubeconfig))
-    }
-
-    fn spawn(&self, mut command: Command, name: &str) -> Result<Child, Error> {
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(self.log_path(name));
-        let log = log.map_err(Error::system("open a log"))?;
-        let errors = log.try_clone().map_err(Error::system("open a log"))?;
-        command.stdin(Stdio::null()).stdout(log).stderr(errors);
-        command.spawn().map_err(Error::system(format!("start {name}")))
+    fn spawn(&self, mut command: Command, name: &str) -> Result<Process, Error> {
+        Process::start(&mut command, &self.log_path(name))
     }
 
     fn signal(&self, host: usize, signal: Signal) -> Result<(), Error> {
-        let Some(child) = &self.seats[host].child else { return Ok(()) };
-        // `nsenter` has become the master: it runs no child of its own.
-        let pid = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
-        kill(pid, signal).map_err(std::io::Error::from).map_err(Error::system("signal a master"))
+        self.seats[host].child.as_ref().map_or(Ok(()), |child| child.signal(signal))
     }
 }
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        let seats = self.seats.iter_mut().filter_map(|seat| seat.child.take());
-        for mut child in seats.chain(self.nodes.drain(..)).chain(self.gateway.take()) {
-            // It may have ended by itself; either way nothing is left.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        // All processes end before the network and the disks go.
+        self.seats.iter_mut().for_each(|seat| seat.child = None);
+        self.nodes.clear();
+        self.gateway = None;
     }
 }
 

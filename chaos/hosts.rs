@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 /// Where `ip` keeps the names of network namespaces.
 pub(crate) const NAMES: &str = "/run/netns";

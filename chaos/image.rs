@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use testkit::precondition::clients_folder;
 
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 /// A static busybox: a shell and the small programs that tests run.
 pub const IMAGE: &str = "barque-test/busybox:2";

@@ -3,7 +3,7 @@
 //!
 //! The programs beside this library run campaigns and measurements; the integration tests of the root package use it
 //! too. A [`Cluster`] is what `barque up` starts on this machine; a [`Fleet`] is masters alone, in network namespaces
-//! and on disks that can fail.
+//! and on disks that can fail. Both are built on [`fixture`].
 
 pub mod campaign;
 pub mod check;
@@ -13,6 +13,7 @@ mod disk;
 mod error;
 pub mod etcd;
 pub mod figures;
+pub mod fixture;
 pub mod fleet;
 pub mod history;
 mod hosts;
@@ -22,9 +23,7 @@ pub mod network;
 mod probe;
 pub mod registry;
 pub mod serving;
-mod settle;
 mod shared;
-mod timers;
 mod wait;
 pub mod world;
 
@@ -32,11 +31,10 @@ pub use campaign::Flaw;
 pub use cluster::{Cluster, Master, Node, Shape, engine_answers, kubectl_binary, program_beside};
 pub use disk::{Disk, Trouble};
 pub use error::Error;
+pub use fixture::{Timers, settle, settle_blocking};
 pub use fleet::Fleet;
 pub use image::{IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, ensure_image, ensure_nginx_image, ensure_postgres_image};
 pub use probe::{Probe, Written};
-pub use settle::{settle, settle_blocking};
 pub use testkit::precondition::fetched_client;
-pub use timers::Timers;
 pub use wait::{wait, wait_blocking};
 pub use world::World;

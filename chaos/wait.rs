@@ -30,6 +30,15 @@ pub fn wait_blocking<T>(
     Ok(Wait::new(what).within(patience).poll(|| Found(look()))?)
 }
 
+/// Runs async work to its end, for callers in and outside an async runtime. Its thread inherits the network namespace.
+pub(crate) fn block_on<T: Send>(work: impl AsyncFnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    let run = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(Error::system("start a runtime"))?.block_on(work())
+    };
+    std::thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 struct Found<T>(Result<Option<T>, Error>);
 
 impl<T> Observation for Found<T> {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 use crate::hosts::{Bridge, NAMES, command, ip, namespace};
 
 /// Says that this process is inside already.

@@ -1,6 +1,5 @@
 //! Masters that leave the cluster, are replaced, or go to another release, while clients go on.
 
-use std::process::Command;
 use std::time::Duration;
 
 use client::Call;
@@ -8,9 +7,9 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::Wait;
 
-use super::{Fleet, QUESTION, name_of, wait};
+use super::{Fleet, name_of, wait};
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::{Join, QUESTION, run, write_config};
 
 /// How long a master may take to end in order, and to get a vote.
 const ENDING: Duration = Duration::from_secs(20);
@@ -26,11 +25,12 @@ impl Fleet {
         // Tokens come from a leader.
         self.leader().await?;
         let token = self.until_done(&["token", "create", "--role", "master"]).await?;
-        let path = self.folder.join(format!("token-{host}"));
-        std::fs::write(&path, token).map_err(Error::system("write a token"))?;
+        let token = self.admin.save_token(&host.to_string(), &token)?;
         self.empty_disk(host)?;
         self.seats[host].peer_port += 1;
-        self.configure(host, Some(&path))?;
+        let running = self.others(host).into_iter().filter(|other| self.seats[*other].child.is_some());
+        let masters = running.map(|other| Self::address(other).to_string()).collect();
+        self.configure(host, Some(Join { masters, token }))?;
         self.launch(host)
     }
 
@@ -62,8 +62,7 @@ impl Fleet {
             if hints {
                 file["otherMasters"] = json!(all);
             }
-            std::fs::write(self.config_path(*host), file.to_string())
-                .map_err(Error::system("write a configuration"))?;
+            write_config(&self.config_path(*host), &file)?;
             self.launch(*host)?;
         }
         for host in 0..self.len() {
@@ -80,7 +79,7 @@ impl Fleet {
     /// # Errors
     /// [`Error::Command`] when the keys are not replaced.
     pub async fn replace_keys(&mut self, leader: usize, delay: Duration, finish_flags: &[&str]) -> Result<(), Error> {
-        let mut replacing = self.command(&["keys", "replace"]);
+        let mut replacing = self.admin.command(&["keys", "replace"]);
         let first = tokio::task::spawn_blocking(move || run(&mut replacing));
         tokio::time::sleep(delay).await;
         self.kill(leader)?;
@@ -93,17 +92,10 @@ impl Fleet {
         self.until_done(&[&["keys", "replace", "--finish"], finish_flags].concat()).await.map(drop)
     }
 
-    /// A command of an administrator.
-    pub(super) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.barque);
-        command.args(arguments).arg("--kubeconfig").arg(&self.kubeconfig);
-        command
-    }
-
     /// Repeats a command until it succeeds.
     async fn until_done(&self, arguments: &[&str]) -> Result<String, Error> {
         let what = format!("the success of barque {}", arguments.join(" "));
-        let attempt = async || tokio::task::block_in_place(|| run(&mut self.command(arguments)));
+        let attempt = async || tokio::task::block_in_place(|| run(&mut self.admin.command(arguments)));
         Ok(Wait::new(&what).within(VOTING).every(Duration::from_millis(200)).poll_async(attempt).await?)
     }
 

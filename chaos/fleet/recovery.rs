@@ -11,7 +11,7 @@ use tokio::task::block_in_place;
 
 use super::{Fleet, name_of, wait};
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 /// Where the gateway listens, in the network namespace of the program.
 const GATEWAY: &str = "127.0.0.1:7443";
@@ -67,7 +67,11 @@ impl Fleet {
     pub fn restore(&self, host: usize, backup: &Path) -> Result<(), Error> {
         // They may have been replaced since the last time, and the command overwrites no others.
         let keys = self.aside(&format!("keys-{}.json", base::random::suffix(8)));
-        run(Command::new(&self.barque).args(["backup", "keys", "--dir"]).arg(self.dir(host)).arg("--to").arg(&keys))?;
+        run(Command::new(&self.admin.barque)
+            .args(["backup", "keys", "--dir"])
+            .arg(self.dir(host))
+            .arg("--to")
+            .arg(&keys))?;
         (0..self.len()).try_for_each(|host| self.empty_disk(host))?;
         let mut command = self.offline_command(host, "restore");
         block_in_place(|| run(command.arg("--backup").arg(backup).arg("--keys").arg(keys))).map(drop)
@@ -78,12 +82,11 @@ impl Fleet {
     /// # Errors
     /// [`Error::System`] when one cannot be killed.
     pub fn kill_nodes(&mut self) -> Result<(), Error> {
-        let mut killed = self.nodes.drain(..).map(|mut child| child.kill().and_then(|()| child.wait()));
-        killed.try_for_each(|ended| ended.map(drop)).map_err(Error::system("kill an agent"))
+        self.nodes.drain(..).try_for_each(|mut node| node.kill())
     }
 
     fn offline_command(&self, host: usize, verb: &str) -> Command {
-        let mut command = self.world.command(host, &self.barque);
+        let mut command = self.world.command(host, &self.admin.barque);
         command.args(["master", verb, "--config"]).arg(self.config_path(host));
         command
     }
@@ -94,17 +97,17 @@ impl Fleet {
     /// [`Error::Late`] when it does not listen.
     pub async fn restart_gateway(&mut self) -> Result<Client, Error> {
         if let Some(mut child) = self.gateway.take() {
-            child.kill().and_then(|()| child.wait()).map_err(Error::system("kill the gateway"))?;
+            child.kill()?;
         }
-        let command = self.command(&["gateway", "--masters", &self.addresses(), "--listen", GATEWAY]);
+        let command = self.admin.command(&["gateway", "--masters", &self.addresses(), "--listen", GATEWAY]);
         self.gateway = Some(self.spawn(command, "gateway")?);
         wait("a gateway", STARTING, async || Ok(tokio::net::TcpStream::connect(GATEWAY).await.ok())).await?;
-        self.connect(GATEWAY, None)
+        self.access()?.client_at(GATEWAY, None)
     }
 
     /// The file in which the gateway keeps the newest epoch.
     pub fn gateway_epoch(&self) -> PathBuf {
-        self.kubeconfig.with_added_extension("epoch")
+        self.admin.kubeconfig.with_added_extension("epoch")
     }
 }
 

@@ -1,14 +1,14 @@
 //! Snapshots of masters' disks, and clones that are started from them, as with virtual machines.
 
-use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, ExitStatus};
+use std::process::ExitStatus;
 
 use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::recovery::mirror;
 use super::{Fleet, name_of};
+use crate::fixture::{Process, write_config};
 use crate::{Error, World};
 
 /// The ports of a clone for clients and for other masters, on the machine of its original.
@@ -18,8 +18,7 @@ const CLONE: &str = "clone";
 
 /// The process of a cloned master. Dropping it kills it.
 pub struct ClonedMaster {
-    child: std::sync::Mutex<Child>,
-    log: PathBuf,
+    child: std::sync::Mutex<Process>,
     /// Its address for other masters.
     pub peer: String,
 }
@@ -27,19 +26,9 @@ pub struct ClonedMaster {
 impl ClonedMaster {
     /// How it has ended and the last line of its log; `None` while it runs.
     pub fn ended(&self) -> Option<(ExitStatus, String)> {
-        let status = self.child.lock().ok()?.try_wait().ok()??;
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
-        Some((status, log.lines().last().unwrap_or_default().to_owned()))
-    }
-}
-
-impl Drop for ClonedMaster {
-    fn drop(&mut self) {
-        if let Ok(child) = self.child.get_mut() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        let mut child = self.child.lock().ok()?;
+        let status = child.ended().ok()??;
+        Some((status, child.log().lines().last().unwrap_or_default().to_owned()))
     }
 }
 
@@ -79,10 +68,10 @@ impl Fleet {
         file["api"] = json!({"listen": format!("{address}:{}", CLONE_PORTS.0)});
         file["peers"] = json!({"listen": peer});
         let config = self.aside(&format!("{CLONE}.json"));
-        fs::write(&config, file.to_string()).map_err(Error::system("write a configuration"))?;
+        write_config(&config, &file)?;
         let mut command = self.world.command(host, &self.program.path);
         command.args(&self.program.arguments).arg("--config").arg(config);
-        Ok(ClonedMaster { child: self.spawn(command, CLONE)?.into(), log: self.log_path(CLONE), peer })
+        Ok(ClonedMaster { child: self.spawn(command, CLONE)?.into(), peer })
     }
 
     fn snapshot(&self, host: usize) -> PathBuf {

@@ -15,7 +15,7 @@ use super::site::{CALM, Doors, NAMESPACE, POD_PORT, Site, visit};
 use super::steady::{Log, Steady, Tally, Visit, Way};
 use super::summary::{Allowed, Summary};
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/chart");
 /// Requests a second for the front's own page, by all doors; and for a page that goes through all parts.

@@ -9,7 +9,7 @@ use super::pod::{Pod, page};
 use super::site::{POD_PORT, home};
 use super::steady::{Steady, Tally, Way};
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 /// How long a packet may take before it counts as lost.
 const LOST: Duration = Duration::from_millis(500);

@@ -3,22 +3,20 @@
 //! The agents share the machine's container engine, which leaves the network of pods to them and so knows nothing of the
 //! machines. Unlike a [`World`](crate::World) they are visible from outside: containers have to be.
 
-use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::ops::RangeInclusive;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use client::{Address, Client, Endpoints, Kubeconfig};
-use identity::{ReloadableCert, tls};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use client::Client;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::place::inside;
-use crate::cluster::{kubectl_binary, run};
+use crate::cluster::kubectl_binary;
+use crate::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, run, write_config};
 use crate::hosts::{Bridge, command, ip, namespace};
+use crate::wait::block_on;
 use crate::{Error, Timers};
 
 /// How many there are. They are counted from 1.
@@ -62,8 +60,8 @@ pub struct Setup {
 #[derive(Debug)]
 pub struct Machines {
     folder: tempfile::TempDir,
-    barque: PathBuf,
-    processes: Vec<(u8, Role, Child)>,
+    admin: Admin,
+    processes: Vec<(u8, Role, Process)>,
     cluster: String,
     keep_logs: bool,
 }
@@ -89,26 +87,40 @@ impl Machines {
     /// As [`Machines::start`].
     pub fn start_with(barque: &Path, setup: Setup) -> Result<Self, Error> {
         let folder = tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?;
-        let (barque, processes, cluster) = (barque.to_owned(), Vec::new(), String::new());
-        let mut machines = Self { folder, barque, processes, cluster, keep_logs: true };
+        let admin = Admin { barque: barque.to_owned(), kubeconfig: folder.path().join("kubeconfig") };
+        let mut machines = Self { folder, admin, processes: Vec::new(), cluster: String::new(), keep_logs: true };
         connect(setup)?;
         machines.configure_master(1, None, setup)?;
         machines.launch(1, Role::Master)?;
-        machines.found()?;
-        let masters = machines.token(Role::Master, MACHINES - 1)?;
-        let nodes = machines.token(Role::Node, MACHINES)?;
-        for machine in 2..=MACHINES {
-            machines.configure_master(machine, Some(&masters), setup)?;
+        let servers: Vec<String> = (1..=MACHINES).map(api).collect();
+        let founding = Founding {
+            admin: machines.admin.clone(),
+            apis: servers.clone(),
+            dir: machines.dir(1, Role::Master),
+            log: machines.file(1, Role::Master, "log"),
+            ready_within: PATIENCE,
+            patience: PATIENCE,
+        };
+        // Threads and commands inherit the namespace.
+        let (joins, nodes) = inside(&Self::place(OUTSIDE), || {
+            block_on(async || founding.found().await.map(drop))?;
+            Ok((founding.joins()?, founding.admin.token("node", MACHINES)?))
+        })?;
+        machines.cluster = fixture::cluster_id(&founding.dir)?;
+        let nodes = machines.admin.save_token("node", &nodes)?;
+        for (machine, join) in (2..=MACHINES).zip(joins) {
+            machines.configure_master(machine, Some(join), setup)?;
             machines.launch(machine, Role::Master)?;
         }
-        let servers: Vec<String> = (1..=MACHINES).map(api).collect();
         for machine in 1..=MACHINES {
             let mut more = json!({"masters": servers, "tokenFile": nodes, "address": Self::address(machine),
                 "runtime": "docker", "gateway": "127.0.0.1:7443", "share": MACHINES});
+            more["name"] = json!(format!("node-{machine}"));
+            more["dir"] = json!(machines.dir(machine, Role::Node));
             if let Some(external) = setup.external_address.filter(|_| machine == 1) {
                 more["externalAddress"] = json!(external);
             }
-            machines.configure(machine, Role::Node, more)?;
+            write_config(&machines.file(machine, Role::Node, "json"), &more)?;
             machines.launch(machine, Role::Node)?;
         }
         machines.settle()?;
@@ -147,13 +159,10 @@ impl Machines {
     /// # Errors
     /// [`Error::System`] when it cannot be started.
     pub fn launch(&mut self, machine: u8, role: Role) -> Result<(), Error> {
-        let log = File::options().create(true).append(true).open(self.file(machine, role, "log"));
-        let log = log.map_err(Error::system("open a log"))?;
-        let errors = log.try_clone().map_err(Error::system("open a log"))?;
-        let mut command = command(&Self::place(machine), &self.barque);
+        let mut command = command(&Self::place(machine), &self.admin.barque);
         command.args([role.word(), "--config"]).arg(self.file(machine, role, "json"));
-        let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
-        self.processes.push((machine, role, child.map_err(Error::system(format!("start a {}", role.word())))?));
+        let process = Process::start(&mut command, &self.file(machine, role, "log"))?;
+        self.processes.push((machine, role, process));
         Ok(())
     }
 
@@ -162,11 +171,8 @@ impl Machines {
     /// # Errors
     /// [`Error::System`] when it cannot be killed.
     pub fn kill(&mut self, machine: u8, role: Role) -> Result<(), Error> {
-        let of = |(place, what, _): &mut (u8, Role, Child)| *place == machine && *what == role;
-        for (_, _, mut child) in self.processes.extract_if(.., of) {
-            child.kill().and_then(|()| child.wait()).map_err(Error::system(format!("kill a {}", role.word())))?;
-        }
-        Ok(())
+        let of = |(place, what, _): &mut (u8, Role, Process)| *place == machine && *what == role;
+        self.processes.extract_if(.., of).try_for_each(|(_, _, mut process)| process.kill())
     }
 
     /// Sends a signal to a machine's master or agent.
@@ -174,14 +180,8 @@ impl Machines {
     /// # Errors
     /// [`Error::System`] when it does not run.
     pub fn signal(&self, machine: u8, role: Role, signal: Signal) -> Result<(), Error> {
-        for (_, _, child) in self.processes.iter().filter(|(place, what, _)| (*place, *what) == (machine, role)) {
-            // `nsenter` has become the program.
-            let pid = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
-            kill(pid, signal)
-                .map_err(std::io::Error::from)
-                .map_err(Error::system(format!("signal a {}", role.word())))?;
-        }
-        Ok(())
+        let mut found = self.processes.iter().filter(|(place, what, _)| (*place, *what) == (machine, role));
+        found.try_for_each(|(_, _, process)| process.signal(signal))
     }
 
     /// Cuts a machine's power, as others see it: nothing comes from it any more.
@@ -222,7 +222,8 @@ impl Machines {
                 Ok((text == "True").then_some(()))
             })?;
         }
-        let clients = self.with(Role::Master).into_iter().map(|machine| self.client_of(machine..=machine));
+        let access = Access::load(&self.admin.kubeconfig)?;
+        let clients = self.with(Role::Master).into_iter().map(|machine| access.client_at(&api(machine), None));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         // Threads inherit the namespace.
         inside(&Self::place(OUTSIDE), || crate::settle_blocking(&clients))
@@ -242,7 +243,7 @@ impl Machines {
     pub fn tool(&self, program: &Path) -> Command {
         let mut command = command(&Self::place(OUTSIDE), program);
         // No proxy of this machine leads there.
-        command.env("NO_PROXY", "*").env("KUBECONFIG", self.kubeconfig());
+        command.env("NO_PROXY", "*").env("KUBECONFIG", &self.admin.kubeconfig);
         command
     }
 
@@ -251,14 +252,7 @@ impl Machines {
     /// # Errors
     /// [`Error::Client`] when the kubeconfig cannot be used.
     pub fn client(&self) -> Result<Client, Error> {
-        self.client_of(1..=MACHINES)
-    }
-
-    fn client_of(&self, machines: RangeInclusive<u8>) -> Result<Client, Error> {
-        let file = Kubeconfig::load(&self.kubeconfig())?;
-        let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
-        let addresses = machines.map(|machine| api(machine).parse()).collect::<Result<Vec<Address>, _>>()?;
-        Ok(Client::new(Endpoints::in_order(addresses)?, tls::api_client(&file.trust, own)?))
+        Access::load(&self.admin.kubeconfig)?.client(|_| true)
     }
 
     /// Says that all went well: the logs are not kept.
@@ -278,86 +272,36 @@ impl Machines {
         Ok(status["role"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Writes the kubeconfig once the first master has founded the cluster.
-    fn found(&mut self) -> Result<(), Error> {
-        let dir = self.folder.path().join("master-1");
-        self.cluster = wait("a cluster", || {
-            let record = std::fs::read(dir.join("master.json")).unwrap_or_default();
-            let record: Value = serde_json::from_slice(&record).unwrap_or_default();
-            Ok(record["cluster"].as_str().map(str::to_owned))
-        })?;
-        let servers: Vec<String> = (1..=MACHINES).map(api).collect();
-        let mut command = Command::new(&self.barque);
-        let text = run(command.args(["kubeconfig", "--servers", &servers.join(","), "--dir"]).arg(&dir))?;
-        std::fs::write(self.kubeconfig(), text).map_err(Error::system("write the kubeconfig"))?;
-        // Where tokens are kept.
-        wait("the system's namespace", || self.kubectl(&["get", "namespace", "kube-system"]).map(Some)).map(drop)
-    }
-
-    /// A file with a token for so many joins.
-    fn token(&self, role: Role, uses: u8) -> Result<PathBuf, Error> {
-        let mut command = self.tool(&self.barque);
-        command.args(["token", "create", "--role", role.word(), "--uses", &uses.to_string(), "--kubeconfig"]);
-        let token = run(command.arg(self.kubeconfig()))?;
-        let path = self.folder.path().join(format!("token-{}", role.word()));
-        std::fs::write(&path, token).map_err(Error::system("write a token"))?;
-        Ok(path)
-    }
-
-    fn configure_master(&self, machine: u8, token: Option<&Path>, setup: Setup) -> Result<(), Error> {
-        let port = |port: u16| json!({"listen": SocketAddr::from((Self::address(machine), port))});
-        let mut more =
-            json!({"api": port(API_PORT), "peers": port(API_PORT + 1), "timers": setup.timers.configuration()});
-        if let Some(token) = token {
-            more["join"] = json!({"masters": [api(1)], "tokenFile": token});
-        }
+    fn configure_master(&self, machine: u8, join: Option<Join>, setup: Setup) -> Result<(), Error> {
+        let (name, dir) = (format!("master-{machine}"), self.dir(machine, Role::Master));
+        let peers = format!("{}:{}", Self::address(machine), API_PORT + 1);
+        let mut more = MasterConfig { name, dir, api: api(machine), peers, timers: setup.timers, join }.minimal();
         if setup.ipv6 {
             more["podRangeIPv6"] = json!("fd12:3456:789a::/56");
             more["serviceRangeIPv6"] = json!("fd12:3456:789a:ff00::/112");
         }
-        self.configure(machine, Role::Master, more)
+        write_config(&self.file(machine, Role::Master, "json"), &more)
     }
 
-    fn configure(&self, machine: u8, role: Role, mut config: Value) -> Result<(), Error> {
-        let name = format!("{}-{machine}", role.word());
-        config["dir"] = json!(self.folder.path().join(&name));
-        config["name"] = json!(name);
-        let file = self.file(machine, role, "json");
-        std::fs::write(file, config.to_string()).map_err(Error::system("write a configuration"))
+    fn dir(&self, machine: u8, role: Role) -> PathBuf {
+        self.folder.path().join(format!("{}-{machine}", role.word()))
     }
 
     fn file(&self, machine: u8, role: Role, ending: &str) -> PathBuf {
-        self.folder.path().join(format!("{}-{machine}.{ending}", role.word()))
-    }
-
-    fn kubeconfig(&self) -> PathBuf {
-        self.folder.path().join("kubeconfig")
-    }
-
-    /// Copies what the processes have logged to a folder that stays.
-    fn save_logs(&self) -> Result<PathBuf, Error> {
-        let kept = tempfile::Builder::new().prefix("barque-logs-").tempdir().map_err(Error::system("make a folder"))?;
-        let logs = (1..=MACHINES).flat_map(|machine| [Role::Master, Role::Node].map(|role| (machine, role)));
-        for from in logs.map(|(machine, role)| self.file(machine, role, "log")).filter(|path| path.exists()) {
-            let to = kept.path().join(from.file_name().unwrap_or_default());
-            std::fs::copy(&from, to).map_err(Error::system("copy a log"))?;
-        }
-        Ok(kept.keep())
+        self.dir(machine, role).with_extension(ending)
     }
 }
 
 impl Drop for Machines {
     fn drop(&mut self) {
         if self.keep_logs {
-            match self.save_logs() {
+            match fixture::keep_logs(self.folder.path()) {
                 Ok(folder) => eprintln!("The logs are kept in {}.", folder.display()),
                 Err(error) => eprintln!("The logs are lost: {error}"),
             }
         }
-        // What has ended by itself needs no end; whatever is missing is not left over.
-        for (_, _, process) in &mut self.processes {
-            let _ = process.kill().and_then(|()| process.wait());
-        }
+        // The processes end first; after that, whatever is missing is not left over.
+        self.processes.clear();
         if !self.cluster.is_empty() {
             let label = format!("label=io.barque.cluster={}", self.cluster);
             let containers = run(Command::new("docker").args(["ps", "-aq", "--filter", &label])).unwrap_or_default();

@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::sched::{CloneFlags, setns};
 
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 use crate::hosts::command;
 
 /// Does something on a thread in a network namespace. Sockets that it returns stay there.

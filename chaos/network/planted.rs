@@ -14,7 +14,7 @@ use super::place::nft;
 use super::pod::Pod;
 use super::site::{Doors, POD_PORT, Site, service};
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 use crate::hosts::command;
 
 /// What is wrong with the network of the client's node.

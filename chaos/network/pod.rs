@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::Error;
-use crate::cluster::run;
+use crate::fixture::run;
 
 /// How long a connection or an answer may take. The kernel repeats a lost first packet after one second and after three.
 pub(super) const DEADLINE: Duration = Duration::from_secs(5);

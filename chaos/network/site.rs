@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::machines::{MACHINES, Machines, wait};
 use super::pod::{Pod, page, resolve};
 use super::steady::{Ask, Way};
-use crate::cluster::run;
+use crate::fixture::run;
 use crate::hosts::command;
 use crate::{Error, IMAGE, ensure_image};
 

@@ -1,26 +1,37 @@
 //! Masters and nodes as docs/deployment.md starts them: processes with a configuration file, a folder and an address
 //! each.
 //!
-//! [`chaos::Cluster`] is what `barque up` starts; this is for tests that need single processes.
+//! [`chaos::Cluster`] is what `barque up` starts; this is for tests that need single processes. It is
+//! [`chaos::fixture`] with panics in place of errors.
 
 // Each test program uses its own part.
 #![allow(dead_code)]
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use chaos::Timers;
-use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use identity::{ReloadableCert, tls};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use chaos::fixture::{Access, Admin, Join, MasterConfig, Process, is_ready, run};
+use client::{Address, Call, Client};
+use nix::sys::signal::Signal;
 #[allow(unused_imports)]
 pub use testkit::{PATIENCE, until};
 
 /// The program under test.
 pub const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
+
+/// The deadline of one request.
+const REQUEST: Duration = Duration::from_secs(10);
+
+#[track_caller]
+fn must<T>(result: Result<T, chaos::Error>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{error}"),
+    }
+}
 
 /// Ports that nobody else takes while this test runs.
 pub fn free_ports<const N: usize>() -> [u16; N] {
@@ -28,18 +39,12 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
 }
 
 /// A process, what it writes going to a file. Killed when dropped.
-pub struct Running {
-    child: Child,
-    log: PathBuf,
-}
+pub struct Running(Process);
 
 impl Running {
     /// Starts a command; its output is added to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Self {
-        let file = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("a log");
-        let errors = file.try_clone().expect("a log");
-        let child = command.stdin(Stdio::null()).stdout(file).stderr(errors).spawn().expect("it starts");
-        Self { child, log: log.to_owned() }
+        Self(must(Process::start(command, log)))
     }
 
     /// Starts `barque ARGUMENTS`.
@@ -49,23 +54,22 @@ impl Running {
 
     /// What it has written so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        self.0.log()
     }
 
     /// Signals it.
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.child.id()).expect("a pid"));
-        kill(pid, signal).expect("it runs");
+        must(self.0.signal(signal));
     }
 
     /// How it ended, when it has.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child")
+        must(self.0.ended())
     }
 
     /// Waits for its end.
     pub fn wait(&mut self) -> ExitStatus {
-        let log = self.log.clone();
+        let log = self.0.log_path().to_owned();
         until(&format!("the end of the process that logs to {}", log.display()), || self.ended())
     }
 
@@ -80,14 +84,6 @@ impl Running {
     pub fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         assert_eq!(self.wait().signal(), Some(Signal::SIGKILL as i32));
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended long ago.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -107,35 +103,21 @@ impl Place {
     /// Writes the configuration of a master at `address`, which is the sample of `config/` with names, places and
     /// [`Timers::CALM`] filled in.
     pub fn make(folder: &Path, name: &str, address: &str, join: Option<(&str, &Path)>) -> Self {
-        let [api, peers] = free_ports::<2>().map(|port| format!("{address}:{port}"));
-        let (config, log) = (folder.join(format!("{name}.yaml")), folder.join(format!("{name}.log")));
-        let place = Self { dir: folder.join(name), api, peers, config, log };
-        let mut text = include_str!("../../config/master.yaml")
-            .replace("name: master-1", &format!("name: {name}"))
-            .replace("/var/lib/barque/master", &place.dir.display().to_string());
-        for (port, own) in [("6443", &place.api), ("6444", &place.peers)] {
-            text = text.replace(&format!("10.0.0.1:{port}"), own).replace(&format!("0.0.0.0:{port}"), own);
-        }
-        if let Some((master, token)) = join {
-            text.push_str(&format!("join: {{masters: ['{master}'], tokenFile: '{}'}}\n", token.display()));
-        }
-        std::fs::write(&place.config, text).expect("a file");
-        place.replace_timers(Timers::PRODUCTION, Timers::CALM);
-        place
+        Self::with_timers(folder, name, address, join, Timers::CALM)
     }
 
     /// The same with the timers of the sample, for tests in which masters or nodes fail.
     pub fn for_failover(folder: &Path, name: &str, address: &str, join: Option<(&str, &Path)>) -> Self {
-        let place = Self::make(folder, name, address, join);
-        place.replace_timers(Timers::CALM, Timers::PRODUCTION);
-        place
+        Self::with_timers(folder, name, address, join, Timers::PRODUCTION)
     }
 
-    fn replace_timers(&self, old: Timers, new: Timers) {
-        let (old, new) = (old.configuration(), new.configuration());
-        for (key, value) in old.as_object().expect("an object") {
-            self.edit(&format!("{key}: {value}"), &format!("{key}: {}", new[key]));
-        }
+    fn with_timers(folder: &Path, name: &str, address: &str, join: Option<(&str, &Path)>, timers: Timers) -> Self {
+        let [api, peers] = free_ports::<2>().map(|port| format!("{address}:{port}"));
+        let (config, log) = (folder.join(format!("{name}.yaml")), folder.join(format!("{name}.log")));
+        let join = join.map(|(master, token)| Join { masters: vec![master.to_owned()], token: token.to_owned() });
+        let master = MasterConfig { name: name.to_owned(), dir: folder.join(name), api, peers, timers, join };
+        std::fs::write(&config, must(master.sample())).expect("a file");
+        Self { dir: master.dir, api: master.api, peers: master.peers, config, log }
     }
 
     /// Changes the configuration.
@@ -175,15 +157,14 @@ impl Place {
         });
         until("a ready master", || {
             assert!(running.ended().is_none(), "the master has ended: {}", running.log());
-            (caller.get("/readyz")?.0 == 200).then_some(())
+            caller.runtime.block_on(is_ready(&caller.client, REQUEST)).unwrap_or(false)
         });
     }
 
     /// An administrator's kubeconfig for these servers, made by `barque kubeconfig` from this master's folder.
     pub fn kubeconfig(&self, path: &Path, servers: &[&str]) {
-        let servers = servers.join(",");
-        let dir = self.dir.to_str().expect("a name");
-        std::fs::write(path, barque(&["kubeconfig", "--dir", dir, "--servers", &servers])).expect("a file");
+        let admin = Admin { barque: BARQUE.into(), kubeconfig: path.to_owned() };
+        must(admin.print_kubeconfig(&self.dir, &servers.join(",")));
     }
 
     /// An administrator who speaks to this master alone.
@@ -198,15 +179,12 @@ impl Place {
 /// Waits until the controllers are idle and these masters have applied everything: see [`chaos::settle()`].
 pub fn settle(masters: &[&Place]) {
     let clients: Vec<Client> = masters.iter().map(|master| master.caller().client).collect();
-    chaos::settle_blocking(&clients).unwrap_or_else(|error| panic!("{error}"));
+    must(chaos::settle_blocking(&clients));
 }
 
 /// Runs `barque ARGUMENTS`, which must succeed, and returns its standard output.
 pub fn barque(arguments: &[&str]) -> String {
-    let output = Command::new(BARQUE).args(arguments).output().expect("barque starts");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "barque {}: {errors}", arguments.join(" "));
-    String::from_utf8(output.stdout).expect("text")
+    must(run(Command::new(BARQUE).args(arguments)))
 }
 
 /// Runs `kubectl LINE` with a kubeconfig: what it printed, or what it complained.
@@ -234,10 +212,7 @@ pub struct Caller {
 impl Caller {
     /// The user of a kubeconfig, who speaks to its servers.
     pub fn new(kubeconfig: &Path) -> Self {
-        let file = Kubeconfig::load(kubeconfig).expect("a kubeconfig");
-        let own = file.credential.clone().map(ReloadableCert::new).transpose().expect("a certificate");
-        let servers = Endpoints::in_order(file.servers.iter().map(|server| server.address.clone()));
-        let client = Client::new(servers.expect("servers"), tls::api_client(&file.trust, own).expect("TLS"));
+        let client = must(must(Access::load(kubeconfig)).client(|_| true));
         Self { client, runtime: tokio::runtime::Runtime::new().expect("a runtime") }
     }
 
@@ -247,7 +222,7 @@ impl Caller {
 
     /// GET, once: the status code and the body; `None` without an answer.
     pub fn get(&self, path: &str) -> Option<(u16, String)> {
-        self.call(Call::get(path).deadline(Duration::from_secs(10)))
+        self.call(Call::get(path).deadline(REQUEST))
     }
 
     /// Creates a ConfigMap with that many bytes; whether it was acknowledged.
@@ -258,19 +233,19 @@ impl Caller {
     /// The same: what was answered.
     pub fn try_create(&self, name: &str, bytes: usize) -> Option<(u16, String)> {
         let call = Call::new(http::Method::POST, CONFIG_MAPS).json(&config_map(name, &"x".repeat(bytes)));
-        self.call(call.deadline(Duration::from_secs(10)))
+        self.call(call.deadline(REQUEST))
     }
 
     /// Puts other data into a ConfigMap.
     pub fn replace(&self, name: &str, data: &str) -> Option<(u16, String)> {
         let call = Call::new(http::Method::PUT, format!("{CONFIG_MAPS}/{name}")).json(&config_map(name, data));
-        self.call(call.deadline(Duration::from_secs(10)))
+        self.call(call.deadline(REQUEST))
     }
 
     /// Deletes a ConfigMap.
     pub fn delete(&self, name: &str) -> Option<(u16, String)> {
         let call = Call::new(http::Method::DELETE, format!("{CONFIG_MAPS}/{name}"));
-        self.call(call.deadline(Duration::from_secs(10)))
+        self.call(call.deadline(REQUEST))
     }
 
     fn call(&self, call: Call) -> Option<(u16, String)> {
