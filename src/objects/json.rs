@@ -148,6 +148,13 @@ mod tests {
     }
 
     #[test]
+    fn floating_point_numbers_keep_all_digits() {
+        for number in (1..1_000).map(|n| f64::from(n).sqrt() / 7.0) {
+            assert_eq!(parse(json!(number).to_string().as_bytes()).unwrap().as_f64(), Some(number));
+        }
+    }
+
+    #[test]
     fn reserved_key_is_an_ordinary_key() {
         for inner in [json!(1), json!("[1]")] {
             let value = json!({"a": {RESERVED_KEY: inner, "b": 2}});
