@@ -130,6 +130,9 @@ pub enum Error {
          was already sent may take effect then"
     )]
     NoQuorum(String),
+    /// A check or a step of `init`, `join`, `leave` or `doctor`.
+    #[error("{0}")]
+    Machine(String),
     /// An upgrade that cannot go on.
     #[error("{0}")]
     Upgrade(String),

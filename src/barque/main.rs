@@ -16,6 +16,7 @@ mod layout;
 mod leader;
 mod location;
 mod logging;
+mod machine;
 mod manual;
 mod master;
 mod net;
