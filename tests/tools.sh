@@ -9,6 +9,7 @@
 #   tools.sh bench    etcd, for comparison, and a Docker engine
 #   tools.sh kubernetes  a real Kubernetes, for comparison
 #   tools.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
+#   tools.sh test-machines  what builds and runs Debian machines
 set -euo pipefail
 
 RUST_MIN=1.95
@@ -214,9 +215,10 @@ download_prometheus() { unpack_from_debian_13 prometheus; }
 download_promtool() { unpack_from_debian_13 promtool; }
 
 unpack_from_debian_13() { # PACKAGE
-  local keys=/usr/share/keyrings/debian-archive-keyring.gpg options
+  local keys=/usr/share/keyrings/debian-archive-keyring.gpg options mirror
+  mirror=$("$HERE/debian_mirror.sh") || return 1
   mkdir -p apt/lists/partial
-  echo "deb [signed-by=$keys] http://deb.debian.org/debian trixie main" >apt/sources
+  echo "deb [signed-by=$keys] $mirror trixie main" >apt/sources
   options=(
     -o Dir::Etc::sourcelist="$PWD/apt/sources" -o Dir::Etc::sourceparts=- -o Dir::State::lists="$PWD/apt/lists"
     -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= -o APT::Sandbox::User=root
@@ -293,6 +295,14 @@ test_tools() {
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
 }
 
+# QEMU, Docker and kubectl are part of the machines' own root.
+machine_tools() {
+  local package
+  for package in debian-archive-keyring dpkg-dev e2fsprogs iproute2 mmdebstrap mount openssh-client procps python3 util-linux xz-utils; do
+    need_package "$package"
+  done
+}
+
 case "${1:-}" in
   build) build_tools ;;
   up) up_tools ;;
@@ -304,5 +314,6 @@ case "${1:-}" in
   kubernetes) kubernetes_tools ;;
   package) need_package dpkg-dev ;;
   test-package) start_engine; need_package debootstrap ;;
-  *) say "usage: tools.sh build|up|engine|images|lint|test|bench|kubernetes|package|test-package"; exit 2 ;;
+  test-machines) machine_tools ;;
+  *) say "usage: tools.sh build|up|engine|images|lint|test|bench|kubernetes|package|test-package|test-machines"; exit 2 ;;
 esac

@@ -58,13 +58,14 @@ trap 'exit 1' INT TERM
 
 # Of the release that the program was built on, with what the package asks for and systemd.
 clean_debian() {
-  local release
+  local release mirror
+  mirror=$("$(dirname "$0")/../debian_mirror.sh")
   # Its names would replace ours.
   # shellcheck source=/dev/null
   release=$(. /etc/os-release && printf '%s' "$VERSION_CODENAME")
   say "fetching a clean $release"
   debootstrap --variant=minbase --include="systemd,systemd-sysv,$(dpkg-deb -f "$DEB" Depends | sed 's/ *([^)]*)//g; s/, */,/g')" \
-    "$release" "$draft/debian" >"$draft/log" || { tail -n 5 "$draft/log" >&2; fail "debootstrap"; }
+    "$release" "$draft/debian" "$mirror" >"$draft/log" || { tail -n 5 "$draft/log" >&2; fail "debootstrap"; }
   tar -C "$draft/debian" -cf - . | docker import - "$NAME" >/dev/null
   rm -rf "$draft/debian"
 }

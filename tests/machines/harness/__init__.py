@@ -1,0 +1,1 @@
+"""Test machines, and what cases need to use them."""

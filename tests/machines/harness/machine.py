@@ -1,0 +1,144 @@
+"""What all kinds of test machines can do. Their state is on disk, so that several processes can use one machine."""
+
+# ruff: noqa: SIM905
+
+import shlex
+import uuid
+from abc import ABC, abstractmethod
+from pathlib import Path
+
+from . import images
+from .network import Network
+from .process import DEADLINE, Failure, Result, execute, host, until
+
+ENVIRONMENT = ("HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8", "USER=root")
+# Units that only cost time here.
+MASKED = (
+    "apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer "
+    "xfs_scrub_all.timer ldconfig.service systemd-journal-catalog-update.service systemd-hwdb-update.service "
+    "systemd-networkd.service systemd-networkd.socket getty.target apparmor.service"
+).split()
+# Services that the packages enable, and that a case starts if it needs them.
+ON_DEMAND = (
+    "docker-registry.service nfs-server.service nfs-client.target nfs-blkmap.service rpcbind.service fsidd.service"
+).split()
+
+
+class Machine(ABC):
+    def __init__(self, network: Network, name: str, number: int, directory: Path) -> None:
+        self.network = network
+        self.name = name
+        self.number = number
+        self.address = network.address(number)
+        self.directory = directory
+        self.console = directory / "console.log"
+        # The machine's end of its cable is eth0; this is the end on the bridge.
+        self.port = f"port{number}"
+        self.cgroup = network.cgroup / name
+
+    @abstractmethod
+    def create(self) -> None:
+        """Creates the disk."""
+
+    @abstractmethod
+    def _start(self) -> None:
+        """Starts the machine's processes in its cgroup, and plugs it into the network."""
+
+    @abstractmethod
+    def _release(self) -> None:
+        """Releases what the host still holds for a machine that has stopped."""
+
+    @abstractmethod
+    def command(self, script: str) -> list[str]:
+        """Returns the host command that runs a Bash script on the machine as root."""
+
+    def run(self, script: str, *, stdin: bytes = b"", check: bool = True, timeout: float = DEADLINE) -> Result:
+        """Runs a Bash script as root, with `set -e -o pipefail`."""
+        command = self.command(f"set -e -o pipefail\n{script}")
+        return execute(command, stdin=stdin, check=check, timeout=timeout, label=f"{self.name}$ {script}")
+
+    def out(self, script: str) -> str:
+        return self.run(script).stdout.strip()
+
+    def succeeds(self, script: str) -> bool:
+        return self.run(script, check=False).status == 0
+
+    def write(self, path: str, content: str | bytes, mode: str = "644") -> None:
+        data = content.encode() if isinstance(content, str) else content
+        self.run(f"cat | install -D -m {mode} /dev/stdin {shlex.quote(path)}", stdin=data, timeout=600)
+
+    def unit(self, name: str, key: str) -> str:
+        """Returns a property of a systemd unit."""
+        return self.out(f"systemctl show -P {key} {name}")
+
+    def install(self, package: Path) -> Result:
+        """Installs or upgrades the package as the manual says."""
+        self.run("rm -f /tmp/barque_*.deb")
+        self.write(f"/tmp/{package.name}", package.read_bytes())
+        return self.run(
+            "cd /tmp; DEBIAN_FRONTEND=noninteractive apt install -y --reinstall ./barque_*.deb", timeout=600
+        )
+
+    def load_image(self) -> None:
+        """Gives Docker the image `images.SHELL`."""
+        self.run(f"docker import --change 'ENV PATH=/bin' --change 'CMD sh' - {images.SHELL}", stdin=images.shell())
+
+    def is_on(self) -> bool:
+        events = self.cgroup / "cgroup.events"
+        return events.exists() and "populated 1" in events.read_text()
+
+    def power_on(self) -> None:
+        """Starts the machine, and returns once Docker answers. Barque may still be waiting for other machines."""
+        if not self.is_on():
+            self.power_cut()
+            self.cgroup.mkdir(parents=True)
+            self._start()
+        until(f"Docker on {self.name}", lambda: self.out("systemctl is-active docker"), timeout=900, every=1)
+
+    def power_cut(self) -> None:
+        """Stops the machine at once. The cable goes first, so that peers see silence and no closed connections."""
+        self.network.unplug(self.port)
+        if self.cgroup.exists():
+            (self.cgroup / "cgroup.kill").write_text("1")
+            until(f"the processes of {self.name} to exit", lambda: not self.is_on(), every=0.05)
+            host("find", self.cgroup, "-depth", "-type", "d", "-delete")
+        self._release()
+
+    def shut_down(self) -> None:
+        # The command may be killed by the shutdown that it has started.
+        self.run("systemctl poweroff", check=False)
+        until(f"{self.name} to shut down", lambda: not self.is_on(), timeout=300)
+        self.power_cut()
+
+    def reboot(self) -> None:
+        self.shut_down()
+        self.power_on()
+
+    def journal(self) -> str:
+        try:
+            return self.run("journalctl --no-pager --output short-precise --merge", timeout=60).stdout
+        except Failure as error:
+            return f"{error}\n"
+
+    def _configure(self, tree: Path, masked: list[str]) -> None:
+        """Writes the files by which this machine differs from the shared root."""
+        files = {
+            "etc/hostname": f"{self.name}\n",
+            "etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {self.name}\n",
+            "etc/machine-id": f"{uuid.uuid4().hex}\n",
+            # Nothing listens there, so lookups fail at once.
+            "etc/resolv.conf": f"nameserver {self.network.gateway}\n",
+            "etc/apt/sources.list": "",
+        }
+        for unit in ON_DEMAND:
+            # A case starts such a unit after `touch /run/UNIT.wanted`.
+            files[f"etc/systemd/system/{unit}.d/on-demand.conf"] = f"[Unit]\nConditionPathExists=/run/{unit}.wanted\n"
+        for path, content in files.items():
+            (tree / path).parent.mkdir(parents=True, exist_ok=True)
+            (tree / path).write_text(content)
+        for unit in MASKED + masked:
+            (tree / "etc/systemd/system" / unit).symlink_to("/dev/null")
+
+    def start_service(self, unit: str) -> None:
+        """Starts one of the services in `ON_DEMAND`, until the next boot."""
+        self.run(f"touch /run/{unit}.wanted; systemctl start {unit}")

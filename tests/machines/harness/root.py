@@ -1,0 +1,59 @@
+"""The Debian 13 file tree that all test machines share. It is built once and never written to afterwards."""
+
+# ruff: noqa: SIM905
+
+import fcntl
+import hashlib
+import os
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+CHECKOUT = Path(__file__).resolve().parents[3]
+CACHE = Path(os.environ.get("BARQUE_MACHINES", Path.home() / ".cache/barque/machines"))
+SUITE = "trixie"
+# Machines cannot download anything, so whatever a case needs is listed here.
+PACKAGES = (
+    # A server as people have it.
+    "apparmor ca-certificates curl dbus e2fsprogs iproute2 iputils-ping kmod needrestart nftables openssh-server procps "
+    "sudo systemd systemd-sysv udev xfsprogs docker-cli docker.io kubectl "
+    # What cases set up.
+    "busybox-static docker-registry nfs-kernel-server ufw wireguard-go wireguard-tools "
+    # The guest's kernel, and the emulator, which runs from this tree so that the host needs none.
+    "initramfs-tools linux-image-amd64 qemu-system-x86 qemu-utils"
+).split()
+
+
+def cached(name: str, inputs: str, build: Callable[[Path], None]) -> Path:
+    """Returns the cache entry for these inputs. `build` creates it at the path that it is given, if it is missing."""
+    entry = CACHE / f"{name}-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}"
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f"{name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not entry.exists():
+            draft = CACHE / f"{name}.draft"
+            subprocess.run(["rm", "-rf", "--one-file-system", draft], check=True)
+            build(draft)
+            draft.rename(entry)
+    return entry
+
+
+def debian() -> Path:
+    """Returns the tree, which takes a few minutes when the package list has changed."""
+    return cached("root", " ".join([SUITE, *sorted(PACKAGES)]), _bootstrap)
+
+
+def _bootstrap(target: Path) -> None:
+    if not shutil.which("mmdebstrap"):
+        raise SystemExit("mmdebstrap is missing: run tests/tools.sh test-machines")
+    mirror = subprocess.run([CHECKOUT / "tests/debian_mirror.sh"], check=True, stdout=subprocess.PIPE, text=True)
+    log = CACHE / "root.log"
+    print(f"Building Debian {SUITE}; this happens once and takes a few minutes (log: {log})", flush=True)
+    # The mount namespace takes mmdebstrap's mounts with it if the build is interrupted. The guest has its own initramfs.
+    command = ["unshare", "--mount", "env", "INITRD=No", "mmdebstrap", "--variant=minbase", "--mode=root"]
+    command += [f"--include={','.join(PACKAGES)}", "--dpkgopt=force-unsafe-io"]
+    command += [SUITE, str(target), mirror.stdout.strip()]
+    with open(log, "w") as output:
+        if subprocess.run(command, stdout=output, stderr=output, check=False).returncode:
+            raise SystemExit(f"failed to build Debian {SUITE}: see {log}")

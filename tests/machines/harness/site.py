@@ -1,0 +1,71 @@
+"""A named set of machines on one network. Sets are independent of each other."""
+
+import re
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from . import root
+from .machine import Machine
+from .namespaces import NamespaceMachine
+from .network import Network
+from .process import Failure, host
+
+T = TypeVar("T")
+SITES = root.CACHE / "sites"
+
+
+def on_each(machines: Iterable[Machine], action: Callable[[Machine], T]) -> list[T]:
+    """Runs an action on machines in parallel."""
+    pool = ThreadPoolExecutor(max_workers=8)
+    try:
+        return list(pool.map(action, machines))
+    finally:
+        # After Ctrl-C the clean-up must not wait for an action's deadline.
+        pool.shutdown(wait=False)
+
+
+class Site:
+    def __init__(self, name: str) -> None:
+        if not re.fullmatch(r"[a-z0-9-]+", name):
+            raise Failure(f"invalid name {name!r}: use lower-case letters, digits and dashes")
+        self.name = name
+        self.directory = SITES / name
+        self.network = Network(name)
+
+    def machine(self, name: str) -> Machine:
+        """Returns the machine `m1`…`m9` (192.168.50.11…19), whether it exists or not."""
+        if re.fullmatch(r"m[1-9]", name):
+            return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
+        raise Failure(f"invalid machine {name!r}: use m1 to m9, or guest")
+
+    def machines(self) -> list[Machine]:
+        return [self.machine(path.name) for path in sorted(self.directory.glob("*")) if path.is_dir()]
+
+    def boot(self, *names: str) -> list[Machine]:
+        """Starts machines. Those that do not exist are created, with Docker and the test image but without Barque."""
+        root.debian()
+        if not self.directory.exists():
+            self.directory.mkdir(parents=True)
+            self.network.create()
+
+        def boot(machine: Machine) -> Machine:
+            new = not machine.directory.exists()
+            if new:
+                machine.create()
+            machine.power_on()
+            if new:
+                machine.load_image()
+            return machine
+
+        return on_each(map(self.machine, names), boot)
+
+    def discard(self, machine: Machine) -> None:
+        machine.power_cut()
+        host("rm", "-rf", "--one-file-system", machine.directory)
+
+    def remove(self) -> None:
+        for machine in self.machines():
+            self.discard(machine)
+        self.network.remove()
+        host("rm", "-rf", "--one-file-system", self.directory)
