@@ -1,4 +1,4 @@
-# A set of one pod with a volume that outlives it. `make images` provides the image.
+# Example StatefulSet with one pod and a persistent volume. `make images` provides the image.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,56 +1,55 @@
-# A node of a real cluster. `barque node --config node.yaml` runs it; flags of the same names win over the file.
+# Example configuration of a node. Run it with `barque node --config node.yaml`. Flags override keys of the same name.
 
-# Name of the node; the host name when absent.
+# Name of the node. Defaults to the host name.
 name: node-1
 
-# Data folder: certificates, volumes, what the agent must remember.
+# Data directory for certificates, volumes and the agent's state.
 dir: /var/lib/barque/node
 
-# API addresses of masters, in any order, any of them down. The list is refreshed from the cluster while the agent runs;
-# these stay on it.
+# API addresses of the masters, in any order; some may be down. The agent discovers the others and always keeps these.
 masters: ["10.0.0.1:6443", "10.0.0.2:6443", "10.0.0.3:6443"]
 
-# A token of `barque token create --role node` (with `--uses N` for N nodes); read at the first start, and when masters no
-# longer accept the node's certificate. The first join gives up after a minute, or what the flag --join-seconds says,
-# and names what it found at each address.
+# File with a token from `barque token create --role node` (add `--uses N` for N nodes). It is read at the first start, and again
+# if the masters reject the node's certificate. The first join times out after a minute (see --join-seconds) and reports the
+# error for each address.
 tokenFile: /etc/barque/token
 
-# Address under which masters and other nodes reach this one, and the agent's port (mutual TLS).
+# Address advertised to masters and other nodes, and the port on which the agent listens (mutual TLS).
 address: 10.0.0.11
 port: 10250
 
-# Address under which the world reaches the node, where it differs from `address`: a cloud's public address that is translated to
-# it. Services of type LoadBalancer show it.
+# Public address of a node behind NAT, if it differs from `address`. Shown in the status of LoadBalancer Services.
 externalAddress: null
 
-# Address on which host ports of pods are bound. On a machine of its own: all of them.
+# Address to which the host ports of pods are bound; 0.0.0.0 means all addresses.
 hostPortAddress: 0.0.0.0
 
-# The node's own endpoint to the API: passes TLS through to a healthy master, whichever that is.
+# Listen address of the local API proxy, which passes TLS connections through to a healthy master.
 gateway: 127.0.0.1:7443
 
-# docker, sim, or auto (docker where an engine answers).
+# Container runtime: docker, sim (simulated), or auto (docker if it is reachable).
 runtime: docker
 
-# What connects pods: router (the cluster's network, with Services and names; needs root, iproute2 and nftables), or bridge (the
-# container engine's own: pods reach only pods of the same machine).
+# Pod network mode: router (the cluster network, with Services and DNS; requires root, iproute2 and nftables) or bridge (the
+# container runtime's bridge; pods can only reach pods on the same machine).
 podNetwork: router
 
-# UDP port for packets of pods between machines, the same on all nodes. Open it between them.
+# UDP port for pod traffic between machines (VXLAN). Must be the same on all nodes and open between them.
 vxlanPort: 4789
 
-# Whether the externalIPs of Services lead to them on this node. Whoever may write Services can then take traffic for any address.
+# Whether this node routes traffic for the externalIPs of Services. If true, anyone who can write Services can intercept traffic
+# to any address.
 externalIPs: false
 
-# Folder for the volumes of claims, as on a disk of its own, and what they may take together, as 200Gi. Without these they lie in `dir`
-# and may take half of its disk.
+# Directory and total capacity (such as 200Gi) for local persistent volumes. By default they are stored in `dir` and can use half
+# of its disk.
 volumesDir: null
 volumesSize: null
 
-# Folder in which storage drivers (CSI) look for the agent: their manifests name this one.
+# Kubelet root directory, which the manifests of CSI drivers refer to.
 kubeletDir: /var/lib/kubelet
 
-# The log on standard error. The flags --log-level and --log-format override these keys, and so do the environment variables
+# Logging to standard error. Overridden by the flags --log-level and --log-format and by the environment variables
 # BARQUE_LOG_LEVEL and BARQUE_LOG_FORMAT.
 log:
   # off, error, warn, info, debug or trace; also per component, as in "info,agent=debug".
@@ -58,17 +57,17 @@ log:
   # text, or json for one object per line.
   format: text
 
-# How many agents share this machine: each reports its share of processors and memory.
+# Number of agents on this machine; each reports its share of the CPU and memory.
 share: 1
 
-# Labels of the Node object. Those of kubernetes.io that steer workloads, as node-role.kubernetes.io/…, are for
-# administrators to set: kubectl label node.
+# Labels to set on the Node object. Restricted kubernetes.io labels, such as node-role.kubernetes.io/…, must be set by an
+# administrator with `kubectl label node`.
 labels: {}
 
-# Parameters of the kernel (sysctls) that pods may set beside those that are safe anywhere: net.core.somaxconn, or kernel.msg* for
-# all that begin so. Pods that set others are refused.
+# Unsafe sysctls that pods may set, as names (net.core.somaxconn) or patterns (kernel.msg*). Pods that set other unsafe sysctls
+# are rejected.
 allowedUnsafeSysctls: []
 
-# Whether containers that name no seccomp profile get the container engine's default one. With false they are unconfined, as on a
-# kubelet by default; browser sandboxes and rootless image builders need that, or `seccompProfile: {type: Unconfined}` in their pod.
+# Whether the runtime's default seccomp profile applies to containers that specify none. If false, they run unconfined, which is
+# the kubelet's default. Browser sandboxes and rootless image builders need that, or `seccompProfile: {type: Unconfined}`.
 seccompDefault: true

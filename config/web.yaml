@@ -1,6 +1,5 @@
-# A small web site to try a cluster with: six replicas of nginx, each with a neighbour that writes what nginx serves.
-# The README tells its story, and tests/story.rs applies this very file. `make images` loads both images into the local
-# Docker engine; where a registry is in reach, `nginx:stable` (which serves /usr/share/nginx/html) and `busybox` do as well.
+# Example web site: six replicas of nginx, each with a sidecar that writes the page. `make images` loads both images into the
+# local Docker engine. With access to a registry, `nginx:stable` (which serves /usr/share/nginx/html) and `busybox` also work.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -13,9 +12,9 @@ metadata:
   namespace: demo
 spec:
   replicas: 6
-  # A pod counts as available one second after its first good answer.
+  # A pod counts as available one second after it becomes ready.
   minReadySeconds: 1
-  # At most one pod less and one more than wanted: five of six answer at any time.
+  # During a rollout, at least five of the six replicas are available.
   strategy:
     rollingUpdate:
       maxUnavailable: 1
@@ -41,14 +40,14 @@ spec:
         - name: site
           mountPath: /var/www/html
           readOnly: true
-        # Without the neighbour's page nginx answers 403, so the pod is not ready before both do their part.
+        # nginx returns 403 until the sidecar has written the page, so readiness covers both containers.
         readinessProbe:
           httpGet:
             port: 80
           periodSeconds: 1
       - name: writer
         image: barque-test/busybox:2
-        # The page appears whole or not at all; the trap lets the shell end at once when it is told to.
+        # The page is replaced atomically. The trap makes the shell exit immediately on SIGTERM.
         command:
         - sh
         - -c

@@ -7,7 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::logging::LogArgs;
 
-/// A container orchestrator that speaks the Kubernetes API and stays up.
+/// A highly available container orchestrator with the Kubernetes API.
 #[derive(Debug, Parser)]
 #[command(name = "barque", version = crate::version::line(), about, disable_help_subcommand = true)]
 pub struct Cli {
@@ -19,40 +19,40 @@ pub struct Cli {
 /// One command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a local cluster of separate processes, or what of it is not running
+    /// Start a local cluster, or restart its stopped processes
     Up(UpArgs),
     /// Stop a local cluster and remove its containers
     Down(DownArgs),
-    /// Show the leader, the masters, the nodes, and everything that needs attention; works without a quorum
+    /// Show the leader, masters, nodes and current problems; works without a quorum
     Status(StatusArgs),
-    /// Run a master, or remove one from the cluster
+    /// Run, remove, rebuild or restore a master
     Master(MasterArgs),
     /// Run a node agent
     Node(NodeArgs),
-    /// Run a local endpoint that passes connections on to a healthy master
+    /// Run a local proxy that forwards API connections to a healthy master
     Gateway(GatewayArgs),
-    /// Make join tokens
+    /// Manage join tokens
     Token(TokenArgs),
-    /// Show and rotate the keys that seal Secrets
+    /// List, rotate and replace the cluster's keys
     Keys(KeysArgs),
-    /// Make, list and check backups of the cluster
+    /// Create, list and verify cluster backups
     Backup(BackupArgs),
-    /// Find faults in the network of pods, and say what to do about them
+    /// Diagnose pod network problems
     Net(NetArgs),
-    /// Go to another release, a machine at a time
+    /// Check and finish a rolling upgrade
     Upgrade(UpgradeArgs),
-    /// Print an administrator's kubeconfig from a master's data folder, or update the masters in one
+    /// Print an administrator's kubeconfig from a master's data directory, or update the master addresses in one
     Kubeconfig(KubeconfigArgs),
-    /// Show the release, its commit, the Kubernetes version that it speaks, and the format of its data
+    /// Show the release, commit, Kubernetes API version and data format
     Version(VersionArgs),
-    /// Print the completions of a shell
+    /// Print a shell completion script
     Completion(CompletionArgs),
-    /// Print the manual page, or write a page for each command into a folder
+    /// Print the man page, or write one page per command to a directory
     Man(ManArgs),
 }
 
 impl Command {
-    /// Worker threads: a master uses the machine, the others are small and stay so.
+    /// Number of worker threads: a master scales with the machine, all other commands use two.
     pub fn threads(&self) -> usize {
         match self {
             Self::Master(MasterArgs { command: None, .. }) => {
@@ -64,7 +64,7 @@ impl Command {
 }
 
 impl Command {
-    /// Whether others wait for the process: the other masters in an election, and every client for the gateway.
+    /// Whether the process is latency-sensitive: a master (elections) or a gateway (all client requests).
     pub fn is_waited_for(&self) -> bool {
         matches!(self, Self::Master(MasterArgs { command: None, .. }) | Self::Gateway(_))
     }
@@ -79,38 +79,38 @@ pub struct UpArgs {
     /// Number of node agents
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(0..=50))]
     pub nodes: u8,
-    /// Folder of the cluster
+    /// Data directory of the local cluster
     #[arg(long, default_value = ".barque")]
     pub dir: PathBuf,
-    /// What runs containers; auto takes Docker where an engine answers
+    /// Container runtime
     #[arg(long, value_enum, default_value_t = RuntimeChoice::Auto)]
     pub runtime: RuntimeChoice,
-    /// Give pods and Services of a new cluster IPv6 addresses as well
+    /// Create the cluster as dual-stack (IPv4 and IPv6)
     #[arg(long)]
     pub ipv6: bool,
-    /// Timers of new masters, as under `timers` in a master's configuration: '{electionMsMin: 1000, electionMsMax: 2000}'
+    /// Timers for new masters, in the format of `timers` in master.yaml: '{electionMsMin: 1000, electionMsMax: 2000}'
     #[arg(long, env = "BARQUE_TIMERS", value_name = "YAML")]
     pub timers: Option<String>,
-    /// Whether containers that name no seccomp profile get Docker's; false leaves them unconfined, as Kubernetes does
-    /// [default: true, or the cluster's last choice]
+    /// Apply Docker's default seccomp profile to containers that specify none; false runs them unconfined, as
+    /// Kubernetes does [default: true, or the previous setting]
     #[arg(long, value_name = "BOOL")]
     pub seccomp_default: Option<bool>,
-    /// Return once every node is Ready, instead of showing a live status
+    /// Exit once all nodes are Ready instead of showing live status
     #[arg(long)]
     pub detach: bool,
     #[command(flatten)]
     pub log: LogArgs,
 }
 
-/// What runs containers.
+/// The container runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RuntimeChoice {
-    /// Docker where an engine answers, else simulated
+    /// Docker if it is reachable, otherwise simulated
     Auto,
     /// Docker
     Docker,
-    /// Simulated: nothing really runs
+    /// Simulated: no containers are run
     Sim,
 }
 
@@ -128,36 +128,36 @@ impl RuntimeChoice {
 /// `barque down`.
 #[derive(Debug, Args)]
 pub struct DownArgs {
-    /// Folder of the cluster
+    /// Data directory of the local cluster
     #[arg(long, default_value = ".barque")]
     pub dir: PathBuf,
-    /// Remove the cluster's data too; other files in the folder are kept
+    /// Also delete the cluster's data; other files in the directory are kept
     #[arg(long)]
     pub purge: bool,
 }
 
-/// Form of output.
+/// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs; stable
+    /// JSON with stable keys
     Json,
 }
 
 /// `barque status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Folder of a local cluster
+    /// Data directory of a local cluster
     #[arg(long, default_value = ".barque")]
     pub dir: PathBuf,
-    /// Kubeconfig of a cluster elsewhere, instead of --dir [default: that of kubectl, where no local cluster is]
+    /// Kubeconfig of a remote cluster, instead of --dir [default: kubectl's, if there is no local cluster]
     #[arg(long, conflicts_with = "dir")]
     pub kubeconfig: Option<PathBuf>,
-    /// Exit with 1 if there is a finding of this severity or above [default: warning]
+    /// Exit with 1 if there is a finding of this severity or higher [default: warning]
     #[arg(long, value_enum, value_name = "SEVERITY", num_args = 0..=1, default_missing_value = "warning")]
     pub check: Option<CheckLevel>,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -165,9 +165,9 @@ pub struct StatusArgs {
 /// The lowest severity that fails `barque status --check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CheckLevel {
-    /// The cluster works, but survives or recovers from less than it should
+    /// The cluster works, but with reduced fault tolerance or recoverability
     Warning,
-    /// The cluster does not work, or is about to stop or to lose data
+    /// The cluster is down, or at risk of an outage or data loss
     Critical,
 }
 
@@ -175,7 +175,7 @@ pub enum CheckLevel {
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct MasterArgs {
-    /// Configuration file; config/master.yaml is a commented sample
+    /// Configuration file; see config/master.yaml for a commented example
     #[arg(long, required = true)]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -188,30 +188,30 @@ pub struct MasterArgs {
 /// `barque master …`.
 #[derive(Debug, Subcommand)]
 pub enum MasterCommand {
-    /// Remove a master for good, dead or alive; a leader hands over first
+    /// Permanently remove a master, running or not; a leader transfers leadership first
     Remove(MasterRemoveArgs),
-    /// Go on with one master alone, after the others are lost for good; it must not run
+    /// Force a new cluster from one stopped master after permanent loss of quorum
     Rebuild(MasterRebuildArgs),
-    /// Go on from a backup on an empty machine, after all masters are lost
+    /// Restore a backup to an empty master after the loss of all masters
     Restore(MasterRestoreArgs),
 }
 
 /// `barque master rebuild`.
 #[derive(Debug, Args)]
 pub struct MasterRebuildArgs {
-    /// Configuration file of the master that stays
+    /// Configuration file of the surviving master
     #[arg(long)]
     pub config: PathBuf,
-    /// Name of a master that is lost for good; once for each other master
+    /// Name of a permanently lost master; repeat for each of the other masters
     #[arg(long)]
     pub lost: Vec<String>,
-    /// Go on from this master even if the cluster was rebuilt or restored without it; all changes since are lost
+    /// Proceed even if the cluster was rebuilt or restored without this master; all later changes are lost
     #[arg(long)]
     pub accept_older_data: bool,
-    /// Only say what the cluster would go on with
+    /// Show the data that the rebuilt cluster would have, without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -219,19 +219,19 @@ pub struct MasterRebuildArgs {
 /// `barque master restore`.
 #[derive(Debug, Args)]
 pub struct MasterRestoreArgs {
-    /// Configuration file of the new master, whose data folder is empty
+    /// Configuration file of the new master; its data directory must be empty
     #[arg(long)]
     pub config: PathBuf,
-    /// The backup
+    /// Backup file
     #[arg(long)]
     pub backup: PathBuf,
-    /// The file with the keys of the cluster, from `barque backup keys`
+    /// Key file written by `barque backup keys`
     #[arg(long)]
     pub keys: PathBuf,
-    /// Only say whether it can be restored
+    /// Check that the backup can be restored, without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -247,20 +247,20 @@ pub struct BackupArgs {
 /// `barque backup …`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Make a backup now, beside those that masters make by themselves
+    /// Create a backup now, in addition to the scheduled ones
     Create(BackupCreateArgs),
-    /// Show the backups on each master
+    /// List the backups on each master
     List(AdministratorOptions),
-    /// Read a whole backup and say whether it can be restored
+    /// Verify that a backup is complete and can be restored
     Verify(BackupVerifyArgs),
-    /// Write the keys, without which no backup opens, to a file: keep it where no backup lies
+    /// Export the keys needed to restore backups; store the file separately from the backups
     Keys(BackupKeysArgs),
 }
 
 /// `barque backup create`.
 #[derive(Debug, Args)]
 pub struct BackupCreateArgs {
-    /// File here that gets a copy; only an earlier backup of the same cluster is overwritten
+    /// Also download the backup to this file; only overwrites an earlier backup of the same cluster
     #[arg(long)]
     pub to: Option<PathBuf>,
     #[command(flatten)]
@@ -270,12 +270,12 @@ pub struct BackupCreateArgs {
 /// `barque backup verify`.
 #[derive(Debug, Args)]
 pub struct BackupVerifyArgs {
-    /// The backup
+    /// Backup file
     pub file: PathBuf,
-    /// The file with the keys of the cluster: every Secret is opened as well
+    /// Key file written by `barque backup keys`; also verifies that every Secret can be decrypted
     #[arg(long)]
     pub keys: Option<PathBuf>,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -283,10 +283,10 @@ pub struct BackupVerifyArgs {
 /// `barque backup keys`.
 #[derive(Debug, Args)]
 pub struct BackupKeysArgs {
-    /// Data folder of a master on this machine
+    /// Data directory of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,
-    /// The file; one with other content is not overwritten
+    /// Output file; an existing file with different content is not overwritten
     #[arg(long)]
     pub to: PathBuf,
 }
@@ -294,12 +294,12 @@ pub struct BackupKeysArgs {
 /// `barque master remove`.
 #[derive(Debug, Args)]
 pub struct MasterRemoveArgs {
-    /// Its name, or its id where two have one name
+    /// Name of the master, or its ID if the name is ambiguous
     pub name: String,
-    /// Only say whether it can be removed, and what would be left
+    /// Check that the master can be removed and show the remaining members, without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Others may have its disk: replace all keys that it holds, too
+    /// Treat the master's disk as compromised and also replace all keys that it holds
     #[arg(long)]
     pub untrusted: bool,
     #[command(flatten)]
@@ -309,31 +309,31 @@ pub struct MasterRemoveArgs {
 /// `barque node`.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
-    /// Configuration file, instead of or beside the flags; config/node.yaml is a commented sample
+    /// Configuration file, which flags override; see config/node.yaml for a commented example
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// API addresses of masters, separated by commas, in any order
+    /// Comma-separated API addresses of the masters, in any order
     #[arg(long, value_delimiter = ',')]
     pub masters: Vec<String>,
-    /// Join token for nodes; needed at the first start only
+    /// Node join token; only needed for the first start
     #[arg(long)]
     pub token: Option<String>,
-    /// Name of the node [default: the host name]
+    /// Node name [default: the host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// Data folder [default: /var/lib/barque/node]
+    /// Data directory [default: /var/lib/barque/node]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Address under which masters and other nodes reach this one [default: that of the default route]
+    /// Address advertised to masters and other nodes [default: the address of the default route]
     #[arg(long)]
     pub address: Option<IpAddr>,
-    /// Address under which the world reaches this node, where a cloud translates it; load balancers show it
+    /// Public address of a node behind NAT; shown in the status of LoadBalancer Services
     #[arg(long)]
     pub external_address: Option<IpAddr>,
-    /// What runs containers
+    /// Container runtime
     #[arg(long, value_enum)]
     pub runtime: Option<RuntimeChoice>,
-    /// Seconds that joining may take; masters may still be coming up, or be electing
+    /// Timeout for joining the cluster, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub join_seconds: u32,
     #[command(flatten)]
@@ -343,15 +343,15 @@ pub struct NodeArgs {
 /// `barque gateway`.
 #[derive(Debug, Args)]
 pub struct GatewayArgs {
-    /// API addresses of masters, separated by commas, in any order
+    /// Comma-separated API addresses of the masters, in any order
     #[arg(long, value_delimiter = ',', required = true)]
     pub masters: Vec<String>,
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7443")]
     pub listen: SocketAddr,
-    /// Kubeconfig with the certificate authority of the masters, and with the user that reads their list from the
-    /// cluster; without it the list stays as given, and the probes accept any certificate, which your own client still
-    /// checks. That the cluster was rebuilt or restored is saved beside it, in KUBECONFIG.epoch
+    /// Kubeconfig with the cluster's CA and credentials for discovering masters. Without it, the list of masters is
+    /// static and health checks do not verify certificates (clients still do). Rebuilds and restores of the cluster are
+    /// recorded in KUBECONFIG.epoch
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     #[command(flatten)]
@@ -369,23 +369,23 @@ pub struct TokenArgs {
 /// `barque token …`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Make a join token and print it
+    /// Create a join token and print it
     Create(TokenCreateArgs),
 }
 
 /// `barque token create`.
 #[derive(Debug, Args)]
 pub struct TokenCreateArgs {
-    /// What the bearer may join as
+    /// Role that the token grants
     #[arg(long, value_parser = ["node", "master"])]
     pub role: String,
-    /// Hours until it expires
+    /// Lifetime of the token, in hours
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=8760))]
     pub hours: u32,
-    /// How many machines may join with it; one that has to ask again counts once
+    /// Number of machines that can join with the token; retries by the same machine count once
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub uses: u32,
-    /// Kubeconfig of an administrator [default: the files that KUBECONFIG names, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
 }
@@ -401,34 +401,34 @@ pub struct KeysArgs {
 /// `barque keys …`.
 #[derive(Debug, Subcommand)]
 pub enum KeysCommand {
-    /// Show the keys, and how many Secrets lie under each
+    /// List encryption keys and the number of Secrets encrypted with each
     Show(AdministratorOptions),
-    /// Make another key, and seal every Secret anew with it
+    /// Create a new encryption key and re-encrypt all Secrets with it
     Rotate(AdministratorOptions),
-    /// Replace all keys that masters hold, of certificates, tokens and Secrets, because others may have them
+    /// Replace the CA, token signing and Secret encryption keys after a compromise
     Replace(KeysReplaceArgs),
 }
 
 /// `barque keys replace`.
 #[derive(Debug, Args)]
 pub struct KeysReplaceArgs {
-    /// Refuse the former keys from now on, after all kubeconfigs and pods have the new ones
+    /// Stop accepting the old keys; run this once all kubeconfigs and pods use the new ones
     #[arg(long)]
     pub finish: bool,
-    /// With --finish, only say whether that is possible, and which nodes would have to join anew
+    /// With --finish, check that it is possible and list the nodes that would have to rejoin, without changing anything
     #[arg(long, requires = "finish")]
     pub dry_run: bool,
     #[command(flatten)]
     pub options: AdministratorOptions,
 }
 
-/// What commands of administrators have in common.
+/// Flags shared by administrative commands.
 #[derive(Debug, Args)]
 pub struct AdministratorOptions {
-    /// Kubeconfig of an administrator [default: the files that KUBECONFIG names, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -444,27 +444,27 @@ pub struct NetArgs {
 /// `barque net …`.
 #[derive(Debug, Subcommand)]
 pub enum NetCommand {
-    /// Check that all nodes reach each other, their name servers and the API; ends with 1 if something is broken
+    /// Check connectivity between all nodes, and to cluster DNS and the API; exits with 1 on failure
     Check(AdministratorOptions),
-    /// Follow the way from a pod to a Service, and show what fails first; ends with 1 if something does
+    /// Trace the path from a pod to a Service and show the first failing step; exits with 1 on failure
     Why(NetWhyArgs),
 }
 
 /// `barque net why`.
 #[derive(Debug, Args)]
 pub struct NetWhyArgs {
-    /// The pod that connects
+    /// Name of the client pod
     pub pod: String,
-    /// The Service: NAME, NAME.NAMESPACE or its full DNS name, with or without one of its ports
+    /// Target Service: NAME, NAME.NAMESPACE or its full DNS name, with an optional port
     #[arg(value_name = "SERVICE[:PORT]")]
     pub service: String,
-    /// Namespace of the pod, and of the Service if that names none
+    /// Namespace of the pod, and default namespace of the Service
     #[arg(short, long, default_value = "default")]
     pub namespace: String,
-    /// Kubeconfig of an administrator [default: the files that KUBECONFIG names, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -480,26 +480,26 @@ pub struct UpgradeArgs {
 /// `barque upgrade …`.
 #[derive(Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// Show which machine is next to get this release, and what is in the way; ends with 1 if something is
+    /// Show which machine to upgrade next and what blocks the upgrade; exits with 1 if it is blocked
     Check(AdministratorOptions),
-    /// Begin what this release adds, once every master runs it; there is no way back to an older one after that
+    /// Enable this release's new features once all masters run it; downgrading is not possible afterwards
     Finish(AdministratorOptions),
 }
 
 /// `barque kubeconfig`.
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
-    /// Data folder of a master on this machine
+    /// Data directory of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,
-    /// API addresses to put in, separated by commas; the first is the default context
+    /// Comma-separated API addresses; the first becomes the default context
     #[arg(long, value_delimiter = ',', required_unless_present = "update")]
     pub servers: Vec<String>,
-    /// Print nothing, but replace the addresses of masters that have left or moved in this kubeconfig; works on any
-    /// machine, and asks the cluster at the addresses in the file and at --servers
+    /// Update the addresses of removed or moved masters in this kubeconfig instead of printing one; works on any
+    /// machine, using the addresses in the file and in --servers
     #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "name"])]
     pub update: Option<PathBuf>,
-    /// Name of the default context and its cluster, for one beside those of other clusters; the others add a number
+    /// Name of the default context and its cluster; the other contexts get a numeric suffix
     #[arg(long, default_value = "barque")]
     pub name: String,
 }
@@ -507,7 +507,7 @@ pub struct KubeconfigArgs {
 /// `barque version`.
 #[derive(Debug, Args)]
 pub struct VersionArgs {
-    /// Form of output
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
@@ -515,7 +515,7 @@ pub struct VersionArgs {
 /// `barque completion`.
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
-    /// The shell; for bash: source <(barque completion bash)
+    /// Shell to generate completions for; for bash: source <(barque completion bash)
     #[arg(value_enum)]
     pub shell: clap_complete::Shell,
 }
@@ -523,7 +523,7 @@ pub struct CompletionArgs {
 /// `barque man`.
 #[derive(Debug, Args)]
 pub struct ManArgs {
-    /// Folder for the pages of all commands; without it the first page is printed, for: barque man | man -l -
+    /// Directory to write all pages to; without it, the main page is printed: barque man | man -l -
     #[arg(long)]
     pub dir: Option<PathBuf>,
 }

@@ -14,52 +14,52 @@ use crate::cli::RuntimeChoice;
 use crate::logging::LogFile;
 use crate::{Error, first_start};
 
-/// The least `stateMibMax`, in MiB: far more than a cluster needs for itself.
+/// The minimum `stateMibMax`, in MiB: well above the size of an empty cluster.
 const STATE_MIB_MIN: u64 = 16;
 
-/// A master's file. `config/master.yaml` explains every key.
+/// A master's configuration file. `config/master.yaml` is a commented example.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MasterFile {
-    /// Name of the master.
+    /// Name of the master; must be unique in the cluster.
     pub name: String,
-    /// Data folder.
+    /// Data directory.
     pub dir: PathBuf,
-    /// The API port.
+    /// The API endpoint, used by kubectl, agents and gateways.
     pub api: PortFile,
-    /// The port for other masters.
+    /// The peer endpoint, used for Raft traffic between masters.
     pub peers: PortFile,
-    /// Peer addresses at which other masters are looked for that do not answer at those in the log.
+    /// Additional peer addresses to try when other masters are unreachable at their recorded addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_masters: Vec<String>,
-    /// Further names for the API certificate.
+    /// Additional DNS names and IP addresses for the API server's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
-    /// How to join; without it an empty folder founds a new cluster.
+    /// How to join an existing cluster. If unset, a master with an empty data directory creates a new cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinFile>,
-    /// Addresses of the pods of a new cluster; without it those of [`Network::DEFAULT`].
+    /// Pod CIDR of a new cluster; cannot be changed later. Defaults to `10.244.0.0/15`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_range: Option<String>,
-    /// Addresses of the Services of a new cluster; the same.
+    /// Service CIDR of a new cluster; cannot be changed later. Defaults to `10.96.0.0/16`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_range: Option<String>,
-    /// IPv6 addresses of the pods of a cluster that has none yet.
+    /// IPv6 pod CIDR; enables dual-stack and cannot be changed later. Requires `serviceRangeIPv6`.
     #[serde(rename = "podRangeIPv6", default, skip_serializing_if = "Option::is_none")]
     pub pod_range_ipv6: Option<String>,
-    /// IPv6 addresses of its Services; both or neither.
+    /// IPv6 Service CIDR; cannot be changed later. Requires `podRangeIPv6`.
     #[serde(rename = "serviceRangeIPv6", default, skip_serializing_if = "Option::is_none")]
     pub service_range_ipv6: Option<String>,
-    /// Timers.
+    /// Raft timers and other timeouts.
     #[serde(default)]
     pub timers: TimersFile,
-    /// How much the cluster's objects may take together, in MiB; without it [`master::STATE_BYTES_MAX`].
+    /// Limit on the total size of all objects, in MiB. Defaults to 2048.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_mib_max: Option<u64>,
-    /// The audit log; without it [`AuditFile::default`].
+    /// Audit log settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditFile>,
-    /// Backups; without it [`BackupsFile::default`].
+    /// Scheduled backup settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupsFile>,
     /// Log level and format.
@@ -67,26 +67,27 @@ pub struct MasterFile {
     pub log: Option<LogFile>,
 }
 
-/// Backups in a file.
+/// The `backups` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BackupsFile {
-    /// Minutes between two backups of a master; none are made with 0.
+    /// Interval between backups on each master, in minutes; 0 disables scheduled backups.
     pub every_minutes: u32,
-    /// How many of the newest are kept.
+    /// Number of most recent backups to keep.
     pub kept: usize,
-    /// For how many hours one is kept as well. Written only if set: earlier releases do not know this key and the next two.
+    /// Number of hourly backups to keep. Defaults to 24.
+    // This key and the next two are written only if set: older releases reject unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_hourly: Option<usize>,
-    /// The same for days.
+    /// Number of daily backups to keep. Defaults to 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_daily: Option<usize>,
-    /// The same for weeks.
+    /// Number of weekly backups to keep. Defaults to 4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_weekly: Option<usize>,
-    /// Folder that gets a copy of each.
+    /// Directory to which each backup is copied.
     pub copy_to: Option<PathBuf>,
-    /// Program that is run with the path of each.
+    /// Program to run after each backup, with the backup's path as its argument.
     pub hook: Option<PathBuf>,
 }
 
@@ -128,42 +129,42 @@ impl BackupsFile {
     }
 }
 
-/// A port in a file.
+/// The `api` and `peers` sections.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PortFile {
     /// Address to listen on.
     pub listen: SocketAddr,
-    /// `host:port` as others reach it; the listening address where that is not a wildcard.
+    /// `host:port` advertised to others. Defaults to `listen`; required if that is a wildcard address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
 }
 
-/// How to join, in a file.
+/// The `join` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JoinFile {
-    /// API addresses of masters.
+    /// API addresses of the masters.
     pub masters: Vec<String>,
-    /// File that holds the token.
+    /// File that contains the join token.
     pub token_file: PathBuf,
 }
 
-/// Timers in a file; those whose names say so in milliseconds.
+/// The `timers` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TimersFile {
-    /// Heartbeat of the leader to its followers.
+    /// Interval between the leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Shortest silence after which a follower may stand for election.
+    /// Minimum election timeout, in milliseconds.
     pub election_ms_min: u64,
-    /// Longest.
+    /// Maximum election timeout, in milliseconds.
     pub election_ms_max: u64,
-    /// Silence after which a node is NotReady.
+    /// Time without a heartbeat after which a node is marked NotReady, in milliseconds.
     pub node_grace_ms: u64,
-    /// Log entries between two snapshots.
+    /// Number of Raft log entries between snapshots.
     pub snapshot_every: u64,
-    /// How long joining may take at the first start.
+    /// Timeout for joining the cluster at the first start, in milliseconds.
     pub join_ms: u64,
 }
 
@@ -200,19 +201,19 @@ impl Default for TimersFile {
     }
 }
 
-/// The audit log in a file.
+/// The `audit` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AuditFile {
-    /// A file with a Policy of `audit.k8s.io/v1`; the one of `config/audit-policy.yaml` where there is none.
+    /// File with an `audit.k8s.io/v1` Policy. Defaults to the built-in policy, shown in `config/audit-policy.yaml`.
     pub policy_file: Option<PathBuf>,
-    /// Where lines go; `audit.log` in the data folder where there is none.
+    /// Path of the audit log. Defaults to `audit.log` in the data directory.
     pub path: Option<PathBuf>,
-    /// What happens when they cannot be written.
+    /// Behavior when the audit log cannot be written.
     pub mode: AuditMode,
-    /// Size in MiB after which the file is set aside for a new one.
+    /// Size at which the file is rotated, in MiB.
     pub file_mib_max: u64,
-    /// How many of those are kept.
+    /// Number of rotated files to keep.
     pub files_kept: u32,
 }
 
@@ -220,9 +221,9 @@ pub struct AuditFile {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum AuditMode {
-    /// Lines are lost, and counted.
+    /// Audit events are dropped and counted in the metrics.
     BestEffort,
-    /// Writes are refused.
+    /// API writes are rejected.
     Blocking,
 }
 
@@ -232,66 +233,66 @@ impl Default for AuditFile {
     }
 }
 
-/// A node's file. `config/node.yaml` explains every key.
+/// A node's configuration file. `config/node.yaml` is a commented example.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NodeFile {
-    /// Name of the node.
+    /// Name of the node. Defaults to the host name.
     pub name: Option<String>,
-    /// Data folder.
+    /// Data directory.
     pub dir: Option<PathBuf>,
-    /// API addresses of masters.
+    /// API addresses of the masters.
     pub masters: Vec<String>,
-    /// File that holds the join token.
+    /// File that contains the join token.
     pub token_file: Option<PathBuf>,
-    /// Address under which the node is reached.
+    /// Address advertised to masters and other nodes. Defaults to the address of the default route.
     pub address: Option<IpAddr>,
-    /// Address under which the world reaches the node, where it is another one.
+    /// Public address of a node behind NAT; shown in the status of LoadBalancer Services.
     pub external_address: Option<IpAddr>,
-    /// Port of the agent.
+    /// Port on which the agent listens (mutual TLS).
     pub port: Option<u16>,
     /// Address on which host ports are bound.
     pub host_port_address: Option<IpAddr>,
-    /// Address of the local endpoint to the API.
+    /// Listen address of the local API proxy, which forwards connections to a healthy master.
     pub gateway: Option<SocketAddr>,
-    /// What runs containers.
+    /// Container runtime.
     pub runtime: Option<RuntimeChoice>,
-    /// What connects pods.
+    /// Pod network mode.
     pub pod_network: Option<PodNetwork>,
-    /// UDP port for packets of pods between machines; the same on all nodes.
+    /// UDP port for pod traffic between machines (VXLAN); must be the same on all nodes.
     pub vxlan_port: Option<u16>,
-    /// Whether the `externalIPs` of Services lead to them.
+    /// Whether this node routes traffic for the `externalIPs` of Services.
     #[serde(rename = "externalIPs")]
     pub external_ips: bool,
-    /// Folder for local volumes, as on a disk of their own.
+    /// Directory for local persistent volumes, for example on a separate disk. Defaults to a subdirectory of `dir`.
     pub volumes_dir: Option<PathBuf>,
-    /// What local volumes may take in all, as `200Gi`; half of the disk without it.
+    /// Total capacity for local persistent volumes, such as `200Gi`. Defaults to half of the disk.
     pub volumes_size: Option<String>,
-    /// Folder in which storage drivers look for the agent; `/var/lib/kubelet` without it, unless agents share the machine.
+    /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine.
     pub kubelet_dir: Option<PathBuf>,
-    /// How many agents share this machine.
+    /// Number of agents on this machine; each reports its share of the CPU and memory.
     pub share: Option<u32>,
     /// Log level and format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogFile>,
-    /// Labels of the node.
+    /// Labels to set on the Node object.
     pub labels: BTreeMap<String, String>,
-    /// Parameters of the kernel that pods may set beside the safe ones.
+    /// Unsafe sysctls that pods may set, as names or patterns that end in `*`.
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Whether containers that name no seccomp profile get the container engine's; true without it.
+    /// Whether the runtime's default seccomp profile applies to containers that specify none. Defaults to true.
     // Left out of files that `barque up` writes: older releases refuse unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seccomp_default: Option<bool>,
 }
 
-/// What connects the pods of a node.
+/// The pod network mode of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PodNetwork {
-    /// The cluster's network, with Services and names, where the machine allows it.
+    /// The cluster network, with Services and DNS, if the machine supports it.
     #[default]
     Router,
-    /// The container engine's bridge: pods reach pods of their machine.
+    /// The container runtime's bridge: pods can only reach pods on the same machine.
     Bridge,
 }
 
@@ -305,7 +306,7 @@ pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {
     })
 }
 
-/// Writes a file of ours. JSON is YAML, so one reader serves both.
+/// Writes a configuration file as JSON, which the YAML reader accepts.
 pub fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), Error> {
     let text = serde_json::to_vec_pretty(value)
         .map_err(|error| Error::Parse { path: path.to_owned(), reason: error.to_string() })?;
@@ -336,7 +337,7 @@ impl PortFile {
 }
 
 impl AuditFile {
-    /// The log of a master with this data folder.
+    /// The audit options of a master with this data directory.
     fn options(&self, dir: &Path) -> Result<audit::Options, Error> {
         if self.file_mib_max == 0 {
             return Err(Error::Usage("audit.fileMibMax is 0, and no line would fit: set it to at least 1".into()));
@@ -364,8 +365,8 @@ impl AuditFile {
 }
 
 impl MasterFile {
-    /// Refuses a folder of another cluster than the one whose token this master was given. A master that is in already
-    /// needs no token: its file may be gone.
+    /// Rejects a data directory that belongs to a different cluster than the join token. A master that has already
+    /// joined needs no token, so the token file may be missing.
     fn check_cluster(&self, join: &JoinFile) -> Result<(), Error> {
         let Ok(token) = read_token(&join.token_file) else { return Ok(()) };
         let (authority, _) = master::administrator(&self.dir)?;

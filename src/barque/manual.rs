@@ -57,6 +57,6 @@ mod tests {
         wanted.sort();
         assert_eq!(found, wanted);
         let page = std::fs::read_to_string(dir.join("barque-token-create.1")).unwrap();
-        assert!(page.contains("How many machines may join"), "{page}");
+        assert!(page.contains("Number of machines that can join"), "{page}");
     }
 }
