@@ -2,9 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::flags;
 use crate::logging::LogArgs;
 
 /// A highly available container orchestrator with the Kubernetes API.
@@ -41,7 +43,7 @@ pub enum Command {
     Net(NetArgs),
     /// Check and finish a rolling upgrade
     Upgrade(UpgradeArgs),
-    /// Print an administrator's kubeconfig from a master's data directory, or update the master addresses in one
+    /// Print a kubeconfig for a user, renew this machine's own, or update the masters in one
     Kubeconfig(KubeconfigArgs),
     /// Show the release, commit, Kubernetes API version and data format
     Version(VersionArgs),
@@ -343,8 +345,8 @@ pub struct NodeArgs {
 /// `barque gateway`.
 #[derive(Debug, Args)]
 pub struct GatewayArgs {
-    /// Comma-separated API addresses of the masters, in any order
-    #[arg(long, value_delimiter = ',', required = true)]
+    /// Comma-separated API addresses of the masters, in any order [default: the servers in --kubeconfig]
+    #[arg(long, value_delimiter = ',', required_unless_present = "kubeconfig")]
     pub masters: Vec<String>,
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7443")]
@@ -488,18 +490,41 @@ pub enum UpgradeCommand {
 
 /// `barque kubeconfig`.
 #[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("access").args(["role", "revoke"]).requires("user")))]
 pub struct KubeconfigArgs {
+    /// Print a kubeconfig for this user, and replace the role that this command gave the user before
+    #[arg(long, value_name = "NAME", value_parser = flags::user_name, requires = "access", conflicts_with = "dir")]
+    pub user: Option<String>,
+    /// Role of the user: view, edit, admin, cluster-admin or any other ClusterRole
+    #[arg(long)]
+    pub role: Option<String>,
+    /// Limit the role to these namespaces, separated by commas [default: the whole cluster]
+    #[arg(short, long, value_delimiter = ',', requires = "user", conflicts_with = "revoke")]
+    pub namespace: Vec<String>,
+    /// Lifetime of the user's certificate, from 10m to 365d [default: 30d]
+    #[arg(long, value_name = "DURATION", value_parser = flags::certificate_life, requires = "user", conflicts_with = "revoke")]
+    pub expires: Option<Duration>,
+    /// Remove the role that this command gave the user
+    #[arg(long)]
+    pub revoke: bool,
+    /// Kubeconfig of an administrator, for --user [default: as for `barque token create`]
+    #[arg(long, requires = "user")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Write or renew this machine's own kubeconfig, in /etc/barque/kubeconfig and ~/.kube/config
+    #[arg(long, exclusive = true)]
+    pub install: bool,
+    /// API addresses to write, separated by commas; the first is the default context. Without --user, print an
+    /// administrator's kubeconfig, signed with the keys in --dir
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["update", "user", "install"])]
+    pub servers: Vec<String>,
     /// Data directory of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,
-    /// Comma-separated API addresses; the first becomes the default context
-    #[arg(long, value_delimiter = ',', required_unless_present = "update")]
-    pub servers: Vec<String>,
-    /// Update the addresses of removed or moved masters in this kubeconfig instead of printing one; works on any
-    /// machine, using the addresses in the file and in --servers
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "name"])]
+    /// Replace the addresses of masters that have left or moved in this kubeconfig; asks the cluster at the addresses in
+    /// the file and at --servers
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "name", "user"])]
     pub update: Option<PathBuf>,
-    /// Name of the default context and its cluster; the other contexts get a numeric suffix
+    /// Name of the default context and its cluster; the other contexts add a number
     #[arg(long, default_value = "barque")]
     pub name: String,
 }
@@ -549,6 +574,10 @@ mod tests {
             "barque status --check=critical",
             "barque gateway --masters https://a:1,https://b:2",
             "barque kubeconfig --update config",
+            "barque kubeconfig --install",
+            "barque kubeconfig --user alice --role view --namespace a,b --expires 12h",
+            "barque kubeconfig --user alice --revoke",
+            "barque gateway --kubeconfig f",
             "barque master --config f",
             "barque master --config f --log-level debug --log-format json",
             "barque master remove m2",
@@ -589,6 +618,10 @@ mod tests {
             "barque token create --role king",
             "barque token create --role node --uses 0",
             "barque net why web-1",
+            "barque kubeconfig --user alice",
+            "barque kubeconfig --user alice --role view --revoke",
+            "barque kubeconfig --servers a:1 --role view",
+            "barque kubeconfig --servers a:1 --expires 1h",
         ] {
             let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
             assert_eq!(error.exit_code(), 2, "{line}");

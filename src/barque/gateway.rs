@@ -20,9 +20,24 @@ const KUBECONFIG_INTERVAL: Duration = Duration::from_secs(5);
 /// Serves until a signal comes.
 pub async fn run(args: GatewayArgs) -> Result<(), Error> {
     logging::init(&args.log, None)?;
-    let endpoints =
-        Endpoints::in_order(args.masters.iter().map(|text| text.parse()).collect::<Result<Vec<_>, client::Error>>()?)?;
     let kubeconfig = args.kubeconfig.as_deref().map(Kubeconfig::load).transpose()?;
+    let masters = match &kubeconfig {
+        // The kubeconfig may name this gateway, which must not forward to itself.
+        Some(file) if args.masters.is_empty() => {
+            let is_own = |address: &client::Address| {
+                address.port() == args.listen.port()
+                    && (address.authority() == args.listen.to_string()
+                        || ["localhost", "127.0.0.1", "::1"].contains(&address.host()))
+            };
+            file.endpoints()?.addresses().into_iter().filter(|address| !is_own(address)).collect()
+        }
+        _ => args.masters.iter().map(|text| text.parse()).collect::<Result<Vec<_>, client::Error>>()?,
+    };
+    if masters.is_empty() {
+        return Err(Error::Usage("the kubeconfig names only this gateway: name the masters with --masters".into()));
+    }
+    let names: Vec<String> = masters.iter().map(client::Address::authority).collect();
+    let endpoints = Endpoints::in_order(masters)?;
     let trust = kubeconfig.as_ref().map(|file| ReloadableTrust::new(&file.trust)).transpose()?;
     let own = kubeconfig.as_ref().and_then(|file| file.credential.clone()).map(ReloadableCert::new).transpose()?;
     let probing = match &trust {
@@ -47,7 +62,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
         address: args.listen,
         source,
     })?;
-    info!(listen = %args.listen, masters = ?args.masters, "gateway is listening");
+    info!(listen = %args.listen, masters = ?names, "gateway is listening");
     let shutdown = base::Shutdown::new();
     let mut signals = base::shutdown::signals()?;
     let saving = gateway_epoch::keep(args.kubeconfig.clone(), options.epoch.clone(), options.epoch.get());

@@ -10,9 +10,9 @@ use client::{Client, Kubeconfig};
 use identity::{Authority, CaBundle, Credential, ReloadableCert, tls};
 use serde_json::Value;
 
-use crate::Error;
 use crate::cli::KubeconfigArgs;
 use crate::layout::remove_if_present;
+use crate::{Error, machine};
 
 /// The default path of an administrator's kubeconfig: in the folder that `barque up` makes.
 const DEFAULT: &str = ".barque/kubeconfig";
@@ -100,8 +100,8 @@ fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(
     Ok(())
 }
 
-/// Where to look for an administrator's kubeconfig: where the flag says, else in all files that the variable
-/// `KUBECONFIG` names, else in the folder of `barque up`, else where kubectl has its own.
+/// Where to look for an administrator's kubeconfig: the flag, else all files that `KUBECONFIG` names, else the directory of
+/// `barque up`, else the member's own file and that of kubectl.
 pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
     places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), &defaults())
 }
@@ -109,18 +109,27 @@ pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
 /// As [`places`], for a command that cannot be undone: it does not choose between two clusters.
 pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
     let named = places_of(flag.clone(), std::env::var_os("KUBECONFIG").as_deref(), &[]);
-    match defaults() {
-        [local, home] if named.is_empty() && local.exists() && home.exists() => Err(Error::Usage(format!(
-            "there are {} and {}: say with --kubeconfig which cluster is meant",
-            local.display(),
-            home.display()
-        ))),
+    let found: Vec<PathBuf> = defaults().into_iter().filter(|path| path.exists()).collect();
+    let trust = |path: &Path| Kubeconfig::load(path).ok().map(|file| file.trust);
+    match found.as_slice() {
+        [first, second, ..] if named.is_empty() && (first == Path::new(DEFAULT) || trust(first) != trust(second)) => {
+            Err(Error::Usage(format!(
+                "there are {} and {}: say with --kubeconfig which cluster is meant",
+                first.display(),
+                second.display()
+            )))
+        }
         _ => Ok(places(flag)),
     }
 }
 
-fn defaults() -> [PathBuf; 2] {
-    [DEFAULT.into(), std::env::home_dir().map(|home| home.join(OF_KUBECTL)).unwrap_or_default()]
+fn defaults() -> Vec<PathBuf> {
+    let mut paths = vec![DEFAULT.into(), std::env::home_dir().map(|home| home.join(OF_KUBECTL)).unwrap_or_default()];
+    // Only root can read it. Without a master it has the node's few permissions, and kubectl's file may have more.
+    if std::fs::File::open(machine::KUBECONFIG).is_ok() {
+        paths.insert(if Path::new(machine::MASTER_CONFIG).exists() { 1 } else { 2 }, machine::KUBECONFIG.into());
+    }
+    paths
 }
 
 /// The first of `defaults` that is there counts if nothing is named.
@@ -153,8 +162,8 @@ pub fn check_dates(file: &Kubeconfig, places: &[PathBuf]) -> Result<(), Error> {
             "correct the clock; if it is right, print a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`"
         }
         _ => {
-            "`barque kubeconfig --servers HOST:PORT` on a master prints a new one, and `barque up` writes that of a \
-             local cluster"
+            "`barque kubeconfig --servers HOST:PORT` on a master prints a new one, `barque kubeconfig --install` renews \
+             a member's own, and `barque up` writes that of a local cluster"
         }
     };
     Err(Error::Dates { kubeconfig: places.join(", "), reason, remedy })

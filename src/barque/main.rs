@@ -6,12 +6,18 @@ mod config;
 mod down;
 mod error;
 mod first_start;
+mod flags;
 mod gateway;
 mod gateway_epoch;
 mod key_replacement;
 mod keys;
 mod kubeconfig;
+mod kubeconfig_home;
+mod kubeconfig_member;
+mod kubeconfig_merge;
+mod kubeconfig_roles;
 mod kubeconfig_update;
+mod kubeconfig_user;
 mod layout;
 mod leader;
 mod location;
@@ -19,6 +25,7 @@ mod logging;
 mod machine;
 mod manual;
 mod master;
+mod member;
 mod net;
 mod node;
 mod node_join;
@@ -103,9 +110,11 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Backup(args) => backup::run(args).await,
         Command::Net(args) => net::run(args).await,
         Command::Upgrade(args) => upgrade::run(args).await,
-        Command::Kubeconfig(args) => match &args.update {
-            Some(path) => kubeconfig_update::run(path, &args.servers).await,
-            None => kubeconfig::run(args),
+        Command::Kubeconfig(args) => match (&args.update, &args.user) {
+            (Some(path), _) => kubeconfig_update::run(path, &args.servers).await,
+            (None, Some(user)) => Box::pin(kubeconfig_user::run(user, &args)).await,
+            (None, None) if args.install => kubeconfig_member::run(),
+            (None, None) => kubeconfig::run(args),
         },
         Command::Version(args) => version::run(&args),
         Command::Completion(args) => manual::completion(&args),

@@ -1,0 +1,68 @@
+//! Parsers of the values of flags.
+
+use std::time::Duration;
+
+/// The cluster's signer issues certificates for ten minutes to a year.
+const LIFE_MIN: Duration = Duration::from_mins(10);
+const LIFE_MAX: Duration = Duration::from_hours(365 * 24);
+/// The longest common name of a certificate.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Parses a number and a unit, as in `90s` or `30d`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let seconds = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)].into_iter().find_map(|(unit, seconds)| {
+        let number: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(u64::from(number) * seconds)
+    });
+    seconds.map(Duration::from_secs).ok_or_else(|| "write a whole number and a unit, as in 90s, 10m, 12h or 30d".into())
+}
+
+/// Parses `--user`.
+pub fn user_name(name: &str) -> Result<String, String> {
+    if name.starts_with("system:") {
+        return Err("names that begin with `system:` are reserved for the cluster's components".into());
+    }
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@+".contains(&byte));
+    let rule = "use at most 64 letters, digits and the characters -_.@+, beginning with a letter or digit";
+    if is_valid { Ok(name.to_owned()) } else { Err(rule.into()) }
+}
+
+/// Parses `--expires`.
+pub fn certificate_life(text: &str) -> Result<Duration, String> {
+    let life = duration(text)?;
+    if (LIFE_MIN..=LIFE_MAX).contains(&life) { Ok(life) } else { Err("choose between 10m and 365d".into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_needs_a_unit() {
+        assert_eq!(["0s", "2m", "1h", "30d"].map(|text| duration(text).unwrap().as_secs()), [0, 120, 3_600, 2_592_000]);
+        for text in ["", "30", "d", "-1d", "1.5h", "1y", "99999999999999999999d"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn reserved_and_malformed_names_are_refused() {
+        for name in ["alice", "Bob.Smith+ci@example.com", "7"] {
+            assert_eq!(user_name(name).unwrap(), name);
+        }
+        assert!(user_name("system:node:n1").unwrap_err().contains("reserved"));
+        for name in ["", "a b", "a/b", "..", "-a", "barque:master:1", "a\n", &"a".repeat(65)] {
+            assert!(user_name(name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn an_expiry_that_the_signer_would_change_is_refused() {
+        assert_eq!(
+            ["9m", "10m", "365d", "366d"].map(|text| certificate_life(text).is_ok()),
+            [false, true, true, false]
+        );
+    }
+}

@@ -1,0 +1,267 @@
+//! Adds a member's entries to a kubeconfig that may hold other clusters, and removes them again. Pure.
+//!
+//! The document is kept as a JSON value, so that fields which Barque does not know survive. Comments do not, as with
+//! `kubectl config`.
+
+use serde_json::{Value, json};
+
+const SECTIONS: [&str; 3] = ["clusters", "contexts", "users"];
+/// Prefix of the names of a member's user and cluster entries. The cluster's id follows.
+const PREFIX: &str = "barque-member-";
+
+/// The entries of a member.
+#[derive(Debug, Clone)]
+pub struct Entries {
+    /// The short id of the cluster.
+    pub id: String,
+    /// URLs of the API. The first is that of the default context.
+    pub servers: Vec<String>,
+    /// The serving CA, in base64.
+    pub authority: String,
+    /// The `user` of the user entry.
+    pub user: Value,
+}
+
+/// What [`Document::add`] did.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Added {
+    /// The name of the member's default context.
+    pub context: String,
+    /// The context of another cluster that was the current one.
+    pub replaced_current: Option<String>,
+}
+
+/// A kubeconfig.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Document(Value);
+
+impl Default for Document {
+    fn default() -> Self {
+        Self(json!({"apiVersion": "v1", "kind": "Config"}))
+    }
+}
+
+impl Document {
+    /// Parses a kubeconfig. The error does not quote the text, which holds keys.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let parsed: Option<Value> = serde_saphyr::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| error.without_snippet().to_string().lines().collect::<Vec<_>>().join(" "))?;
+        let Some(value) = parsed.filter(|value| !value.is_null()) else { return Ok(Self::default()) };
+        let has_lists = SECTIONS.iter().all(|section| value[section].is_array() || value[section].is_null());
+        let is_config = value["kind"] == "Config" || SECTIONS.iter().any(|section| value[section].is_array());
+        if has_lists && is_config { Ok(Self(value)) } else { Err("it is not a kubeconfig".to_owned()) }
+    }
+
+    /// Whether it has no entries.
+    pub fn is_empty(&self) -> bool {
+        SECTIONS.iter().all(|section| self.entries(section).is_empty())
+    }
+
+    /// Whether it has the entries of a member of this cluster.
+    pub fn has(&self, id: &str) -> bool {
+        self.entries("users").iter().any(|entry| entry["name"] == format!("{PREFIX}{id}"))
+    }
+
+    /// Adds or renews the entries. The first time, their context becomes the current one. Contexts that the user has made
+    /// for them, and namespaces that the user has chosen, stay.
+    pub fn add(&mut self, entries: &Entries) -> Added {
+        let (is_renewal, user) = (self.has(&entries.id), format!("{PREFIX}{}", entries.id));
+        let numbered = |stem: &str, index: usize| match index {
+            0 => stem.to_owned(),
+            _ => format!("{stem}-{}", index + 1),
+        };
+        let clusters: Vec<String> = (0..entries.servers.len()).map(|index| numbered(&user, index)).collect();
+        let is_surplus = |name: &Value| is_own(name, &entries.id) && clusters.iter().all(|cluster| name != cluster);
+        self.section("clusters").retain(|entry| !is_own(&entry["name"], &entries.id));
+        self.section("contexts").retain(|entry| !is_surplus(&entry["context"]["cluster"]));
+        self.section("users").retain(|entry| entry["name"] != user);
+        self.section("users").push(json!({"name": user, "user": entries.user}));
+        let stem = if self.has_context("barque") && self.context_of(&user, &user).as_deref() != Some("barque") {
+            format!("barque-{}", entries.id)
+        } else {
+            "barque".to_owned()
+        };
+        for (index, (cluster, server)) in clusters.iter().zip(&entries.servers).enumerate() {
+            let entry = json!({"server": server, "certificate-authority-data": entries.authority});
+            self.section("clusters").push(json!({"name": cluster, "cluster": entry}));
+            if self.context_of(cluster, &user).is_none() {
+                let wanted = numbered(&stem, index);
+                let name = if self.has_context(&wanted) { cluster } else { &wanted };
+                self.section("contexts").push(json!({"name": name, "context": {"cluster": cluster, "user": user}}));
+            }
+        }
+        let context = self.context_of(&user, &user).unwrap_or_default();
+        let current = self.current().filter(|current| self.has_context(current));
+        if is_renewal && current.is_some() {
+            return Added { context, replaced_current: None };
+        }
+        self.0["current-context"] = json!(context);
+        Added { replaced_current: current.filter(|current| *current != context), context }
+    }
+
+    /// Removes the entries of a member of this cluster, and the contexts that refer to them.
+    pub fn remove(&mut self, id: &str) {
+        for section in ["clusters", "users"] {
+            self.section(section).retain(|entry| !is_own(&entry["name"], id));
+        }
+        let refers = |entry: &Value| ["cluster", "user"].iter().any(|field| is_own(&entry["context"][field], id));
+        let current = self.current().unwrap_or_default();
+        if self.entries("contexts").iter().any(|entry| refers(entry) && entry["name"] == current) {
+            self.0["current-context"] = json!("");
+        }
+        self.section("contexts").retain(|entry| !refers(entry));
+    }
+
+    /// The document as YAML. Secret.
+    pub fn to_yaml(&self) -> String {
+        yaml_lines(&self.0).join("\n") + "\n"
+    }
+
+    fn current(&self) -> Option<String> {
+        self.0["current-context"].as_str().map(str::to_owned)
+    }
+
+    fn has_context(&self, name: &str) -> bool {
+        self.entries("contexts").iter().any(|entry| entry["name"] == name)
+    }
+
+    fn context_of(&self, cluster: &str, user: &str) -> Option<String> {
+        let matches = |entry: &&Value| entry["context"]["cluster"] == cluster && entry["context"]["user"] == user;
+        self.entries("contexts").iter().find(matches)?["name"].as_str().map(str::to_owned)
+    }
+
+    fn entries(&self, section: &str) -> &[Value] {
+        self.0[section].as_array().map_or(&[], Vec::as_slice)
+    }
+
+    fn section(&mut self, section: &str) -> &mut Vec<Value> {
+        let value = &mut self.0[section];
+        if !value.is_array() {
+            *value = json!([]);
+        }
+        match value {
+            Value::Array(entries) => entries,
+            _ => unreachable!("it was just made a list"),
+        }
+    }
+}
+
+fn is_own(name: &Value, id: &str) -> bool {
+    let rest = name.as_str().and_then(|name| name.strip_prefix(PREFIX)?.strip_prefix(id));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+}
+
+/// A value in YAML's block style, as kubectl writes it.
+fn yaml_lines(value: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    match value {
+        Value::Object(fields) if !fields.is_empty() => {
+            for (key, value) in fields {
+                let (key, nested) = (scalar(key), yaml_lines(value));
+                let indent = match value {
+                    Value::Object(fields) if !fields.is_empty() => "  ",
+                    Value::Array(items) if !items.is_empty() => "",
+                    _ => {
+                        lines.push(format!("{key}: {}", nested.concat()));
+                        continue;
+                    }
+                };
+                lines.push(format!("{key}:"));
+                lines.extend(nested.iter().map(|line| format!("{indent}{line}")));
+            }
+        }
+        Value::Array(items) if !items.is_empty() => {
+            for (index, line) in items.iter().flat_map(|item| yaml_lines(item).into_iter().enumerate()) {
+                lines.push(format!("{} {line}", if index == 0 { '-' } else { ' ' }));
+            }
+        }
+        Value::String(text) => lines.push(scalar(text)),
+        other => lines.push(other.to_string()),
+    }
+    lines
+}
+
+/// A string, in quotes unless every YAML parser reads it as that string.
+fn scalar(text: &str) -> String {
+    const KEYWORDS: [&str; 12] =
+        ["true", "false", "null", "yes", "no", "on", "off", "y", "n", "nan", "inf", "infinity"];
+    let is_plain = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
+        && !text.ends_with(':')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/@:+=".contains(&byte))
+        && !KEYWORDS.contains(&text.to_ascii_lowercase().as_str());
+    if is_plain { text.to_owned() } else { Value::from(text).to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FOREIGN: &str = r#"
+apiVersion: v1
+kind: Config
+current-context: barque
+preferences: {}
+clusters:
+- {name: barque, cluster: {server: "https://[::1]:1", insecure-skip-tls-verify: true}}
+contexts:
+- {name: barque, context: {cluster: barque, user: "a: b"}}
+users:
+- name: "a: b"
+  user:
+    exec:
+      args: [--port, "443", "no", "", "two\nlines", "x #y", "z:", [1, {}]]
+      env: null
+"#;
+
+    fn entries(servers: usize) -> Entries {
+        let servers = (1..=servers).map(|port| format!("https://127.0.0.1:{port}")).collect();
+        Entries { id: "0123".into(), servers, authority: "LS0t".into(), user: json!({"client-key": "/k"}) }
+    }
+
+    fn contexts(document: &Document) -> Vec<&str> {
+        document.entries("contexts").iter().map(|entry| entry["name"].as_str().unwrap()).collect()
+    }
+
+    #[test]
+    fn other_clusters_survive_adding_and_removing() {
+        let original = Document::parse(FOREIGN).unwrap();
+        let mut document = original.clone();
+        let added = document.add(&entries(2));
+        assert_eq!(added, Added { context: "barque-0123".into(), replaced_current: Some("barque".into()) });
+        let mut document = Document::parse(&document.to_yaml()).unwrap();
+        assert_eq!(contexts(&document), ["barque", "barque-0123", "barque-0123-2"]);
+        document.remove("012");
+        assert!(document.has("0123"), "another cluster's id");
+        document.remove("0123");
+        assert_eq!(document.current().unwrap(), "");
+        document.0["current-context"] = json!("barque");
+        assert_eq!(document, original);
+    }
+
+    #[test]
+    fn renewal_keeps_the_users_choices() {
+        let mut document = Document::default();
+        assert_eq!(document.add(&entries(3)), Added { context: "barque".into(), replaced_current: None });
+        let first = document.clone();
+        document.add(&entries(3));
+        assert_eq!(document, first);
+        document.0["contexts"][0]["context"]["namespace"] = json!("shop");
+        document.section("contexts").push(json!({"name": "cloud", "context": {}}));
+        document.0["current-context"] = json!("cloud");
+        document.add(&Entries { user: json!({"client-key": "/new"}), ..entries(2) });
+        assert_eq!(contexts(&document), ["barque", "barque-2", "cloud"]);
+        assert_eq!(document.0["contexts"][0]["context"]["namespace"], "shop");
+        assert_eq!(document.0["users"], json!([{"name": "barque-member-0123", "user": {"client-key": "/new"}}]));
+        assert_eq!(document.current().unwrap(), "cloud");
+    }
+
+    #[test]
+    fn empty_files_are_kubeconfigs_and_other_files_are_not() {
+        for text in ["", "# nothing\n", "\u{feff}kind: Config\r\nclusters: null\r\n"] {
+            assert!(Document::parse(text).unwrap().is_empty(), "{text:?}");
+        }
+        for text in ["root:x:0:0", "a: [", "name: master-1", "kind: Config\nusers: 3"] {
+            assert!(Document::parse(text).is_err(), "{text:?}");
+        }
+    }
+}
