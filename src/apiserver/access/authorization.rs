@@ -158,6 +158,8 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         // Admission checks which Node or Lease is created: the name is in the body.
         ("", "nodes", "", "create") => NodeDecision::Allow,
         ("", "nodes", "", "update" | "patch") if own => NodeDecision::Allow,
+        // For `barque leave`. Upstream does not allow it; admission checks that the node gains nothing by it.
+        ("", "nodes", "", "delete") if own => NodeDecision::Allow,
         ("", "nodes", "status", "get" | "update" | "patch") if own => NodeDecision::Allow,
         ("", "nodes", ..) => none("can only change its own Node"),
         ("coordination.k8s.io", "leases", "", verb) if namespace == "kube-node-lease" => match verb {
@@ -175,6 +177,7 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         ("", "pods", "", "get" | "delete") | ("", "pods", "status", "get" | "update" | "patch") => {
             NodeDecision::IfRelated
         }
+        ("", "pods", "eviction", "create") => NodeDecision::IfRelated,
         ("", "secrets" | "configmaps" | "serviceaccounts" | "persistentvolumeclaims", "", "get") => {
             NodeDecision::IfRelated
         }
@@ -255,7 +258,10 @@ mod tests {
             ("get", "nodes/status", "", "n2", "none"),
             ("patch", "nodes", "", "n2", "none"),
             ("patch", "nodes/status", "", "n2", "none"),
-            ("delete", "nodes", "", "n1", "none"),
+            ("delete", "nodes", "", "n1", "allow"),
+            ("delete", "nodes", "", "n2", "none"),
+            ("deletecollection", "nodes", "", "", "none"),
+            ("create", "pods/eviction", "d", "p", "related"),
             ("list", "nodes", "", "", "allow"),
             ("watch", "nodes", "", "", "allow"),
             ("get", "nodes/proxy", "", "n1", "none"),

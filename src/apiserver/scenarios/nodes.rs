@@ -211,3 +211,29 @@ async fn an_account_may_say_which_secrets_its_pods_name() {
     }
     world.patch(&door, "strategic-merge-patch", &debug("env", single("own"))).await.expect(200);
 }
+
+#[tokio::test]
+async fn a_node_evicts_only_its_pods_and_deletes_its_node_only_without_gain() {
+    let world = World::new().await;
+    for (name, node, code) in [("own", "n1", 201), ("other", "n2", 403)] {
+        world.post(NODES, &json!({"metadata": {"name": node}})).await.expect(201);
+        let mut bound = pod(name);
+        bound["spec"]["nodeName"] = json!(node);
+        world.post(PODS, &bound).await.expect(201);
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
+        world.agent("POST", &format!("{PODS}/{name}/eviction"), &eviction).await.expect(code);
+    }
+    world.agent("DELETE", &format!("{NODES}/n2"), &json!({})).await.expect(403);
+    for (taint, role, code) in [
+        ("fenced", Value::Null, 403),
+        ("node.kubernetes.io/out-of-service", Value::Null, 403),
+        ("node.kubernetes.io/unschedulable", json!(""), 403),
+        ("node.kubernetes.io/unschedulable", Value::Null, 200),
+    ] {
+        let patch = json!({"metadata": {"labels": {"node-role.kubernetes.io/spare": role}},
+            "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]}});
+        world.patch(OWN, "merge-patch", &patch).await.expect(200);
+        world.agent("DELETE", OWN, &json!({})).await.expect(code);
+    }
+    world.get(OWN).await.expect(404);
+}

@@ -15,6 +15,17 @@ const ROOM_GRANTED: &str = "/metadata/annotations/volumes.barque~1room-granted";
 /// The namespace of node leases.
 const LEASES: &str = "kube-node-lease";
 
+/// The taints that follow from a Node's conditions and its cordon, below `node.kubernetes.io/`.
+const DERIVED_TAINTS: [&str; 7] = [
+    "unschedulable",
+    "not-ready",
+    "unreachable",
+    "memory-pressure",
+    "disk-pressure",
+    "pid-pressure",
+    "network-unavailable",
+];
+
 /// Checks a creation.
 ///
 /// # Errors
@@ -61,6 +72,42 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
         _ => None,
     };
     let name = target.name.as_deref().unwrap_or("");
+    why.map_or(Ok(()), |why| Err(Status::forbidden(&kind.group, &kind.plural, name, why)))
+}
+
+/// Checks a deletion. Upstream lets no node delete its Node, because it could register again without the taints and labels
+/// of administrators. Here it may, to leave the cluster, as long as the Node has none.
+///
+/// # Errors
+/// 403 when an agent deletes a Node with anything that it could not remove by an update, or a pod of another node.
+pub fn delete(caller: &Caller, target: &Target, old: &Value) -> Result<(), Status> {
+    let (kind, Some(node)) = (&target.kind, caller.node()) else { return Ok(()) };
+    let name = target.name.as_deref().unwrap_or("");
+    let why = match kind.kind.as_str() {
+        _ if !kind.group.is_empty() => None,
+        "Node" if name != node => Some(format!("node {node:?} is not allowed to modify node {name:?}")),
+        "Node" => {
+            let is_derived =
+                |key: &str| key.strip_prefix("node.kubernetes.io/").is_some_and(|rest| DERIVED_TAINTS.contains(&rest));
+            let taints = old["spec"]["taints"].as_array().into_iter().flatten().filter_map(|it| it["key"].as_str());
+            let labels = old["metadata"]["labels"].as_object().into_iter().flatten().map(|(key, _)| key.as_str());
+            let protected: Vec<&str> = taints
+                .filter(|key| !is_derived(key))
+                .chain(labels.filter(|key| !node_labels::agent_may_set(key)))
+                .collect();
+            (!protected.is_empty()).then(|| {
+                format!(
+                    "node {node:?} cannot delete its Node, which has taints or labels of an administrator: {}",
+                    protected.join(", ")
+                )
+            })
+        }
+        // The authorizer has seen an earlier state, in which the pod may not have existed.
+        "Pod" if old["spec"]["nodeName"] != node => {
+            Some(format!("node {node:?} can only delete or evict pods with spec.nodeName set to itself"))
+        }
+        _ => None,
+    };
     why.map_or(Ok(()), |why| Err(Status::forbidden(&kind.group, &kind.plural, name, why)))
 }
 
