@@ -19,6 +19,7 @@ use super::{files, maker};
 const PART: &str = ".part";
 /// How long one copy may take: a network's folder can be slow, or hang.
 const DEADLINE: Duration = Duration::from_secs(600);
+const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
 /// Where copies go.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,8 +70,18 @@ async fn copy_on_thread(backup: &Path, folder: &Path, kept: Retention, turn: &Ar
     }
 }
 
+/// A hook must not inherit the master's protection from the OOM killer: it could then take all memory.
+fn hook_command(hook: &Path, is_protected: bool) -> Command {
+    if !is_protected {
+        return Command::new(hook);
+    }
+    let mut command = Command::new("/bin/sh");
+    command.arg("-c").arg(format!(r#"echo 0 >{OOM_SCORE}; exec "$0" "$@""#)).arg(hook);
+    command
+}
+
 async fn run_hook(hook: &Path, backup: &Path) -> Result<(), String> {
-    let mut command = Command::new(hook);
+    let mut command = hook_command(hook, fs::read_to_string(OOM_SCORE).is_ok_and(|score| score.starts_with('-')));
     command.arg(backup).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
     let failed = |reason: String| format!("{} {}: {reason}", hook.display(), backup.display());
     let ended = timeout(DEADLINE, command.output()).await;
