@@ -279,3 +279,55 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
     assert!(node.running.ended().is_none(), "{}", node.running.log());
     assert!(site.ok("get node node-1").contains(" Ready"));
 }
+
+#[test]
+fn a_named_user_has_only_the_last_role_and_outlives_a_master() {
+    let site = Site::start();
+    let issue = |flags: &str| {
+        let mut command = Command::new(BARQUE);
+        command.args(["kubeconfig", "--kubeconfig", text(&site.kubeconfig), "--user"]).args(flags.split(' '));
+        let output = command.output().expect("barque starts");
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
+        (output.status.success().then_some(stdout), stderr)
+    };
+    for (flags, reason) in [
+        ("system:node:n1 --role view", "reserved"),
+        ("alice --role viewer", "no ClusterRole"),
+        ("alice --role view --namespace shop", "no namespace"),
+        ("alice --role view --expires 2000d", "365d"),
+    ] {
+        let (file, said) = issue(flags);
+        assert!(file.is_none() && said.contains(reason), "{flags}: {said}");
+    }
+    assert!(!site.ok("get clusterrolebindings").contains("alice"));
+
+    let alice = site.folder.path().join("alice");
+    let (file, said) = issue("alice --role cluster-admin --expires 1h");
+    std::fs::write(&alice, file.expect(&said)).unwrap();
+    let expires = client::Kubeconfig::load(&alice).unwrap().credential.unwrap().not_after();
+    assert!((3_000..=3_600).contains(&(expires.as_second() - base::clock::now().as_second())), "{expires}");
+    assert!(!kubectl(&alice, "auth whoami").unwrap().contains("system:masters"));
+    until("alice is an administrator", || kubectl(&alice, "create namespace shop").ok());
+
+    site.ok("create rolebinding extra --clusterrole=edit --user=alice");
+    let (file, said) = issue("alice --role view --namespace shop");
+    assert!(said.contains("Removed the role cluster-admin") && said.contains("RoleBinding extra also gives"), "{said}");
+    let is_forbidden = |line: &str| kubectl(&alice, line).is_err_and(|error| error.contains("Forbidden"));
+    until("the first kubeconfig has lost its role", || is_forbidden("get nodes"));
+    std::fs::write(&alice, file.expect(&said)).unwrap();
+    until("alice can read her namespace", || kubectl(&alice, "get pods").ok());
+    assert!(is_forbidden("get secrets") && is_forbidden("get pods -n kube-system"));
+
+    let [port] = free_ports();
+    let listen = format!("127.0.0.1:{port}");
+    let arguments = ["gateway", "--listen", &listen, "--kubeconfig", text(&alice)];
+    let _gateway = Running::barque(&arguments, &site.folder.path().join("gateway.log"));
+    let default = client::Kubeconfig::load(&alice).unwrap().servers[0].address.authority();
+    site.masters.iter().find(|(place, _)| place.api == default).expect("a master").1.signal(Signal::SIGKILL);
+    let through = |line: &str| kubectl(&alice, &format!("--server https://{listen} {line}"));
+    until("the gateway serves alice", || through("get pods").ok());
+    until("it can read the list of masters", || through("get --raw /barque/v1/status").ok());
+
+    assert!(issue("alice --revoke").0.is_some());
+    until("the role is revoked", || through("get pods").is_err_and(|error| error.contains("Forbidden")));
+}

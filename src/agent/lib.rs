@@ -40,8 +40,8 @@ mod volumes;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust};
 pub use data_folder::{
-    MemoryFolders, delete_memory_volumes, forget_authorities, read_authorities, read_epoch, read_masters,
-    unmount_subpaths, unmount_volumes,
+    MemoryFolders, delete_memory_volumes, forget_authorities, mount_points, read_authorities, read_epoch, read_masters,
+    unmount_local_volumes, unmount_subpaths, unmount_volumes,
 };
 pub use decoders::Decoders;
 pub use error::Error;

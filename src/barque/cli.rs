@@ -25,6 +25,8 @@ pub enum Command {
     Up(UpArgs),
     /// Stop a local cluster and remove its containers
     Down(DownArgs),
+    /// Drain this machine, remove it from its cluster and clean it; its data are kept
+    Leave(LeaveArgs),
     /// Show the leader, masters, nodes and current problems; works without a quorum
     Status(StatusArgs),
     /// Run, remove, rebuild or restore a master
@@ -145,6 +147,29 @@ pub enum Output {
     Text,
     /// JSON with stable keys
     Json,
+}
+
+/// `barque leave`.
+#[derive(Debug, Args)]
+pub struct LeaveArgs {
+    /// Run the checks and list the steps, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Leave even though pods without a controller, or local volumes, are lost to the cluster
+    #[arg(long)]
+    pub accept_loss: bool,
+    /// Leave even if the cluster is unreachable, this is its last master, or the drain times out; implies --accept-loss
+    #[arg(long)]
+    pub force: bool,
+    /// Delete volumes, keys, backups and configuration instead of archiving them; after leaving, delete the archives
+    #[arg(long)]
+    pub delete_data: bool,
+    /// How long to wait for the pods to be evicted
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = flags::duration)]
+    pub timeout: Duration,
+    /// Only stop the services and remove containers, router, rules and mounts; for the package's removal
+    #[arg(long, hide = true, exclusive = true)]
+    pub stop_only: bool,
 }
 
 /// `barque status`.
@@ -387,7 +412,7 @@ pub struct TokenCreateArgs {
     /// Number of machines that can join with the token; retries by the same machine count once
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub uses: u32,
-    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
 }
@@ -427,7 +452,7 @@ pub struct KeysReplaceArgs {
 /// Flags shared by administrative commands.
 #[derive(Debug, Args)]
 pub struct AdministratorOptions {
-    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// Output format
@@ -463,7 +488,7 @@ pub struct NetWhyArgs {
     /// Namespace of the pod, and default namespace of the Service
     #[arg(short, long, default_value = "default")]
     pub namespace: String,
-    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else ~/.kube/config]
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// Output format
@@ -575,6 +600,8 @@ mod tests {
             "barque gateway --masters https://a:1,https://b:2",
             "barque kubeconfig --update config",
             "barque kubeconfig --install",
+            "barque leave --dry-run --accept-loss --force --delete-data --timeout 90s",
+            "barque leave --stop-only",
             "barque kubeconfig --user alice --role view --namespace a,b --expires 12h",
             "barque kubeconfig --user alice --revoke",
             "barque gateway --kubeconfig f",

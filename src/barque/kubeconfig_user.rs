@@ -46,7 +46,7 @@ pub async fn run(user: &str, args: &KubeconfigArgs) -> Result<(), Error> {
     // Signed first: a failure then changes nobody's permissions.
     let credential = quorum::guard(&client, sign(&client, user, args.expires.unwrap_or(LIFE_DEFAULT))).await?;
     let notes = quorum::guard(&client, roles::apply(&client, user, Some(&grant))).await?;
-    let server = |(index, address)| {
+    let server = |(index, address): (usize, client::Address)| {
         let name = if index == 0 { args.name.clone() } else { format!("{}-{}", args.name, index + 1) };
         Server { cluster: name.clone(), name, address }
     };

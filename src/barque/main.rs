@@ -20,6 +20,7 @@ mod kubeconfig_update;
 mod kubeconfig_user;
 mod layout;
 mod leader;
+mod leave;
 mod location;
 mod logging;
 mod machine;
@@ -95,6 +96,7 @@ fn main() -> ExitCode {
 async fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Up(args) => up::run(args).await,
+        Command::Leave(args) => Box::pin(leave::run(args)).await,
         Command::Down(args) => down::run(args).await,
         Command::Status(args) => status::run(args).await,
         Command::Master(args) => match args.command {

@@ -97,7 +97,7 @@ impl Master {
         let id = read_if_present::<Record>(&dir.join("master.json"))?.map(|record| record.id);
         let Some(file) = file else {
             // `init` or `join` was interrupted before it wrote the configuration.
-            let has_begun = id.is_some() || has_any(&dir, &["master.pending.json", "joining.json", "init.json"]);
+            let has_begun = id.is_some() || has_any(&dir, &["master.pending.json", "joining.json", "init-token"]);
             let (name, api) = ("of this machine".to_owned(), DEFAULT_API.to_owned());
             return Ok(has_begun.then_some(Self { name, dir, id, api, joined_through: Vec::new(), token_file: None }));
         };

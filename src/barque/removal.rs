@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::Address;
+use client::{Address, Client};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
@@ -31,13 +31,9 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
         )));
     }
     // The name is looked up once: a repeated request must not reach a new master of this name.
-    let ask = async |name: &Value, dry_run: bool| {
-        let name = name.as_str().map_or_else(|| name.to_string(), str::to_owned);
-        leader::ask(&client, "/barque/v1/masters/remove", &json!({"name": name, "dryRun": dry_run}), DEADLINE).await
-    };
-    let mut answer = ask(&json!(name), true).await?;
+    let mut answer = request(&client, &name, true).await?;
     if !dry_run {
-        answer = ask(&answer["id"], false).await?;
+        answer = request(&client, &answer["id"].to_string(), false).await?;
     }
     if untrusted && dry_run {
         answer["keyObstacles"] = json!(key_obstacles(&views, &name));
@@ -68,6 +64,11 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Asks the leader to remove the master of this name or id, or only to check that. A request by id may be repeated.
+pub async fn request(client: &Client, name: &str, dry_run: bool) -> Result<Value, Error> {
+    leader::ask(client, "/barque/v1/masters/remove", &json!({"name": name, "dryRun": dry_run}), DEADLINE).await
 }
 
 /// What would keep the keys from being replaced once the master of this name is removed. The removal need not wait for that.

@@ -417,7 +417,23 @@ pub fn unmount_volumes(dir: &Path) -> Result<(), Error> {
         }
     }
     let place = crate::local_volumes::Place::own(dir);
-    crate::local_volumes::unmount_all(place.path()).map_err(Error::disk("unmount the volumes in", place.path()))
+    unmount_local_volumes(place.path())
+}
+
+/// Unmounts the local volumes in a directory for volumes and frees their loop devices. The agent must have exited.
+///
+/// # Errors
+/// [`Error::Disk`] when one cannot be unmounted.
+pub fn unmount_local_volumes(dir: &Path) -> Result<(), Error> {
+    crate::local_volumes::unmount_all(dir).map_err(Error::disk("unmount the volumes in", dir))
+}
+
+/// The mount points at and below a canonical path, the oldest first.
+///
+/// # Errors
+/// [`Error::Disk`] when the kernel's list cannot be read.
+pub fn mount_points(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    crate::mounts::mounts_below(dir).map_err(Error::disk("read the mounts in", dir))
 }
 
 /// Overwrites the file in place, which takes no room on the disk. Both contents have the same length but for a digit,

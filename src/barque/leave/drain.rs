@@ -1,0 +1,213 @@
+//! Drains a node through evictions, as `kubectl drain` does. Needs no more than the node's own permissions.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use client::{Call, Client, PatchKind};
+use http::Method;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::progress::Progress;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Deadline of one eviction. The client repeats it meanwhile if a disruption budget refuses.
+const EVICTION_DEADLINE: Duration = Duration::from_secs(5);
+
+/// What a node has.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Workloads {
+    /// The pods to evict.
+    pub evicted: Vec<Evicted>,
+    /// The pods and volumes that no other node would take over.
+    pub losses: Vec<String>,
+}
+
+/// A pod to evict.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Evicted {
+    namespace: String,
+    name: String,
+    uid: String,
+}
+
+impl fmt::Display for Evicted {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl Evicted {
+    fn of(pod: &Pod) -> Self {
+        let text = |field: &Option<String>| field.clone().unwrap_or_default();
+        Self { namespace: text(&pod.metadata.namespace), name: text(&pod.metadata.name), uid: text(&pod.metadata.uid) }
+    }
+}
+
+/// Reads what the node has.
+pub async fn survey(client: &Client, node: &str) -> Result<Workloads, Error> {
+    Ok(classify(node, &pods(client, node).await?, &list(client, "/api/v1/persistentvolumes").await?))
+}
+
+fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads {
+    let mut found = Workloads::default();
+    for pod in pods {
+        let controller = pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
+        // Its controller would put it back at once; it goes with the Node.
+        if controller.is_some_and(|owner| owner.kind == "DaemonSet") {
+            continue;
+        }
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        let is_ending = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Succeeded" | "Failed"));
+        if controller.is_none() && !is_ending {
+            found.losses.push(format!("pod {}, which has no controller to replace it", Evicted::of(pod)));
+        }
+        found.evicted.push(Evicted::of(pod));
+    }
+    for volume in
+        volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none() && is_only_on(volume, node))
+    {
+        let Some(claim) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { continue };
+        let [volume, namespace, name] =
+            [&volume.metadata.name, &claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
+        found.losses.push(format!("local volume {volume} of claim {namespace}/{name}"));
+    }
+    found
+}
+
+/// Whether the volume's node affinity admits only this node. That holds for Barque's volumes and for those made by hand.
+fn is_only_on(volume: &PersistentVolume, node: &str) -> bool {
+    let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+    let terms = required.map_or(&[][..], |selector| &selector.node_selector_terms);
+    !terms.is_empty()
+        && terms.iter().all(|term| {
+            let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+            requirements.any(|it| it.operator == "In" && it.values.as_deref().is_some_and(|values| values == [node]))
+        })
+}
+
+/// Cordons the node and evicts its pods. With `wait_for_exit`, also waits until they are gone.
+pub async fn run(
+    client: &Client,
+    node: &str,
+    timeout: Duration,
+    wait_for_exit: bool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let end = Instant::now() + timeout;
+    client.patch(&format!("/api/v1/nodes/{node}"), PatchKind::Merge, &json!({"spec": {"unschedulable": true}})).await?;
+    // Only these: a controller whose pods tolerate the cordon would otherwise keep the drain from ending.
+    let wanted = classify(node, &pods(client, node).await?, &[]).evicted;
+    let mut refusals = BTreeMap::<Evicted, String>::new();
+    let mut has_tried = false;
+    loop {
+        let present = pods(client, node).await?;
+        let is_deleting = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
+        let left =
+            present.iter().filter(|pod| wanted.contains(&Evicted::of(pod)) && (wait_for_exit || !is_deleting(pod)));
+        let left: Vec<&Pod> = left.collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+        progress.news(&format!("{} of {} pods left", left.len(), wanted.len()));
+        if has_tried && Instant::now() >= end {
+            let line = |pod: &&Pod| {
+                let reason = refusals.get(&Evicted::of(pod)).filter(|_| !is_deleting(pod));
+                format!("\n  {}: {}", Evicted::of(pod), reason.map_or("still terminating", String::as_str))
+            };
+            let lines: String = left.iter().map(line).collect();
+            return Err(Error::Machine(format!("these pods are left after {} s:{lines}", timeout.as_secs())));
+        }
+        let mut evictions = JoinSet::new();
+        for pod in left.into_iter().filter(|pod| !is_deleting(pod)) {
+            evictions.spawn(evict(client.clone(), Evicted::of(pod)));
+        }
+        for (pod, outcome) in evictions.join_all().await {
+            match outcome {
+                Ok(()) => {}
+                Err(error) if error.code() == Some(403) => {
+                    let remedy = format!("an administrator can run `kubectl drain {node} --ignore-daemonsets`");
+                    return Err(Error::Machine(format!("failed to evict pod {pod}: {error}; {remedy}")));
+                }
+                Err(error) => {
+                    if refusals.insert(pod.clone(), error.to_string()).is_none() {
+                        progress.note(&format!("waiting to evict pod {pod}: {error}"));
+                    }
+                }
+            }
+        }
+        has_tried = true;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn evict(client: Client, pod: Evicted) -> (Evicted, Result<(), client::Error>) {
+    let Evicted { namespace, name, uid } = &pod;
+    // The uid protects a StatefulSet's next pod of this name.
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace},
+        "deleteOptions": {"preconditions": {"uid": uid}},
+    });
+    let call = Call::new(Method::POST, format!("/api/v1/namespaces/{namespace}/pods/{name}/eviction"));
+    let outcome = match client.json(call.json(&eviction).deadline(EVICTION_DEADLINE).repeatable()).await {
+        Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
+        outcome => outcome.map(drop),
+    };
+    (pod, outcome)
+}
+
+async fn pods(client: &Client, node: &str) -> Result<Vec<Pod>, client::Error> {
+    list(client, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await
+}
+
+async fn list<T: serde::de::DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, client::Error> {
+    let items: Option<Vec<T>> = serde_json::from_value(client.list(path).await?["items"].take())
+        .map_err(|error| client::Error::Answer { what: path.to_owned(), reason: error.to_string() })?;
+    Ok(items.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn pods_without_a_controller_are_losses_and_daemons_stay() {
+        let owner = |kind: &str, controller: bool| json!([{"kind": kind, "controller": controller}]);
+        // Owners and phase; whether the pod is evicted, and whether it is lost.
+        for (owners, phase, expected) in [
+            (owner("ReplicaSet", true), "Running", (1, 0)),
+            (owner("DaemonSet", true), "Running", (0, 0)),
+            (owner("ConfigMap", false), "Running", (1, 1)),
+            (Value::Null, "Pending", (1, 1)),
+            (Value::Null, "Succeeded", (1, 0)),
+        ] {
+            let pod = json!({"metadata": {"name": "p", "ownerReferences": owners}, "status": {"phase": phase}});
+            let found = classify("n1", &[serde_json::from_value(pod.clone()).unwrap()], &[]);
+            assert_eq!((found.evicted.len(), found.losses.len()), expected, "{pod}");
+        }
+    }
+
+    #[test]
+    fn claimed_volumes_that_only_this_node_reaches_are_losses() {
+        let claim = json!({"namespace": "shop", "name": "db"});
+        for (nodes, claim, is_lost) in [
+            (json!(["n1"]), &claim, true),
+            (json!(["n2"]), &claim, false),
+            (json!(["n1", "n2"]), &claim, false),
+            (json!(["n1"]), &Value::Null, false),
+        ] {
+            let term =
+                json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": nodes}]});
+            let spec = json!({"claimRef": claim, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
+            let volume = serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
+            let losses = classify("n1", &[], &[volume, PersistentVolume::default()]).losses;
+            assert_eq!(losses, if is_lost { &["local volume v of claim shop/db"][..] } else { &[] }, "{nodes}");
+        }
+    }
+}
