@@ -81,12 +81,15 @@ local_cluster() {
     bash -n /usr/share/bash-completion/completions/barque
     test -s /usr/share/zsh/vendor-completions/_barque -a -s /usr/share/fish/vendor_completions.d/barque.fish'
   pass "the package installs on a clean Debian, with manual pages and completions"
+  shell plain "grep -q 'needs glibc 2\.' /usr/share/doc/barque/REQUIREMENTS
+    dpkg-query -W -f='\${Conffiles}' barque | grep -q /etc/needrestart/conf.d/barque.conf"
+  pass "it names its glibc, and configures needrestart"
   on plain barque up --dir /root/cluster --detach 2>"$draft/up" || { cat "$draft/up" >&2; fail "barque up"; }
   grep -q 'tolerates 1 more failure' <<<"$(on plain barque status --dir /root/cluster)" || fail "the local cluster is not whole"
   on plain barque down --dir /root/cluster --purge 2>/dev/null
   pass "barque up runs a local cluster of three masters and three nodes, barque down removes it"
   on plain dpkg --purge barque >/dev/null 2>&1
-  shell plain '! command -v barque && test ! -e /etc/barque -a ! -e /usr/share/doc/barque'
+  shell plain '! command -v barque && test ! -e /etc/barque -a ! -e /etc/needrestart/conf.d/barque.conf -a ! -e /usr/share/doc/barque'
   pass "the package can be removed"
   docker cp "$TAR" "$NAME-plain:/barque.tar.gz"
   shell plain 'tar -C /usr/local --strip-components=1 -xzf /barque.tar.gz && /usr/local/bin/barque --version &&
