@@ -1,7 +1,7 @@
 //! The file of a volume: made with its file system, and mounted by a loop device.
 
-use super::{LocalVolume, deleted};
-use crate::programs::{finish, run};
+use super::{LocalVolume, deleted, file_system};
+use crate::programs::run;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use std::fs;
@@ -9,13 +9,6 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The smallest volume: file systems need some room for themselves.
-pub(super) const BYTES_MIN: u64 = 16 << 20;
-
-/// The block size of file systems in bytes. Small ones would have smaller blocks, which direct I/O does not allow for a file that
-/// shares blocks with a clone.
-const BLOCK: &str = "4096";
 
 /// How long a pod waits for the end of other uses of its volume, so that it can grow, and how often they are looked up.
 const RELEASE_MAX: Duration = Duration::from_secs(10);
@@ -40,17 +33,12 @@ pub(super) fn allocated_bytes(folder: &Path, counts: impl Fn(&str) -> bool) -> u
 pub(super) async fn make(folder: &Path, volume: &LocalVolume) -> Result<(), String> {
     let (target, draft) = (path(folder, &volume.name), folder.join(format!("{}.new", volume.name)));
     let made = async {
-        let (size, reserved, place) = (volume.bytes.max(BYTES_MIN), volume.reserved, draft.clone());
+        let (size, reserved, place) = (file_system::image_bytes(volume), volume.reserved, draft.clone());
         let owned_folder = folder.to_owned();
         crate::blocking::blocking(move || allocate(&owned_folder, &place, size, reserved)).await?;
-        let shown = draft.display().to_string();
-        match volume.file_system.as_str() {
-            _ if volume.is_block => String::new(),
-            // Discarding would give the reserved room back. No blocks are kept for root: the volume is one user's.
-            "ext4" => run("mkfs.ext4", &["-q", "-F", "-b", BLOCK, "-m", "0", "-E", "nodiscard", &shown]).await?,
-            "xfs" => run("mkfs.xfs", &["-q", "-f", "-K", &shown]).await?,
-            other => return Err(format!("file system {other:?} is not offered for local volumes: use ext4 or xfs")),
-        };
+        if !volume.is_block {
+            file_system::create(&draft, &volume.file_system).await?;
+        }
         let (draft, target, folder) = (draft.clone(), target.clone(), folder.to_owned());
         let finish = move || -> io::Result<()> {
             fs::File::open(&draft)?.sync_all()?;
@@ -147,7 +135,7 @@ pub(super) fn set_size(file: &fs::File, size: u64, reserved: bool) -> io::Result
 
 /// Lets the file system of a mounted volume have all of its file.
 pub(super) async fn grow_mounted(image: &Path, point: &Path, volume: &LocalVolume) -> Result<(), String> {
-    let device = attach(image).await?;
+    let device = attach(image, volume).await?;
     run("losetup", &["--set-capacity", &device]).await?;
     if volume.is_block {
         return Ok(());
@@ -173,26 +161,16 @@ pub(super) async fn mount(
     if grows {
         wait_until_free(image, &volume.name).await;
     }
-    let device = attach(image).await?;
+    let device = attach(image, volume).await?;
     let mounted = async {
         if grows {
             // A device that somebody still has keeps the size that the file had.
             run("losetup", &["--set-capacity", &device]).await?;
         }
+        let mut unchecked = None;
         if volume.file_system == "ext4" {
-            // A file system is resized only after a whole check.
-            let how = if grows { "-fp" } else { "-p" };
-            let checked = finish("e2fsck", &[how, &device]).await?;
-            // Bit 4: there are errors that it does not dare to correct. Other failures show at the mount.
-            if checked.code > 0 && checked.code & 4 != 0 {
-                return Err(format!(
-                    "the file system of volume {} is damaged, and a repair may lose data ({} {}): copy {} and run e2fsck on it",
-                    volume.name,
-                    checked.output,
-                    checked.errors,
-                    image.display()
-                ));
-            }
+            // resize2fs requires a full check.
+            unchecked = file_system::check_ext4(image, &device, grows).await?;
         }
         let mut grown = Ok(());
         if grows && volume.file_system == "ext4" {
@@ -208,7 +186,9 @@ pub(super) async fn mount(
         }
         options.extend(volume.mount_options.iter().cloned());
         let (options, point) = (options.join(","), point.display().to_string());
-        run("mount", &["-t", &volume.file_system, "-o", &options, &device, &point]).await?;
+        if let Err(error) = run("mount", &["-t", &volume.file_system, "-o", &options, &device, &point]).await {
+            return Err([error].into_iter().chain(unchecked).collect::<Vec<_>>().join("; "));
+        }
         if grows && volume.file_system == "xfs" {
             grown = run("xfs_growfs", &[&point]).await.map(drop);
         }
@@ -275,13 +255,20 @@ async fn detach(device: &str) -> Result<(), String> {
 }
 
 /// The loop device of a file; always the same one while it is attached, for two would destroy the file system.
-pub(super) async fn attach(image: &Path) -> Result<String, String> {
+pub(super) async fn attach(image: &Path, volume: &LocalVolume) -> Result<String, String> {
     let path = image.display().to_string();
-    let direct = run("losetup", &["--find", "--show", "--nooverlap", "--direct-io=on", &path]).await;
+    let (file, owned) = (image.to_owned(), volume.clone());
+    let sector_size = crate::blocking::blocking(move || file_system::sector_size(&file, &owned)).await;
+    let sector_size = sector_size.map_err(|error| format!("failed to read {path}: {error}"))?;
+    let sector_size = sector_size.map(|bytes| format!("--sector-size={bytes}"));
+    let mut arguments = vec!["--find", "--show", "--nooverlap", &path];
+    arguments.extend(sector_size.as_deref());
+    // The kernel turns direct I/O off if the sectors are too small for it.
+    let direct = run("losetup", &[&["--direct-io=on"], &arguments[..]].concat()).await;
     let device = match direct {
         Ok(device) if device.starts_with("/dev/") => device,
         // Not every file system allows direct I/O.
-        _ => run("losetup", &["--find", "--show", "--nooverlap", &path]).await.map_err(|reason| {
+        _ => run("losetup", &arguments).await.map_err(|reason| {
             format!(
                 "{path} gets no loop device ({reason}): if all are in use (losetup --list), raise the kernel's max_loop"
             )

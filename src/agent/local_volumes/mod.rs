@@ -10,6 +10,7 @@
 mod changes;
 mod copies;
 mod deleted;
+mod file_system;
 mod image;
 mod place;
 mod snapshots;
@@ -217,7 +218,7 @@ impl LocalVolumes {
             if !image.is_file() {
                 return Err("this node has no loop devices, which volumeMode Block needs".to_owned());
             }
-            let path = PathBuf::from(image::attach(&image).await?);
+            let path = PathBuf::from(image::attach(&image, volume).await?);
             return Ok(Mounted { path, has_grown, problem });
         }
         if image.is_file()

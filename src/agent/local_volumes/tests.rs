@@ -1,6 +1,7 @@
 //! Volumes on real loop devices.
 
 mod faults;
+mod file_systems;
 
 use super::*;
 use std::os::unix::fs::MetadataExt;

@@ -175,7 +175,7 @@ impl LocalVolumes {
         if let Some(reason) = self.unlimited_because() {
             return Err(format!("volumes of this node are plain folders: {reason}"));
         }
-        if size > volume.bytes.max(image::BYTES_MIN) {
+        if size > super::file_system::image_bytes(volume) {
             return Err(format!("{size} bytes are more than the volume has"));
         }
         let lock = self.lock(&volume.name);
