@@ -107,19 +107,22 @@ pub(crate) async fn publish(
         volume_context,
     };
     let _: Empty = call(&driver.endpoint, "/csi.v1.Node/NodePublishVolume", publish).await?;
-    if driver.expands() && !is_ephemeral {
-        let expand = ExpandVolume {
+    // Drivers do real work in this call, and some fail it for a volume that has its size.
+    if driver.expands() && !is_ephemeral && !read_only {
+        let request = ExpandVolume {
             volume_id: source.volume_handle.clone(),
             volume_path: places.target.display().to_string(),
             range: Some(CapacityRange { required_bytes: claims::capacity_bytes(volume) }),
             staging_path,
             capability,
-            secrets: secrets(context, source.node_expand_secret_ref.as_ref()).await?,
+            secrets: HashMap::new(),
         };
-        // It does nothing for a file system that has its size.
-        let _: Empty = call(&driver.endpoint, "/csi.v1.Node/NodeExpandVolume", expand).await?;
-        if let Err(error) = report_growth(context, volume).await {
-            tracing::warn!(%error, volume = source.volume_handle, "a claim may show its former size until a pod starts next");
+        if let Err(error) = Box::pin(expand_if_pending(context, &driver, volume, request)).await {
+            let message = format!(
+                "Failed to expand volume {}, retrying when a pod next starts with it: {error}",
+                volume.metadata.name.as_deref().unwrap_or_default()
+            );
+            context.record_event(&view::pod_ref(pod), None, true, "VolumeResizeFailed", message);
         }
     }
     let takes_group = !places.is_block && !read_only && !driver.applies_group() && takes_group(&rules, volume, source);
@@ -139,22 +142,30 @@ fn check_lifecycle_mode(rules: &CSIDriverSpec, driver: &str, is_ephemeral: bool)
     Err(format!("volume mode {wanted:?} not supported by driver {driver} ({reason})"))
 }
 
-/// Says in the status of a claim that waited for this node that its file system has the size of its volume.
-async fn report_growth(context: &Context, volume: &PersistentVolume) -> Result<(), client::Error> {
+/// Expands the file system of a volume if the driver's resizer has left that to the node, and updates the claim's status.
+async fn expand_if_pending(
+    context: &Context,
+    driver: &Driver,
+    volume: &PersistentVolume,
+    mut request: ExpandVolume,
+) -> Result<(), String> {
     let Some((spec, claim)) = volume.spec.as_ref().and_then(|spec| Some((spec, spec.claim_ref.as_ref()?))) else {
         return Ok(());
     };
     let [namespace, name] = [&claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
     let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}");
-    let claim = context.client.get(&path).await?;
+    let claim = context.client.get(&path).await.map_err(|error| format!("failed to read claim {name}: {error}"))?;
     let mut conditions = claim["status"]["conditions"].as_array().cloned().unwrap_or_default();
     if !conditions.iter().any(|condition| condition["type"] == RESIZE_PENDING) {
         return Ok(());
     }
+    request.secrets = secrets(context, source(volume)?.node_expand_secret_ref.as_ref()).await?;
+    let _: Empty = call(&driver.endpoint, "/csi.v1.Node/NodeExpandVolume", request).await?;
     conditions.retain(|condition| condition["type"] != RESIZE_PENDING && condition["type"] != "Resizing");
     let patch = json!({"metadata": {"resourceVersion": claim["metadata"]["resourceVersion"]},
         "status": {"capacity": spec.capacity, "conditions": conditions, "allocatedResourceStatuses": null}});
-    context.client.patch(&format!("{path}/status"), client::PatchKind::Merge, &patch).await.map(drop)
+    let patched = context.client.patch(&format!("{path}/status"), client::PatchKind::Merge, &patch).await;
+    patched.map(drop).map_err(|error| format!("failed to update the status of claim {name}: {error}"))
 }
 
 /// Takes the volume of a driver from a pod.

@@ -33,6 +33,9 @@ struct Known {
     registered: bool,
     /// The group in the last request to publish.
     group: String,
+    /// The requests to expand a volume, and whether they fail.
+    expansions: usize,
+    fails_expansion: bool,
 }
 
 struct Method<F>(F);
@@ -106,7 +109,14 @@ impl Driver {
                     .map(|kind| Capability { rpc: Some(CapabilityRpc { kind }) });
                 unary(request, move |_: Empty| Ok(Capabilities { all: all.to_vec() })).await
             }
-            "NodeExpandVolume" => unary(request, |_: ExpandVolume| Ok(Empty {})).await,
+            "NodeExpandVolume" => {
+                unary(request, |_: ExpandVolume| {
+                    let mut known = self.0.lock().unwrap();
+                    known.expansions += 1;
+                    if known.fails_expansion { Err(Status::internal("resize2fs failed")) } else { Ok(Empty {}) }
+                })
+                .await
+            }
             "NodeStageVolume" => {
                 unary(request, |call: StageVolume| {
                     let is_complete = call.secrets["password"] == "hush" && call.publish_context["device"] == "/dev/x";
@@ -398,6 +408,21 @@ async fn w11_a_claim_shows_the_size_to_which_its_driver_has_grown_it() {
     waiting.install_driver().await;
     let status = waiting.cluster.get(CLAIM).unwrap()["status"].take();
     assert_eq!((&status["capacity"]["storage"], &status["conditions"]), (&json!("1Gi"), &json!([])));
+    waiting.agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_is_expanded_only_when_pending_and_a_failure_does_not_stop_the_pod() {
+    let waiting = Waiting::start(|_| {}).await;
+    let (driver, cluster) = (waiting.install_driver().await, &waiting.cluster);
+    assert_eq!(driver.0.lock().unwrap().expansions, 0);
+    driver.0.lock().unwrap().fails_expansion = true;
+    let pending = json!([{"type": "FileSystemResizePending", "status": "True"}]);
+    cluster.change(CLAIM, |claim| claim["status"]["conditions"] = pending.clone());
+    cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
+    told(cluster, "resize2fs failed").await;
+    phase(cluster, "b", "Running").await;
+    assert_eq!(cluster.get(CLAIM).unwrap()["status"]["conditions"], pending);
     waiting.agent.stop().await;
 }
 
