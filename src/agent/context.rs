@@ -33,6 +33,8 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) struct Context {
     pub options: Options,
     pub runtime: Arc<dyn Runtime>,
+    /// What the container engine enforces.
+    pub features: runtime::Features,
     pub client: Arc<Client>,
     /// The highest revision that this agent has seen.
     pub floor: RevisionFloor,
@@ -95,7 +97,7 @@ impl PodEntry {
 impl Context {
     pub fn new(
         options: Options,
-        runtime: Arc<dyn Runtime>,
+        (runtime, features): (Arc<dyn Runtime>, runtime::Features),
         client: Arc<Client>,
         data_folder: DataFolder,
         events: EventRecorder,
@@ -107,6 +109,7 @@ impl Context {
             drivers: Drivers::new(options.kubelet_dir.clone()),
             options,
             runtime,
+            features,
             configs: ConfigCache::new(client.clone()),
             tokens: TokenCache::new(client.clone()),
             volume_files: NamedLocks::default(),
@@ -150,7 +153,8 @@ impl Context {
         if !runs_already {
             check_supported(pod, &self.options.allowed_unsafe_sysctls)?;
             app_armor::check_enforceable(pod, || {
-                std::fs::read(app_armor::ENABLED_FILE).is_ok_and(|enabled| enabled.starts_with(b"Y"))
+                !self.features.ignores_apparmor
+                    && std::fs::read(app_armor::ENABLED_FILE).is_ok_and(|enabled| enabled.starts_with(b"Y"))
             })?;
             let others = pods.values().filter(|entry| entry.uses_resources).map(|entry| entry.pod.as_ref());
             admit(pod, others, &self.allocatable)?;

@@ -72,8 +72,15 @@ pub async fn run(
         volumes_in_use: BTreeSet::new(),
     };
     let (events, queued_events) = EventRecorder::new();
-    let context =
-        Arc::new(Context::new(options, runtime, client.clone(), data_folder, events, allocatable, local_volumes));
+    let context = Arc::new(Context::new(
+        options,
+        (runtime, facts.info.features),
+        client.clone(),
+        data_folder,
+        events,
+        allocatable,
+        local_volumes,
+    ));
     let floor = context.floor.clone();
     floor.restore(seen);
     volumes::report_attached(&context).await;

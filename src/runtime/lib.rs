@@ -11,6 +11,7 @@
 mod connect;
 pub mod docker;
 mod error;
+mod features;
 pub mod image;
 pub mod labels;
 mod limits;
@@ -24,6 +25,7 @@ mod contract;
 
 pub use connect::{Backend, Options, Removed, connect, remove_cluster};
 pub use error::{Error, Result};
+pub use features::{Features, Unenforced};
 pub use labels::Scope;
 pub use model::{
     Container, ContainerSpec, Credentials, Device, Dns, EnvVar, Exit, Image, ImageUser, Info, IpcNamespace, Listing,

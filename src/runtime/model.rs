@@ -1,6 +1,7 @@
 //! Sandboxes, containers and images as plain values: what an agent asks for, and what a runtime reports.
 
 use crate::limits::{CPU_LIMIT_MIN_NANOS, CPU_SHARES_MIN, MEMORY_MIN_BYTES};
+use crate::{Features, Unenforced};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,6 +47,9 @@ pub struct Info {
     pub architecture: String,
     /// 1 or 2; 0 where it does not apply.
     pub cgroup_version: u8,
+    /// What the engine enforces.
+    #[serde(default)]
+    pub features: Features,
     /// The range from which sandboxes get their addresses (CIDR); `None` until the cluster's network exists on this
     /// engine, see [`Runtime::ensure_network`](crate::Runtime::ensure_network).
     pub address_range: Option<String>,
@@ -201,6 +205,10 @@ pub struct SandboxSpec {
     pub dns: Option<Dns>,
     /// Kernel parameters of the pod's namespaces.
     pub sysctls: BTreeMap<String, String>,
+    /// The seconds for which it keeps running when the engine shuts down; `None` ends it at once. For pods that share its
+    /// process namespace, whose processes are killed when it exits.
+    #[serde(default)]
+    pub shutdown_delay_seconds: Option<i64>,
     /// Labels beside ours; keys must not start with `io.barque.`.
     pub labels: BTreeMap<String, String>,
     /// The hash to recognize a changed specification by.
@@ -316,6 +324,10 @@ pub struct ContainerSpec {
     pub stdin_once: bool,
     /// The signal that asks it to stop, such as `SIGQUIT`; `None` means the image's or SIGTERM.
     pub stop_signal: Option<String>,
+    /// The seconds from that signal to SIGKILL when the engine stops it, as at a shutdown; `None` means the engine's
+    /// default.
+    #[serde(default)]
+    pub stop_timeout_seconds: Option<i64>,
     /// Labels beside ours; keys must not start with `io.barque.`.
     pub labels: BTreeMap<String, String>,
     /// The hash to recognize a changed specification by.
@@ -412,18 +424,22 @@ pub struct Resources {
     /// How readily the kernel kills it when memory runs out, -1000 (never) to 1000 (first). Negative values are left
     /// out on engines that may not grant them (rootless ones).
     pub oom_score_adj: Option<i64>,
+    /// In a listing: the limits that this container cannot have.
+    #[serde(skip)]
+    pub unenforced: Unenforced,
 }
 
 impl Resources {
     /// Whether giving `wanted` to a container with these resources would change it. Amounts that are `None` change
-    /// nothing, and engines raise small amounts to their minimum.
+    /// nothing, nor do limits that the engine discards, and engines raise small amounts to their minimum.
     pub fn differ_from(&self, wanted: &Self) -> bool {
         let differs = |least: i64, has: Option<i64>, wanted: Option<i64>| {
             wanted.is_some_and(|wanted| has.map(|has| has.max(least)) != Some(wanted.max(least)))
         };
-        differs(CPU_LIMIT_MIN_NANOS, self.cpu_limit_nanos, wanted.cpu_limit_nanos)
-            || differs(CPU_SHARES_MIN, self.cpu_shares, wanted.cpu_shares)
-            || differs(MEMORY_MIN_BYTES, self.memory_limit_bytes, wanted.memory_limit_bytes)
+        let Unenforced { memory, cpu_quota, cpu_shares, .. } = self.unenforced;
+        (!cpu_quota && differs(CPU_LIMIT_MIN_NANOS, self.cpu_limit_nanos, wanted.cpu_limit_nanos))
+            || (!cpu_shares && differs(CPU_SHARES_MIN, self.cpu_shares, wanted.cpu_shares))
+            || (!memory && differs(MEMORY_MIN_BYTES, self.memory_limit_bytes, wanted.memory_limit_bytes))
     }
 }
 

@@ -21,6 +21,8 @@ const PODS_ON_BRIDGE: &str = "PodsOnBridge";
 const UNKNOWN_PODS: &str = "UnknownPods";
 /// Whether the cluster has lost writes that a node saw, until an administrator acknowledges it; absent on others.
 const WENT_BACK: &str = "ClusterWentBack";
+/// Whether the kernel lacks a cgroup controller for the limits of containers; absent on other nodes.
+const LIMITS_NOT_ENFORCED: &str = "LimitsNotEnforced";
 /// The annotation of a Node that acknowledges all rollbacks up to a time, in seconds since 1970.
 const ACKNOWLEDGED: &str = "barque.io/rollback-acknowledged";
 
@@ -102,7 +104,7 @@ impl NodeFacts {
             "capacity": capacity,
             "allocatable": capacity,
             "addresses": addresses.collect::<Vec<_>>(),
-            "conditions": own_and_others(last, problems, now),
+            "conditions": own_and_others(last, problems, self.info.features.unenforced.message(), now),
             "daemonEndpoints": {"kubeletEndpoint": {"Port": self.port}},
             "volumesInUse": if self.volumes_in_use.is_empty() { Value::Null } else { json!(self.volumes_in_use) },
             "nodeInfo": {
@@ -156,7 +158,7 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
 }
 
 /// The conditions of this agent, after those of others.
-fn own_and_others(last: &Value, problems: &NodeProblems, now: Timestamp) -> Value {
+fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
     let ready = match &problems.runtime {
         None => ("True", "KubeletReady", "kubelet is posting ready status".to_owned()),
         Some(error) => ("False", "KubeletNotReady", format!("container runtime is down: {error}")),
@@ -181,11 +183,13 @@ fn own_and_others(last: &Value, problems: &NodeProblems, now: Timestamp) -> Valu
     let unknown = problems.unknown_pods.clone().map(|message| (UNKNOWN_PODS, ("True", "ClusterWentBack", message)));
     let rollback = problems.rollback.clone().map(|message| (WENT_BACK, ("True", "WritesLost", message)));
     let network = network.map(|network| (PODS_ON_BRIDGE, network));
-    let own: Vec<_> = network.into_iter().chain(unknown).chain(rollback).chain(own).collect();
+    let limits = unenforced.map(|message| (LIMITS_NOT_ENFORCED, ("True", "CgroupControllerMissing", message)));
+    let own: Vec<_> = network.into_iter().chain(limits).chain(unknown).chain(rollback).chain(own).collect();
     let others = last["conditions"].as_array().into_iter().flatten();
     let mut list: Vec<Value> = others
         .filter(|it| {
-            it["type"] != UNKNOWN_PODS && it["type"] != WENT_BACK && !own.iter().any(|(name, _)| it["type"] == *name)
+            ![UNKNOWN_PODS, WENT_BACK, LIMITS_NOT_ENFORCED].iter().any(|name| it["type"] == *name)
+                && !own.iter().any(|(name, _)| it["type"] == *name)
         })
         .cloned()
         .collect();
@@ -227,6 +231,7 @@ mod tests {
             os_image: "Debian".into(),
             architecture: "amd64".into(),
             cgroup_version: 1,
+            features: runtime::Features::default(),
             address_range: None,
         };
         let allocatable = NodeFacts::allocatable(&options, &info, 20 << 30);
@@ -296,6 +301,17 @@ mod tests {
         assert!(network[0]["message"].as_str().unwrap().ends_with("nft is missing"));
         let disk = down.as_array().unwrap().iter().find(|it| it["type"] == "DiskPressure").unwrap();
         assert_eq!((&disk["status"], &disk["message"]), (&json!("True"), &json!("the disk is full")));
+    }
+
+    #[test]
+    fn a_missing_memory_controller_is_a_condition_until_it_is_enabled() {
+        let mut without = facts();
+        without.info.features.unenforced.memory = true;
+        let status = without.status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let found = status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == LIMITS_NOT_ENFORCED);
+        assert!(found.unwrap()["message"].as_str().unwrap().contains("cgroup_enable=memory"));
+        let rebooted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        assert!(!rebooted.to_string().contains(LIMITS_NOT_ENFORCED));
     }
 
     #[test]

@@ -37,6 +37,7 @@ pub(crate) fn sandbox_spec(
         dns: dns_config(pod),
         // With dots: not every engine takes the form with slashes.
         sysctls: sysctls.map(|it| (it.name.replace('/', "."), it.value.clone())).collect(),
+        shutdown_delay_seconds: (spec.share_process_namespace == Some(true)).then(|| view::grace_seconds(pod)),
         labels: BTreeMap::new(),
         spec_hash: String::new(),
     })
@@ -129,6 +130,8 @@ pub(crate) fn container_spec(
     let security = security(pod, container, &launch)?;
     // The class in the status also counts the resources of the whole pod.
     let class = pod.status.as_ref().and_then(|it| it.qos_class.as_deref()).unwrap_or_else(|| view::qos_class(pod));
+    // As upstream, the pods that a node depends on are killed last, whatever their requests.
+    let class = if spec.priority_class_name.as_deref() == Some("system-node-critical") { "Guaranteed" } else { class };
     let [mut own, of_pod] = [&container.resources, &spec.resources]
         .map(|wanted| resources(wanted.as_ref(), class, launch.downward.allocatable.1));
     own.cpu_limit_nanos = own.cpu_limit_nanos.or(of_pod.cpu_limit_nanos);
@@ -165,6 +168,7 @@ pub(crate) fn container_spec(
         stdin: container.stdin == Some(true),
         stdin_once: container.stdin_once == Some(true),
         stop_signal: container.lifecycle.as_ref().and_then(|it| it.stop_signal.clone()),
+        stop_timeout_seconds: Some(view::grace_seconds(pod)),
         labels: BTreeMap::new(),
         spec_hash: String::new(),
     })
@@ -214,8 +218,8 @@ pub(crate) fn resources(wanted: Option<&ResourceRequirements>, class: &str, capa
         cpu_limit_nanos: read(true, "cpu").map(|it| it.to_milli().saturating_mul(1_000_000)),
         cpu_shares: Some((cpu.saturating_mul(1024) / 1000).clamp(2, 262_144)),
         memory_limit_bytes: read(true, "memory").map(Quantity::to_bytes),
-        pids_limit: None,
         oom_score_adj: Some(oom_score_adj),
+        ..Default::default()
     }
 }
 
@@ -390,6 +394,31 @@ mod tests {
             "containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]});
         let found = restarted(spec, &Image::default()).unwrap().resources;
         assert_eq!((found.cpu_limit_nanos, found.memory_limit_bytes), (Some(1_000_000_000), Some(64 << 20)));
+    }
+
+    #[test]
+    fn the_oom_score_follows_the_qos_class_and_the_priority() {
+        let all = json!({"cpu": "1", "memory": "256Mi"});
+        for (resources, priority, expected) in [
+            (json!({}), "", 1000),
+            (json!({"requests": all}), "", 750),
+            (json!({"requests": all, "limits": all}), "", -997),
+            (json!({}), "system-node-critical", -997),
+        ] {
+            let spec = json!({"priorityClassName": priority, "containers": [{"name": "c", "resources": resources}]});
+            let found = restarted(spec.clone(), &Image::default()).unwrap().resources;
+            assert_eq!(found.oom_score_adj, Some(expected), "{spec}");
+        }
+    }
+
+    #[test]
+    fn the_grace_period_is_the_stop_timeout() {
+        for (shared, delay) in [(false, None), (true, Some(45))] {
+            let spec = json!({"terminationGracePeriodSeconds": 45, "shareProcessNamespace": shared,
+                "containers": [{"name": "c"}]});
+            assert_eq!(sandbox_spec(&fixtures::pod(spec.clone()), 0, None).unwrap().shutdown_delay_seconds, delay);
+            assert_eq!(restarted(spec, &Image::default()).unwrap().stop_timeout_seconds, Some(45));
+        }
     }
 
     #[test]

@@ -248,6 +248,7 @@ impl Executor {
                 Ok(spec) => spec,
                 Err(message) => return failed("CreateContainerConfigError", message),
             };
+        self.report_unenforced_limits(&name, &spec.resources);
         let id = match self.context.runtime.create_container(spec).await {
             Ok(id) => id,
             // As with a sandbox: the response to an earlier call was lost.
@@ -271,6 +272,19 @@ impl Executor {
         match lifecycle::post_start(&self.context, pod, &container, &id).await {
             Ok(()) => Outcome::Started { container: name },
             Err(message) => Outcome::PostStartFailed { container: name, id, message },
+        }
+    }
+
+    fn report_unenforced_limits(&self, container: &str, wanted: &runtime::Resources) {
+        let missing = self.context.features.unenforced;
+        let discarded = runtime::Unenforced {
+            memory: missing.memory && wanted.memory_limit_bytes.is_some(),
+            cpu_quota: missing.cpu_quota && wanted.cpu_limit_nanos.is_some(),
+            ..Default::default()
+        };
+        if let Some(message) = discarded.message() {
+            let message = format!("On node {}, {message}", self.context.options.node);
+            self.record_event(Some(container), true, "LimitNotEnforced", message);
         }
     }
 

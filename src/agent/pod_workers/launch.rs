@@ -63,6 +63,7 @@ impl Launch<'_> {
         let mounts_subpaths = container.volume_mounts.iter().flatten().any(has_subpath)
             && context.runtime.shares_mounts().await.map_err(|error| error.to_string())?;
         let (folder, kubelet_dir) = (context.data_folder.clone(), context.options.kubelet_dir.clone());
+        let selinux = context.features.selinux;
         let owned = (pod.clone(), container.clone(), self.downward.clone());
         let (env, mounts, devices, seccomp_file, subpath_mounts) = blocking(move || {
             let (pod, container, downward) = &owned;
@@ -74,6 +75,9 @@ impl Launch<'_> {
                 managed_files(&folder, pod, container, attempt, &downward.addresses, name_server).map_err(|error| {
                     format!("failed to write the container's hosts, resolver or termination file: {error}")
                 })?;
+            if selinux {
+                volumes::label_volumes(&folder, pod, container, files.iter().map(|(_, path)| path.clone()).collect())?;
+            }
             let mut subpath_mounts = mounts_subpaths.then(|| SubpathMounts::new(folder.subpath_mounts_dir()));
             let mounts =
                 volumes::container_mounts(&folder, pod, container, &variables, files, subpath_mounts.as_mut())?;

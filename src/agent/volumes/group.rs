@@ -1,46 +1,21 @@
 //! The group of a pod's volumes (`fsGroup`).
-//!
-//! A pod may use the volume meanwhile, and may put a link where a folder was. So each entry is opened first, and what is
-//! changed is what was opened.
 
+use super::tree::{change_all, path_of};
 use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
-use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, openat};
-use nix::sys::stat::{Mode, SFlag, fstat};
+use nix::fcntl::AtFlags;
+use nix::sys::stat::{SFlag, fstat};
 use nix::unistd::{Gid, fchownat};
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Gives a volume to the pod's `fsGroup`: the whole tree, unless its root belongs to the group already and the pod's policy
 /// is `OnRootMismatch` (`pkg/volume/volume_linux.go`). What the file system refuses to change is left as it is, as upstream:
 /// NFS servers with `root_squash` refuse everything.
 pub(super) fn give_to_group(root: &Path, pod: &Pod) -> io::Result<()> {
-    let mut refused = None;
-    let mut tolerate = |outcome: io::Result<()>| match outcome {
-        Err(error) if is_refusal(&error) => {
-            refused.get_or_insert(error);
-            Ok(())
-        }
-        outcome => outcome,
-    };
-    let outcome = give_tree(root, pod, &mut tolerate);
-    tolerate(outcome)?;
-    if let Some(error) = refused {
-        tracing::warn!(pod = %view::pod_ref(pod), volume = %root.display(), %error, "failed to apply fsGroup to all files");
-    }
-    Ok(())
-}
-
-fn is_refusal(error: &io::Error) -> bool {
-    let errno = error.raw_os_error().map(Errno::from_raw);
-    matches!(errno, Some(Errno::EPERM | Errno::EACCES | Errno::EROFS | Errno::EOPNOTSUPP | Errno::EINVAL))
-}
-
-fn give_tree(root: &Path, pod: &Pod, tolerate: &mut impl FnMut(io::Result<()>) -> io::Result<()>) -> io::Result<()> {
     let context = view::spec(pod).security_context.as_ref();
     let Some(group) = context.and_then(|context| context.fs_group).and_then(|group| u32::try_from(group).ok()) else {
         return Ok(());
@@ -51,30 +26,10 @@ fn give_tree(root: &Path, pod: &Pod, tolerate: &mut impl FnMut(io::Result<()>) -
     if policy == Some("OnRootMismatch") && fits {
         return Ok(());
     }
-    let opened: OwnedFd = fs::File::open(root)?.into();
-    // One descriptor for each folder on the way down.
-    let mut folders = vec![(entries(&opened)?, opened.try_clone()?)];
-    while let Some((names, folder)) = folders.last_mut() {
-        let Some(name) = names.pop() else {
-            folders.pop();
-            continue;
-        };
-        let entry = match openat(folder.as_fd(), &name, OFlag::O_PATH | OFlag::O_NOFOLLOW, Mode::empty()) {
-            Ok(entry) => entry,
-            // It has been deleted meanwhile.
-            Err(Errno::ENOENT) => continue,
-            Err(errno) => {
-                tolerate(Err(errno.into()))?;
-                continue;
-            }
-        };
-        tolerate(give(&entry, group))?;
-        if SFlag::from_bits_truncate(fstat(&entry)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR {
-            tolerate(entries(&entry).map(|names| folders.push((names, entry))))?;
-        }
+    if let Some(error) = change_all(root, |entry| give(entry, group))? {
+        tracing::warn!(pod = %view::pod_ref(pod), volume = %root.display(), %error, "failed to apply fsGroup to all files");
     }
-    // The root comes last: it says that all is done, also to an agent that was killed on the way.
-    give(&opened, group)
+    Ok(())
 }
 
 /// Changes group and mode of an opened entry.
@@ -93,15 +48,6 @@ fn give(entry: &OwnedFd, group: u32) -> io::Result<()> {
         fs::set_permissions(path_of(entry), fs::Permissions::from_mode(wanted & 0o7777))?;
     }
     Ok(())
-}
-
-fn entries(folder: &OwnedFd) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(path_of(folder))?.map(|entry| entry.map(|entry| entry.file_name().into())).collect()
-}
-
-/// A path that leads to what was opened, wherever it is now.
-fn path_of(opened: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", opened.as_raw_fd())
 }
 
 #[cfg(test)]

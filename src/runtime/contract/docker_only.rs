@@ -192,6 +192,42 @@ pub async fn mounts_and_limits_arrive(fixture: &Fixture) {
     assert!(!folder.path().join("absent").exists());
 }
 
+/// Runs the `docker` command, for what an administrator or the engine itself does.
+async fn docker(arguments: &[&str]) -> String {
+    let output = tokio::process::Command::new("docker").args(arguments).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+pub async fn a_low_default_for_open_files_is_raised_to_the_hard_limit(fixture: &Fixture) {
+    testkit::require!(testkit::precondition::is_root(), "root");
+    let sandbox = fixture.sandbox("web").await;
+    // As if it had inherited these limits from the engine. Its own user may lower them without CAP_SYS_RESOURCE.
+    let pid = docker(&["inspect", "--format={{.State.Pid}}", &sandbox.id]).await;
+    let mut prlimit = tokio::process::Command::new("prlimit");
+    prlimit.uid(65535).gid(65535).args(["--pid", &pid, "--nofile=1024:4096"]);
+    assert!(prlimit.status().await.unwrap().success());
+    let id = fixture.start(fixture.spec(&sandbox, "sleep 1000")).await;
+    let (limits, _) = output(fixture, &id, "grep 'open files' /proc/1/limits").await;
+    assert_eq!(limits.split_whitespace().collect::<Vec<_>>(), ["Max", "open", "files", "4096", "4096", "files"]);
+}
+
+pub async fn the_engine_honors_the_stop_timeout(fixture: &Fixture) {
+    let spec = SandboxSpec { shutdown_delay_seconds: Some(600), ..sandbox_spec("web") };
+    let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
+    let mut spec = fixture.spec(&sandbox, "trap 'exit 7' TERM; echo ready; sleep 1000 & wait");
+    (spec.pid, spec.stop_timeout_seconds) = (PidNamespace::Sandbox, Some(600));
+    let id = fixture.start(spec).await;
+    fixture.printed(&id, "ready").await;
+    assert_eq!(docker(&["inspect", "--format={{.Config.StopTimeout}}", &sandbox.id, &id]).await, "600\n600");
+    // An engine that shuts down sends each container its stop signal, in any order.
+    let signal = docker(&["inspect", "--format={{.Config.StopSignal}}", &sandbox.id]).await;
+    fixture.runtime.kill(&sandbox.id, &signal).await.unwrap();
+    docker(&["stop", &id]).await;
+    assert_eq!(fixture.exit(&id).await.code, 7, "the sandbox outlives the container");
+    in_time("the stop of the sandbox", fixture.runtime.stop_sandbox(&sandbox.id, Duration::ZERO)).await.unwrap();
+}
+
 pub async fn host_networking_has_no_address(fixture: &Fixture) {
     let spec = SandboxSpec { host_network: true, ..sandbox_spec("web") };
     let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();

@@ -80,6 +80,8 @@ mod real {
         the_sandbox_reaps_orphans_and_stops_at_once,
         a_killed_exec_leaves_no_children,
         mounts_and_limits_arrive,
+        a_low_default_for_open_files_is_raised_to_the_hard_limit,
+        the_engine_honors_the_stop_timeout,
         w19_what_a_driver_mounts_reaches_its_node,
         host_networking_has_no_address,
         nodes_that_start_together_agree_on_one_network,

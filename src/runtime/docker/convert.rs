@@ -8,8 +8,9 @@ use crate::{
 };
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status,
-    ContainerUpdateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, Mount as EngineMount,
-    MountBindOptions, MountBindOptionsPropagationEnum, MountTmpfsOptions, MountType, PortBinding, PortMap,
+    ContainerUpdateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigCgroupnsModeEnum, HostConfigLogConfig,
+    Mount as EngineMount, MountBindOptions, MountBindOptionsPropagationEnum, MountTmpfsOptions, MountType, PortBinding,
+    PortMap,
 };
 use jiff::Timestamp;
 use std::collections::{BTreeMap, HashMap};
@@ -67,6 +68,9 @@ pub(super) fn sandbox_body(
         hostname,
         labels: Some(own.into_iter().collect()),
         exposed_ports: some(exposed),
+        // The engine stops all containers at the same time. The sandbox ignores this signal, and waits for SIGKILL.
+        stop_signal: spec.shutdown_delay_seconds.map(|_| "SIGCONT".to_owned()),
+        stop_timeout: spec.shutdown_delay_seconds.map(stop_timeout),
         host_config: Some(host),
         ..Default::default()
     };
@@ -97,6 +101,7 @@ pub(super) fn container_body(scope: &Scope, spec: &ContainerSpec) -> Result<(Str
         open_stdin: Some(spec.stdin),
         stdin_once: Some(spec.stdin && spec.stdin_once),
         stop_signal: spec.stop_signal.clone(),
+        stop_timeout: spec.stop_timeout_seconds.map(stop_timeout),
         // A pod has probes of its own; those that its images bring for Docker would run beside them.
         healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() }),
         labels: Some(own.into_iter().collect()),
@@ -104,6 +109,11 @@ pub(super) fn container_body(scope: &Scope, spec: &ContainerSpec) -> Result<(Str
         ..Default::default()
     };
     Ok((identity.engine_name(scope), body))
+}
+
+/// The engine waits forever for a negative timeout, and overflows with a huge one.
+fn stop_timeout(seconds: i64) -> i64 {
+    seconds.clamp(0, i32::MAX.into())
 }
 
 fn host_config(spec: &ContainerSpec) -> Result<HostConfig> {
@@ -135,6 +145,8 @@ fn host_config(spec: &ContainerSpec) -> Result<HostConfig> {
         oom_score_adj: spec.resources.oom_score_adj,
         group_add: some(security.groups.clone()),
         privileged: Some(security.privileged),
+        // As with containerd's CRI plugin. On cgroup v2 Docker's default is a private namespace.
+        cgroupns_mode: security.privileged.then_some(HostConfigCgroupnsModeEnum::HOST),
         cap_add: some(security.cap_add.clone()),
         cap_drop: some(security.cap_drop.clone()),
         readonly_rootfs: Some(security.read_only_root),
@@ -471,6 +483,15 @@ mod tests {
             let (update, older) = (update_body(&resources, false), update_body(&resources, true));
             assert_eq!((update.nano_cpus, update.cpu_quota), (None, Some(quota)));
             assert_eq!((older.nano_cpus, older.cpu_quota, older.cpu_period), (Some(nanos), None, None));
+        }
+    }
+
+    #[test]
+    fn only_privileged_containers_get_the_cgroup_namespace_of_the_host() {
+        for (privileged, expected) in [(true, Some(HostConfigCgroupnsModeEnum::HOST)), (false, None)] {
+            let mut spec = ContainerSpec { pod: pod(), ..Default::default() };
+            spec.security.privileged = privileged;
+            assert_eq!(host_config(&spec).unwrap().cgroupns_mode, expected);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The connection to a Docker engine: version negotiation, deadlines, and a new connection after one that failed.
 
 use super::errors;
+use super::features::Detected;
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
@@ -42,13 +43,22 @@ struct Shared {
     lowers_oom_score: OnceLock<bool>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
+    // Whether the log says already that `memory.oom.group` cannot be set.
+    oom_group_warned: AtomicBool,
 }
 
 #[derive(Clone)]
 pub(super) struct Connection {
     pub client: bollard::Docker,
-    pub api_version: String,
+    pub api: (u32, u32),
+    pub detected: Arc<tokio::sync::OnceCell<Detected>>,
     pub server_version: String,
+}
+
+impl Connection {
+    pub fn api_version(&self) -> String {
+        format!("{}.{}", self.api.0, self.api.1)
+    }
 }
 
 impl std::fmt::Debug for Docker {
@@ -84,16 +94,14 @@ impl Docker {
 
     pub(super) async fn describe(&self) -> Result<Info> {
         let connection = self.connection().await?;
-        let info =
-            self.call("reading the engine's description", QUERY_DEADLINE, |client| async move { client.info().await });
-        let info = info.await?;
+        let info = self.system_info().await?;
         let range = self.find_network().await?.map(|network| network.range);
         let architecture = go_architecture(info.architecture.as_deref().unwrap_or_default());
         let cgroup_version = info.cgroup_version.map(|version| version.to_string().parse().unwrap_or(1));
         Ok(Info {
             engine: "docker".to_owned(),
+            api_version: connection.api_version(),
             version: connection.server_version,
-            api_version: connection.api_version,
             cpu_millis: info.ncpu.and_then(|cores| u64::try_from(cores).ok()).unwrap_or(0) * 1000,
             memory_bytes: info.mem_total.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0),
             kernel: info.kernel_version.unwrap_or_default(),
@@ -101,8 +109,13 @@ impl Docker {
             architecture: architecture.to_owned(),
             // Engines that do not report it are older than cgroup v2 support.
             cgroup_version: cgroup_version.unwrap_or(1),
+            features: self.detected().await?.features,
             address_range: range,
         })
+    }
+
+    pub(super) async fn system_info(&self) -> Result<bollard::models::SystemInfo> {
+        self.call("reading the engine's description", QUERY_DEADLINE, |client| async move { client.info().await }).await
     }
 
     /// Whether the engine's process is in this process' mount namespace. One that cannot be seen, as from a container,
@@ -169,7 +182,8 @@ impl Docker {
         let prefix = format!("/v{}.{}", api.0, api.1);
         Ok(Connection {
             client: client.with_request_modifier(move |request| adjust(&prefix, request)),
-            api_version: format!("{}.{}", api.0, api.1),
+            api,
+            detected: Arc::default(),
             server_version: version.version.unwrap_or_default(),
         })
     }
@@ -191,6 +205,10 @@ impl Docker {
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {
         &self.shared.namespace_warned
+    }
+
+    pub(super) fn oom_group_warned(&self) -> &AtomicBool {
+        &self.shared.oom_group_warned
     }
 
     pub(super) fn cached_network(&self) -> MutexGuard<'_, Option<ClusterNetwork>> {

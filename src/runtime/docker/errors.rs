@@ -79,10 +79,12 @@ fn name_conflict(message: &str) -> Error {
     Error::NameConflict { name, id: quoted.get(1).map(|id| (*id).to_owned()) }
 }
 
-/// The port of the first `address:port` in a message.
+/// The port of the first `address:port` in a message. Docker 28 appends `:address:port/tcp` of the container, and 29 `/tcp`.
 fn port_in(message: &str) -> Option<u16> {
-    let words = message.split([' ', ',', ')', '(']);
-    words.filter_map(|word| word.trim_end_matches(':').rsplit_once(':')?.1.parse().ok()).find(|port| *port != 0)
+    message.split([' ', ',', ')', '(']).find_map(|word| {
+        let rest = word.split_once("]:").or_else(|| word.split_once(':'))?.1;
+        rest.trim_start_matches(':').split([':', '/']).next()?.parse().ok().filter(|port| *port != 0)
+    })
 }
 
 fn container_in(message: &str) -> String {
@@ -169,7 +171,13 @@ mod tests {
                          Bind for 0.0.0.0:8080 failed: port is already allocated";
         let proxied = "driver failed programming external connectivity on endpoint x (abc): \
                        Error starting userland proxy: listen tcp4 127.0.0.1:8081: bind: address already in use";
-        for (message, expected) in [(allocated, 8080), (proxied, 8081)] {
+        for (message, expected) in [
+            (allocated, 8080),
+            (proxied, 8081),
+            ("Bind for :::8082 failed: port is already allocated", 8082),
+            ("failed to bind host port for 0.0.0.0:8083:172.19.0.2:80/tcp: address already in use", 8083),
+            ("failed to bind host port [::]:8084/tcp: address already in use", 8084),
+        ] {
             let error = fault(500, message);
             assert!(matches!(&error, Error::PortInUse { port: Some(port), .. } if *port == expected), "{error:?}");
         }

@@ -19,6 +19,8 @@ pub const ID: &str = "c1";
 /// What the engine knows.
 #[derive(Default)]
 pub struct Facts {
+    /// The engine's description.
+    pub info: Value,
     /// The container's `State`.
     pub state: Value,
     /// Its `State` from the moment in which a client attaches.
@@ -68,6 +70,7 @@ fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>
     };
     let body = match path.trim_start_matches("/v1.41").replace(ID, "ID").as_str() {
         "/version" => json!({"ApiVersion": "1.41"}).to_string(),
+        "/info" => json!(facts.info.as_object().cloned().unwrap_or_default()).to_string(),
         "/events" => facts.events.iter().map(event).collect(),
         "/containers/json" => json!([{"Id": ID, "State": facts.state["Status"], "Labels": labels}]).to_string(),
         "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": {"Labels": labels}}).to_string(),

@@ -2,20 +2,24 @@
 //!
 //! This file maps each call of [`Runtime`] to its module: `engine` holds the connection and sets deadlines, `convert`
 //! and `errors` convert values and errors (both pure), `pods` manages sandboxes and containers; `network`, `images`,
-//! `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and `port_forward` do the rest.
+//! `features`, `cgroups`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and `port_forward` do
+//! the rest.
 //!
 //! Any engine from API 1.40 (Docker 19.03) on will do; the version is negotiated. Podman's Docker socket is not tested.
 
+mod cgroups;
 mod convert;
 mod engine;
 mod errors;
 mod exec_control;
 #[cfg(test)]
 mod fake_engine;
+mod features;
 mod followed_log;
 mod images;
 mod network;
 mod oom;
+mod open_files;
 mod pods;
 mod port_forward;
 mod streams;

@@ -1,5 +1,6 @@
 //! Sandboxes and containers on a Docker engine: list, create, start, stop, remove.
 
+use super::cgroups::{self, OOM_POLICY, OomGroup};
 use super::convert::{self, Item, label_filter};
 use super::engine::Docker;
 use super::errors;
@@ -106,6 +107,7 @@ impl Docker {
 
     /// Inspects a container; `None` when it is gone or not ours.
     async fn inspect_item(&self, id: &str) -> Result<Option<Item>> {
+        let detected = self.detected().await?;
         let at = Instant::now();
         let call = |client: bollard::Docker| async move {
             client.inspect_container(id, None::<InspectContainerOptions>).await
@@ -122,6 +124,15 @@ impl Docker {
             debug!(id, "ignoring container without the labels of this node");
             return Ok(None);
         };
+        if let Item::Container(container) = &mut item {
+            container.resources.unenforced = detected.features.unenforced;
+            // Also for containers of earlier releases.
+            if detected.oom_group != OomGroup::Unsupported
+                && let Some((_, cgroup)) = cgroups::main_process(&inspected).await
+            {
+                self.set_oom_group(&cgroup).await;
+            }
+        }
         let mut oom_exit = None;
         if let Item::Container(Container { id, state: State::Exited(exit), .. }) = &mut item {
             let known = self.cache().get(id).and_then(|cached| cached.oom_exit.clone());
@@ -192,7 +203,12 @@ impl Docker {
             // The engine would refuse to start the container for this wish alone.
             spec.resources.oom_score_adj = None;
         }
-        let (name, body) = convert::container_body(&self.scope, &spec)?;
+        let (name, mut body) = convert::container_body(&self.scope, &spec)?;
+        let host = body.host_config.get_or_insert_default();
+        host.ulimits = self.open_files_limit(&spec.sandbox_id).await?.map(|limit| vec![limit]);
+        if self.detected().await?.oom_group == OomGroup::Systemd {
+            host.annotations = Some([(OOM_POLICY.0.to_owned(), OOM_POLICY.1.to_owned())].into());
+        }
         self.create_named(name, body).await
     }
 
@@ -200,6 +216,9 @@ impl Docker {
         let options = CreateContainerOptions { name: Some(name), ..Default::default() };
         let call = |client: bollard::Docker| async move { client.create_container(Some(options), body).await };
         let created = self.call("creating a container", CREATE_DEADLINE, call).await?;
+        for warning in &created.warnings {
+            warn!(id = created.id, warning, "the container engine created a container with a warning");
+        }
         let fresh =
             CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None, starting: false };
         self.cache().insert(created.id.clone(), fresh);
@@ -208,6 +227,8 @@ impl Docker {
 
     pub(super) async fn start(&self, id: &str) -> Result<()> {
         self.check_owned(id).await?;
+        let oom_group = self.detected().await?.oom_group;
+        let cgroup = if oom_group == OomGroup::BeforeStart { Box::pin(self.create_cgroup(id)).await? } else { None };
         let call =
             |client: bollard::Docker| async move { client.start_container(id, None::<StartContainerOptions>).await };
         if let Some(cached) = self.cache().get_mut(id) {
@@ -215,6 +236,13 @@ impl Docker {
         }
         let outcome = self.call("starting a container", START_DEADLINE, call).await;
         self.invalidate(id);
+        match (&outcome, cgroup) {
+            // The engine removes the cgroup only if it got as far as using it.
+            (Err(_), Some(cgroup)) => drop(tokio::fs::remove_dir(cgroup).await),
+            // The inspection sets it; if this one fails, the next list does.
+            (Ok(()), _) if oom_group == OomGroup::AfterStart => drop(Box::pin(self.inspect_item(id)).await),
+            _ => {}
+        }
         outcome.map_err(errors::start_failed)
     }
 

@@ -33,7 +33,7 @@ impl Docker {
             .header(CONTENT_TYPE, "application/json")
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, "tcp");
-        let version = self.connection().await?.api_version;
+        let version = self.connection().await?.api_version();
         let conversing = async {
             let (_sender, response) = self.ask(request, format!("/v{version}{path}"), body).await?;
             Ok::<_, Bollard>(hyper::upgrade::on(response).await?)
@@ -62,7 +62,7 @@ impl Docker {
 
     /// What the engine has kept of a terminal's output.
     pub(super) async fn read_terminal(&self, what: &str, path: &str) -> Result<OutputStream> {
-        let version = self.connection().await?.api_version;
+        let version = self.connection().await?.api_version();
         let asking = self.ask(Request::builder().method(Method::GET), format!("/v{version}{path}"), String::new());
         let (sender, response) = match base::within(START_DEADLINE, what, asking).await? {
             Ok(answered) => answered,

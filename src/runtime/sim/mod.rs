@@ -243,6 +243,7 @@ impl Runtime for Sim {
                 os_image: "simulated".to_owned(),
                 architecture: if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }.to_owned(),
                 cgroup_version: 0,
+                features: crate::Features::default(),
                 address_range: Some(format!("{first}/{RANGE_PREFIX}")),
             })
         })

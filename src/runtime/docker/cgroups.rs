@@ -1,0 +1,110 @@
+//! `memory.oom.group`: on cgroup v2 the kernel kills all processes of a container that runs out of memory, as with a
+//! kubelet. Docker has no option for it.
+
+use super::engine::Docker;
+use crate::Result;
+use crate::labels::{Labels, SANDBOX_ID};
+use bollard::models::ContainerInspectResponse;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use tokio::fs;
+use tracing::warn;
+
+/// Where the unified hierarchy is mounted.
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// The annotation that runc passes on to the container's systemd scope. The value is a D-Bus variant.
+pub(super) const OOM_POLICY: (&str, &str) = ("org.systemd.property.OOMPolicy", "'kill'");
+
+/// How `memory.oom.group` is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OomGroup {
+    /// Not at all: cgroup v1, or no memory controller.
+    Unsupported,
+    /// By systemd, through [`OOM_POLICY`].
+    Systemd,
+    /// In a cgroup that is created before the container starts (the cgroupfs driver).
+    BeforeStart,
+    /// At each inspection of the running container: systemd resets it at a reload and at a resize.
+    AfterStart,
+}
+
+impl Docker {
+    /// Creates the cgroup of a container next to that of its sandbox, where the engine will use it. Returns its path.
+    pub(super) async fn create_cgroup(&self, id: &str) -> Result<Option<PathBuf>> {
+        let labels = self.inspect(id).await?.config.and_then(|config| config.labels).unwrap_or_default();
+        let Some(sandbox) = labels.value(SANDBOX_ID) else { return Ok(None) };
+        let Some((_, sibling)) = main_process(&self.inspect(sandbox).await?).await else { return Ok(None) };
+        let cgroup = sibling.with_file_name(id);
+        if let Err(error) = fs::create_dir_all(&cgroup).await {
+            self.warn_oom_group(&cgroup, &error);
+            return Ok(None);
+        }
+        self.set_oom_group(&cgroup).await;
+        Ok(Some(cgroup))
+    }
+
+    /// Sets `memory.oom.group` of a cgroup, unless it is set or gone.
+    pub(super) async fn set_oom_group(&self, cgroup: &Path) {
+        let file = cgroup.join("memory.oom.group");
+        if fs::read(&file).await.is_ok_and(|value| value.starts_with(b"0"))
+            && let Err(error) = fs::write(&file, "1").await
+            && fs::try_exists(&file).await.unwrap_or(true)
+        {
+            self.warn_oom_group(cgroup, &error);
+        }
+    }
+
+    fn warn_oom_group(&self, cgroup: &Path, error: &io::Error) {
+        if !self.oom_group_warned().swap(true, Ordering::Relaxed) {
+            warn!(
+                cgroup = %cgroup.display(),
+                %error,
+                "failed to set memory.oom.group, so only one process is killed at a memory limit: run the agent as root"
+            );
+        }
+    }
+}
+
+/// The directory in `/proc` and the cgroup of a running container's main process. `None` if its PID means another
+/// process here, as when the agent has its own PID namespace.
+pub(super) async fn main_process(inspected: &ContainerInspectResponse) -> Option<(PathBuf, PathBuf)> {
+    let pid = inspected.state.as_ref()?.pid.filter(|pid| *pid > 0)?;
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    let cgroups = fs::read_to_string(process.join("cgroup")).await.ok()?;
+    Some((process, cgroup_of(&cgroups, inspected.id.as_deref()?)?))
+}
+
+/// A container's cgroup, from `/proc/PID/cgroup` of one of its processes, which may have moved to a child cgroup.
+fn cgroup_of(cgroups: &str, id: &str) -> Option<PathBuf> {
+    let path = cgroups.lines().rev().find(|line| line.contains(id))?.splitn(3, ':').nth(2)?;
+    let mut cgroup = PathBuf::from(ROOT);
+    // `..` leads out of this process' cgroup namespace.
+    for name in path.split('/').take_while(|name| *name != "..") {
+        cgroup.push(name);
+        if name.contains(id) {
+            return Some(cgroup);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cgroup_that_is_named_after_the_container_is_found() {
+        for (cgroups, expected) in [
+            ("0::/system.slice/docker-c1.scope\n", Some("system.slice/docker-c1.scope")),
+            ("0::/system.slice/docker-c1.scope/init.scope\n", Some("system.slice/docker-c1.scope")),
+            ("1:name=systemd:/\n0::/docker/c1\n", Some("docker/c1")),
+            ("0::/system.slice/ssh.service\n", None),
+            ("0::/../docker-c1.scope\n", None),
+            ("", None),
+        ] {
+            assert_eq!(cgroup_of(cgroups, "c1"), expected.map(|path| Path::new(ROOT).join(path)), "{cgroups}");
+        }
+    }
+}
