@@ -101,6 +101,12 @@ test-package: package
 	@tests/tools.sh test-package
 	@tests/package/test.sh $(CARGO_TARGET_DIR)/package
 
+# The package on Debian 13 machines, as root: installation, restarts, reboots, power cuts, upgrades. CASES="reboot leave" selects.
+.PHONY: test-machines
+test-machines: package
+	@tests/tools.sh test-machines
+	tests/machines/run.py --cases '$(CASES)' $(CARGO_TARGET_DIR)/package/barque_*.deb
+
 tools-build:
 	@tests/tools.sh build
 

@@ -18,10 +18,6 @@ MASKED = (
     "xfs_scrub_all.timer ldconfig.service systemd-journal-catalog-update.service systemd-hwdb-update.service "
     "systemd-networkd.service systemd-networkd.socket getty.target apparmor.service"
 ).split()
-# Services that the packages enable, and that a case starts if it needs them.
-ON_DEMAND = (
-    "docker-registry.service nfs-server.service nfs-client.target nfs-blkmap.service rpcbind.service fsidd.service"
-).split()
 
 
 class Machine(ABC):
@@ -93,7 +89,10 @@ class Machine(ABC):
             self.power_cut()
             self.cgroup.mkdir(parents=True)
             self._start()
-        until(f"Docker on {self.name}", lambda: self.out("systemctl is-active docker"), timeout=900, every=1)
+            until(f"{self.name} to start (see {self.console})", self.is_on, every=0.05)
+        until(f"{self.name} to boot", lambda: not self.is_on() or self.out("systemctl is-active docker"), timeout=900)
+        if not self.is_on():
+            raise Failure(f"{self.name} failed to boot:\n{self.console.read_text(errors='replace')[-2000:]}")
 
     def power_cut(self) -> None:
         """Stops the machine at once. The cable goes first, so that peers see silence and no closed connections."""
@@ -104,14 +103,15 @@ class Machine(ABC):
             host("find", self.cgroup, "-depth", "-type", "d", "-delete")
         self._release()
 
-    def shut_down(self) -> None:
+    def shut_down(self, verb: str = "poweroff") -> None:
+        """With the verb `reboot`, too, the machine stays off until `power_on`."""
         # The command may be killed by the shutdown that it has started.
-        self.run("systemctl poweroff", check=False)
+        self.run(f"systemctl {verb}", check=False)
         until(f"{self.name} to shut down", lambda: not self.is_on(), timeout=300)
         self.power_cut()
 
     def reboot(self) -> None:
-        self.shut_down()
+        self.shut_down("reboot")
         self.power_on()
 
     def journal(self) -> str:
@@ -130,15 +130,8 @@ class Machine(ABC):
             "etc/resolv.conf": f"nameserver {self.network.gateway}\n",
             "etc/apt/sources.list": "",
         }
-        for unit in ON_DEMAND:
-            # A case starts such a unit after `touch /run/UNIT.wanted`.
-            files[f"etc/systemd/system/{unit}.d/on-demand.conf"] = f"[Unit]\nConditionPathExists=/run/{unit}.wanted\n"
         for path, content in files.items():
             (tree / path).parent.mkdir(parents=True, exist_ok=True)
             (tree / path).write_text(content)
         for unit in MASKED + masked:
             (tree / "etc/systemd/system" / unit).symlink_to("/dev/null")
-
-    def start_service(self, unit: str) -> None:
-        """Starts one of the services in `ON_DEMAND`, until the next boot."""
-        self.run(f"touch /run/{unit}.wanted; systemctl start {unit}")

@@ -23,6 +23,8 @@ PACKAGES = (
     # The guest's kernel, and the emulator, which runs from this tree so that the host needs none.
     "initramfs-tools linux-image-amd64 qemu-system-x86 qemu-utils"
 ).split()
+# Units that their packages enable. A case that needs one starts it.
+DISABLED = "docker-registry.service nfs-client.target nfs-server.service rpcbind.service rpcbind.socket".split()
 
 
 def cached(name: str, inputs: str, build: Callable[[Path], None]) -> Path:
@@ -41,7 +43,7 @@ def cached(name: str, inputs: str, build: Callable[[Path], None]) -> Path:
 
 def debian() -> Path:
     """Returns the tree, which takes a few minutes when the package list has changed."""
-    return cached("root", " ".join([SUITE, *sorted(PACKAGES)]), _bootstrap)
+    return cached("root", " ".join([SUITE, *sorted(PACKAGES), *DISABLED]), _bootstrap)
 
 
 def _bootstrap(target: Path) -> None:
@@ -57,3 +59,6 @@ def _bootstrap(target: Path) -> None:
     with open(log, "w") as output:
         if subprocess.run(command, stdout=output, stderr=output, check=False).returncode:
             raise SystemExit(f"failed to build Debian {SUITE}: see {log}")
+    for link in list(target.glob("etc/systemd/system/*.wants/*")):
+        if link.name in DISABLED:
+            link.unlink()

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from . import root
+from .guest import Guest
 from .machine import Machine
 from .namespaces import NamespaceMachine
 from .network import Network
@@ -34,9 +35,11 @@ class Site:
         self.network = Network(name)
 
     def machine(self, name: str) -> Machine:
-        """Returns the machine `m1`…`m9` (192.168.50.11…19), whether it exists or not."""
+        """Returns the machine `m1`…`m9` (192.168.50.11…19) or `guest` (192.168.50.20), whether it exists or not."""
         if re.fullmatch(r"m[1-9]", name):
             return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
+        if name == "guest":
+            return Guest(self.network, name, 20, self.directory / name)
         raise Failure(f"invalid machine {name!r}: use m1 to m9, or guest")
 
     def machines(self) -> list[Machine]:

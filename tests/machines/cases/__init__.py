@@ -1,0 +1,8 @@
+"""The cases of `make test-machines`, one file for each group."""
+
+# The order of a run. Groups that use the same shared cluster are neighbours, so that it is formed once.
+GROUPS = [
+    # On lab.cluster() and fresh machines.
+    # On lab.pair(), with the guest.
+    "guest",
+]

@@ -1,0 +1,134 @@
+"""What a case is given: machines and clusters on demand, and a place for its measurements."""
+
+import hashlib
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import wireguard
+from .cluster import Cluster, configure_by_hand, join_command
+from .machine import Machine
+from .process import until
+from .site import Site, on_each
+
+TRIO = "m1", "m2", "m3"
+PAIR = "m4", "guest"
+DISPOSABLE = "m5", "m6", "m7", "m8", "m9"
+# With --keep, these files on a machine tell a later run what it need not repeat.
+INSTALLED = "/root/installed-package"
+FORMED = "/root/cluster-formed"
+
+
+@dataclass(frozen=True)
+class Measurement:
+    what: str
+    seconds: float
+    target: float | None
+
+
+class Lab:
+    def __init__(self, site: Site, package: Path, keep: bool) -> None:
+        self.site = site
+        self.package = package
+        self.measurements: list[Measurement] = []
+        # What `barque init` and the two `barque join` printed when they formed the shared cluster.
+        self.printed: list[str] = []
+        self._keep = keep
+        self._clusters: dict[tuple[str, ...], Cluster] = {}
+        self._used: list[Cluster] = []
+
+    def cluster(self) -> Cluster:
+        """The shared cluster: m1 to m3, each a master and a node. A case must leave it whole, or call `retire`."""
+        return self._shared(TRIO, self._form_trio)
+
+    def pair(self) -> Cluster:
+        """The shared cluster with the guest: m4 is master and node, the guest a node. WireGuard connects them."""
+        return self._shared(PAIR, self._form_pair)
+
+    def guest(self) -> Machine:
+        return self.pair().nodes[1]
+
+    def fresh(self, count: int = 1, package: Path | None = None) -> list[Machine]:
+        """New machines with the package installed and nothing configured. They are removed after the case."""
+        taken = {machine.name for machine in self.site.machines()}
+        names = [name for name in DISPOSABLE if name not in taken][:count]
+        assert len(names) == count, f"a case can have {len(DISPOSABLE)} fresh machines"
+        machines = self.site.boot(*names)
+        on_each(machines, lambda machine: machine.install(package or self.package))
+        return machines
+
+    def measure(self, what: str, seconds: float, target: float | None = None) -> None:
+        """Records a duration for the table. A missed target fails no case, because a loaded host misses targets."""
+        self.measurements.append(Measurement(what, seconds, target))
+
+    def retire(self, names: tuple[str, ...] = TRIO) -> None:
+        """Removes a shared cluster. The next case that needs it gets a new one."""
+        if cluster := self._clusters.pop(names, None):
+            self._used = [used for used in self._used if used is not cluster]
+        self._discard(names)
+
+    def clusters_in_use(self) -> list[Cluster]:
+        return list(self._used)
+
+    def begin_case(self) -> None:
+        self._discard(DISPOSABLE)
+
+    def end_case(self, passed: bool) -> None:
+        used, self._used = self._used, []
+        if not passed:
+            # Nobody knows what state the cluster is in. The guest is kept nevertheless: it takes minutes to replace.
+            if not self._keep and self._clusters.get(TRIO) in used:
+                self.retire()
+            return
+        for cluster in used:
+            cluster.kubectl(f"delete namespace {cluster.namespace} --wait=false")
+        for cluster in used:
+            until("the case's pods to be deleted", lambda: not cluster.items("pods"), every=1)  # noqa: B023
+
+    def _discard(self, names: tuple[str, ...]) -> None:
+        on_each([machine for machine in self.site.machines() if machine.name in names], self.site.discard)
+
+    def _shared(self, names: tuple[str, ...], form: Callable[[Cluster], None]) -> Cluster:
+        if names not in self._clusters:
+            if not self._keep:
+                # One at a time, or they would compete for the processors.
+                self.retire(PAIR if names == TRIO else TRIO)
+                self._discard(names)
+            machines = self.site.boot(*names)
+            cluster = Cluster(masters=machines if names == TRIO else machines[:1], nodes=machines)
+            on_each(machines, self._install)
+            if not machines[0].succeeds(f"test -e {FORMED}"):
+                form(cluster)
+                machines[0].write(FORMED, "")
+            self._clusters[names] = cluster
+        cluster = self._clusters[names]
+        if cluster not in self._used:
+            self._used.append(cluster)
+            cluster.wait_healthy()
+            cluster.namespace = f"case-{time.time_ns() // 10**6}"
+            cluster.kubectl(f"create namespace {cluster.namespace}")
+        return cluster
+
+    def _install(self, machine: Machine) -> None:
+        digest = hashlib.sha256(self.package.read_bytes()).hexdigest()
+        installed = machine.out(f"cat {INSTALLED} 2>/dev/null || true")
+        if installed != digest:
+            machine.install(self.package)
+            if installed:
+                machine.run("systemctl try-restart --no-block barque-master barque-node")
+            machine.write(INSTALLED, digest)
+
+    def _form_trio(self, cluster: Cluster) -> None:
+        first, *others = cluster.masters
+        start = time.monotonic()
+        results = [first.run("barque init")]
+        results += [machine.run(join_command(results[0].stdout)) for machine in others]
+        cluster.wait_healthy()
+        self.printed = [result.output for result in results]
+        self.measure("init and two joins, until three nodes are Ready", time.monotonic() - start, target=60)
+
+    def _form_pair(self, cluster: Cluster) -> None:
+        wireguard.connect(*cluster.nodes)
+        addresses = {machine.name: wireguard.address(machine) for machine in cluster.nodes}
+        configure_by_hand(cluster.masters, cluster.nodes, addresses)
