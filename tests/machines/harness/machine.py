@@ -133,5 +133,6 @@ class Machine(ABC):
         for path, content in files.items():
             (tree / path).parent.mkdir(parents=True, exist_ok=True)
             (tree / path).write_text(content)
+        (tree / "etc/systemd/system").mkdir(parents=True)
         for unit in MASKED + masked:
             (tree / "etc/systemd/system" / unit).symlink_to("/dev/null")
