@@ -8,11 +8,12 @@ use std::process::{Command, Stdio};
 
 const VXLAN: &str = "link add name bqvx type vxlan id 1 dstport 4789 nolearning\n";
 const VETH: &str = "link add name up0 type veth peer name eth0\n";
-/// What the rules for Services need: older releases of nftables and of the kernel have only some of it.
+/// What the rules for Services need: older releases of nftables and of the kernel have only some of it. Names must not be
+/// keywords of any supported release: nftables 1.0.2 reserves words such as `to` everywhere.
 const SERVICES: &str = "add table ip barque\n\
-    add map ip barque to { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service ; }\n\
+    add map ip barque endpoints { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service ; }\n\
     add chain ip barque in { type nat hook prerouting priority -100 ; }\n\
-    add rule ip barque in meta l4proto { tcp, udp, sctp } dnat ip to ip daddr . meta l4proto . th dport map @to\n\
+    add rule ip barque in meta l4proto { tcp, udp, sctp } dnat ip to ip daddr . meta l4proto . th dport map @endpoints\n\
     add chain ip barque refuse { type filter hook prerouting priority -95 ; }\n\
     add rule ip barque refuse meta l4proto tcp reject with tcp reset\n\
     add rule ip barque refuse numgen random mod 2 vmap { 0 : accept, 1 : drop }\n";
