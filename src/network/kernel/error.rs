@@ -29,15 +29,25 @@ pub enum Error {
     #[error(transparent)]
     Slow(#[from] base::Elapsed),
     /// A network namespace cannot be entered.
-    #[error("cannot enter the network namespace {}: {source}", path.display())]
+    #[error("failed to enter network namespace {}: {source}", path.display())]
     Namespace {
         /// Its file.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
     },
+    /// Links, routes or neighbours cannot be read.
+    #[error("failed to list {what} in {place}: {source}")]
+    List {
+        /// What was listed.
+        what: &'static str,
+        /// The network namespace.
+        place: String,
+        /// The system's error.
+        source: io::Error,
+    },
     /// A setting of the kernel cannot be made.
-    #[error("cannot set {path} to {value}: {source}")]
+    #[error("failed to set {path} to {value}: {source}")]
     Setting {
         /// Its file.
         path: String,
@@ -47,25 +57,25 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel's list of connections cannot be read or changed.
-    #[error("cannot remove connections of former endpoints from the kernel's list: {0}")]
+    #[error("failed to delete conntrack entries of removed endpoints: {0}")]
     Connections(io::Error),
     /// The connections with pods that are gone cannot be found or ended.
-    #[error("cannot end connections with pods of dead machines: {0}")]
+    #[error("failed to close connections to pods of dead machines: {0}")]
     Sockets(io::Error),
     /// The kernel cannot end the connections of others.
     #[error(
-        "this kernel cannot end connections with pods of dead machines (it lacks CONFIG_INET_DIAG_DESTROY): clients \
-         that only wait go on waiting"
+        "failed to close connections to pods of dead machines: the kernel lacks CONFIG_INET_DIAG_DESTROY; clients need \
+         TCP keepalive or a timeout"
     )]
     Endless,
     /// The kernel does not tell what changes.
-    #[error("cannot listen for changes of links and rules: {0}")]
+    #[error("failed to subscribe to changes of links and nftables rules: {0}")]
     Changes(io::Error),
     /// The kernel refuses a change of elements.
-    #[error("cannot change elements of the rules: {0}")]
+    #[error("failed to update nftables set elements: {0}")]
     Elements(io::Error),
     /// A socket in the router cannot be opened.
-    #[error("cannot listen at {address} in the node's router: {source}")]
+    #[error("failed to listen on {address} in the node's router: {source}")]
     Socket {
         /// Its address.
         address: SocketAddrV4,

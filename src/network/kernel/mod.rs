@@ -1,8 +1,8 @@
 //! A node's router: the network namespace between its pods and the machine, with its links, routes, tables and sockets.
 //!
 //! Everything here can be repeated: what is right stays as it is, so an agent that starts anew interrupts no pod. What
-//! should be is decided by pure functions (in `plan`, `peers` and `firewall`) from what `ip` and others list; they
-//! write the commands that the same programs then carry out.
+//! should be is decided by pure functions (in `plan`, `peers` and `firewall`) from what the kernel reports; they
+//! write the commands that `ip`, `bridge` and `iptables` then run.
 
 mod changes;
 mod connections;
@@ -10,6 +10,7 @@ mod conntrack;
 mod elements;
 mod error;
 mod firewall;
+mod hop_limit;
 mod missing;
 mod names;
 mod neighbours;
@@ -19,6 +20,7 @@ mod plan;
 mod pods;
 mod programs;
 mod repair;
+mod rtnetlink;
 mod settings;
 mod sockets;
 mod state;
@@ -153,6 +155,7 @@ impl Router {
         if !path.exists() {
             ip(None, &format!("netns add {}\n", names.namespace)).await?;
         }
+        hop_limit::install(&path).await;
         let tables =
             |family| (Table::new(Some(path.clone()), family, TABLE), Table::new(None, family, &names.namespace));
         let known = Known {
@@ -331,18 +334,14 @@ impl Router {
     pub async fn remove(cluster: &str, node: &str) -> Result<(), Error> {
         let names = Names::new(cluster, node);
         let path = names.path();
-        let host = match State::read(None).await {
-            // Without it there has never been a router.
-            Err(Error::Missing { .. }) => return Ok(()),
-            other => other?,
-        };
+        let host = State::read(None).await?;
         let uplink = host.link(&names.uplink);
         if uplink.is_none() && !path.exists() {
             return Ok(());
         }
         if let Err(error) = firewall::remove(&names).await {
             let comment = &names.namespace;
-            tracing::warn!(%error, comment, "rules with this comment may be left in the host's iptables");
+            tracing::warn!(%error, comment, "failed to remove the iptables rules with this comment; delete them by hand");
         }
         match nft(None, &tables::removal(IPV4, &names.namespace)).await {
             Err(Error::Missing { .. }) => {}
@@ -350,7 +349,7 @@ impl Router {
         }
         // A kernel without IPv6 does not know such tables.
         if let Err(error) = nft(None, &tables::removal(IPV6, &names.namespace)).await {
-            tracing::debug!(%error, "no table for IPv6 is removed");
+            tracing::debug!(%error, "failed to remove the IPv6 table");
         }
         if uplink.is_some() {
             ip(None, &format!("link delete dev {}\n", names.uplink)).await?;
@@ -405,8 +404,7 @@ impl Router {
                     tracing::warn!(
                         %error,
                         link = names.uplink,
-                        "cannot look after the host's iptables: if pods reach nothing outside, let the packets of \
-                         this link pass"
+                        "failed to update the host's iptables; if pods cannot reach outside addresses, allow this link's packets"
                     );
                 }
                 false
@@ -447,7 +445,7 @@ impl Router {
         for pod in pods {
             let Some(pod) = pod.lock().await.clone() else { continue };
             if let Err(error) = try_ip(Some(&pod), &format!("link set dev {} mtu {mtu}\n", pods::INTERFACE)).await {
-                tracing::debug!(%error, "a pod keeps its former MTU");
+                tracing::debug!(%error, "failed to change a pod's MTU");
             }
         }
         Ok(true)

@@ -1,15 +1,15 @@
-//! Questions to the kernel by netlink whose content is a few fixed bytes, each with one answer.
+//! Netlink requests and their replies, as bytes.
 
+use netlink_packet_core::{
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
+};
 use netlink_sys::{Socket, SocketAddr};
 use std::io;
 
 /// The length of a message's header.
 pub(super) const HEADER: usize = 16;
-/// Flags: a question, and one that is answered also when there is nothing to say.
-const REQUEST: u16 = 1;
-const ACKNOWLEDGE: u16 = 4;
-/// The type of an answer that is an error, or that says that there was none.
-const ERROR: u16 = 2;
+/// How often a dump is tried that concurrent changes interrupt.
+const DUMP_ATTEMPTS: usize = 50;
 
 /// A socket of this thread's network namespace for one of netlink's protocols.
 pub(super) fn open(protocol: isize) -> io::Result<Socket> {
@@ -19,35 +19,73 @@ pub(super) fn open(protocol: isize) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Asks for something; returns the answer without its header.
-pub(super) fn ask(socket: &Socket, kind: u16, content: &[u8]) -> io::Result<Vec<u8>> {
-    send(socket, kind, REQUEST, content)
+/// Sends a request with one reply, and returns the reply's payload.
+pub(super) fn ask(socket: &Socket, kind: u16, payload: &[u8]) -> io::Result<Vec<u8>> {
+    send(socket, kind, NLM_F_REQUEST, payload)?;
+    receive(socket)
 }
 
-/// Has the kernel do something.
-pub(super) fn order(socket: &Socket, kind: u16, content: &[u8]) -> io::Result<()> {
-    send(socket, kind, REQUEST | ACKNOWLEDGE, content).map(drop)
+/// Sends a request and waits for its acknowledgement.
+pub(super) fn order(socket: &Socket, kind: u16, payload: &[u8]) -> io::Result<()> {
+    send(socket, kind, NLM_F_REQUEST | NLM_F_ACK, payload)?;
+    receive(socket).map(drop)
 }
 
-fn send(socket: &Socket, kind: u16, flags: u16, content: &[u8]) -> io::Result<Vec<u8>> {
-    let length = u32::try_from(HEADER + content.len()).map_err(io::Error::other)?;
+/// Dumps a table of the kernel. Entries that `decode` rejects are skipped. An interrupted dump may lack entries, so it
+/// is repeated.
+pub(super) fn dump<T>(
+    socket: &Socket,
+    kind: u16,
+    payload: &[u8],
+    decode: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    for _ in 0..DUMP_ATTEMPTS {
+        send(socket, kind, NLM_F_REQUEST | NLM_F_DUMP, payload)?;
+        let (mut entries, mut interrupted, mut done) = (Vec::new(), false, false);
+        while !done {
+            let (datagram, _) = socket.recv_from_full()?;
+            let mut rest = datagram.as_slice();
+            while !rest.is_empty() {
+                let message = checked(rest)?;
+                interrupted |= message.flags() & NLM_F_DUMP_INTR != 0;
+                match message.message_type() {
+                    NLMSG_DONE => done = true,
+                    _ => entries.extend(decode(message.payload())),
+                }
+                rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+            }
+        }
+        if !interrupted {
+            return Ok(entries);
+        }
+    }
+    Err(io::Error::other(format!("concurrent changes interrupted {DUMP_ATTEMPTS} dumps in a row")))
+}
+
+fn send(socket: &Socket, kind: u16, flags: u16, payload: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(HEADER + payload.len()).map_err(io::Error::other)?;
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
-    // The number of the question and the port, which the kernel fills in.
+    // Sequence number and port id: a socket has one request in flight.
     message.extend([0; 8]);
-    message.extend(content);
-    socket.send(&message, 0)?;
-    let (mut answer, _) = socket.recv_from_full()?;
-    let Some(content) = answer.get(HEADER..) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "an answer of the kernel is cut off"));
-    };
-    if kind_of(&answer) == Some(ERROR)
-        && let Some(code) = content.first_chunk().map(|code| i32::from_ne_bytes(*code)).filter(|code| *code != 0)
-    {
-        return Err(io::Error::from_raw_os_error(-code));
+    message.extend(payload);
+    socket.send(&message, 0).map(drop)
+}
+
+fn receive(socket: &Socket) -> io::Result<Vec<u8>> {
+    let (datagram, _) = socket.recv_from_full()?;
+    Ok(checked(&datagram)?.payload().to_vec())
+}
+
+/// The first message of a datagram, or the error that it reports.
+fn checked(bytes: &[u8]) -> io::Result<NetlinkBuffer<&[u8]>> {
+    let message = NetlinkBuffer::new_checked(bytes)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("malformed netlink reply: {error}")))?;
+    match (message.message_type(), message.payload().first_chunk().map(|code| i32::from_ne_bytes(*code))) {
+        (NLMSG_ERROR | NLMSG_DONE, Some(code)) if code < 0 => Err(io::Error::from_raw_os_error(-code)),
+        _ => Ok(message),
     }
-    Ok(answer.split_off(HEADER))
 }
 
 /// The type of a message.

@@ -3,12 +3,13 @@
 
 use super::names::{Names, UPLINK, VXLAN};
 use super::plan::{NEIGHBOUR, VXLAN_BYTES, plain_mtu, usable};
-use super::programs::{bridge, ip, list};
-use super::state::{Route, State, address};
+use super::programs::{bridge, ip};
+use super::rtnetlink::{self, NeighbourEntry};
+use super::state::{Route, State};
 use super::{Error, Setup};
 use crate::Ipv6;
 use ipnet::{Ipv4Net, Ipv6Net};
-use serde_json::Value;
+use netlink_packet_route::AddressFamily;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -84,17 +85,22 @@ impl Ways {
     }
 
     async fn read(namespace: &Path, router: &State) -> Result<Self, Error> {
-        let neighbours = list("ip", Some(namespace), &format!("neigh show dev {VXLAN} nud permanent\n")).await?;
-        let tunnels = list("bridge", Some(namespace), &format!("fdb show dev {VXLAN}\n")).await?;
-        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let (neighbours, tunnels) = rtnetlink::query(Some(namespace), "neighbours", |socket| {
+            let read = |family| rtnetlink::neighbours(socket, family);
+            Ok((read(AddressFamily::Unspec)?, read(AddressFamily::Bridge)?))
+        })
+        .await?;
+        let device = router.link(VXLAN).map(|link| link.index);
+        let neighbours = neighbours.into_iter().filter(|entry| Some(entry.link) == device && entry.permanent);
+        let tunnel = |entry: NeighbourEntry| match entry.address {
+            IpAddr::V4(host) if Some(entry.link) == device => Some((entry.mac, (host, entry.vni?))),
+            _ => None,
+        };
         Ok(Self {
             // The default route is the router's own.
             routes: router.routes.iter().filter(|it| it.gateway.is_some() && !it.is_default()).cloned().collect(),
-            neighbours: neighbours.iter().filter_map(|it| Some((address(&it["dst"])?, text(&it["lladdr"])?))).collect(),
-            tunnels: tunnels
-                .iter()
-                .filter_map(|it| Some((text(&it["mac"])?, (address(&it["dst"])?, it["vni"].as_u64()?))))
-                .collect(),
+            neighbours: neighbours.map(|entry| (entry.address, entry.mac)).collect(),
+            tunnels: tunnels.into_iter().filter_map(tunnel).collect(),
         })
     }
 
@@ -148,9 +154,12 @@ pub(super) async fn mtu(setup: &Setup, host: &State, hosts: &BTreeSet<Ipv4Addr>)
     if hosts.is_empty() {
         return Ok(Some(plain_mtu(host, setup.address)));
     }
-    let questions: String = hosts.iter().map(|host| format!("route get {host}\n")).collect();
-    let answers = list("ip", None, &questions).await?;
-    let links = answers.iter().filter_map(|route| host.link(route["dev"].as_str()?));
+    let hosts = hosts.clone();
+    let used: BTreeSet<u64> = rtnetlink::query(None, "routes to other nodes", |socket| {
+        Ok(hosts.into_iter().filter_map(|host| rtnetlink::link_to(socket, host)).collect())
+    })
+    .await?;
+    let links = host.links.iter().filter(|link| used.contains(&link.index));
     Ok(links.map(|link| usable(link) - VXLAN_BYTES).min())
 }
 

@@ -1,8 +1,7 @@
 //! Network namespaces, and the programs `ip`, `bridge`, `nft` and `iptables` run in them with their commands as text.
 
-use super::Error;
+use super::{Error, HOST};
 use nix::sched::{CloneFlags, setns};
-use serde_json::Value;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -16,24 +15,33 @@ use tokio::sync::oneshot;
 /// How long one run may take; a table with ten thousand Services takes below one second.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Does something within a network namespace, on a thread of its own that ends with it. Sockets and processes that it
-/// starts stay in the namespace.
+/// Runs a job in a network namespace, on a thread that exits with it. Sockets and processes that it creates stay in the
+/// namespace.
 pub(super) async fn inside<T, F>(namespace: &Path, job: F) -> Result<T, Error>
 where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
-    let failed = |source| Error::Namespace { path: namespace.to_owned(), source };
+    on_thread(Some(namespace), job).await
+}
+
+/// As [`inside`]; without a namespace the thread stays in the caller's, which needs no privileges.
+pub(super) async fn on_thread<T, F>(namespace: Option<&Path>, job: F) -> Result<T, Error>
+where
+    T: Send + 'static,
+    F: FnOnce() -> T + Send + 'static,
+{
+    let failed = |source| Error::Namespace { path: namespace.unwrap_or(Path::new(HOST)).to_owned(), source };
     let (sender, receiver) = oneshot::channel();
-    let (runtime, path) = (Handle::current(), namespace.to_owned());
+    let (runtime, path) = (Handle::current(), namespace.map(Path::to_owned));
     let thread = move || {
         let _context = runtime.enter();
-        let entered: io::Result<()> = File::open(path).and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
+        let enter = |path| -> io::Result<()> { Ok(setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?) };
         // The caller may have given up.
-        let _ = sender.send(entered.map(|()| job()));
+        let _ = sender.send(path.map_or(Ok(()), enter).map(|()| job()));
     };
     std::thread::Builder::new().name("network".to_owned()).spawn(thread).map_err(failed)?;
-    let outcome = receiver.await.unwrap_or_else(|_| Err(io::Error::other("its thread ended early")));
+    let outcome = receiver.await.unwrap_or_else(|_| Err(io::Error::other("its thread exited early")));
     outcome.map_err(failed)
 }
 
@@ -65,7 +73,12 @@ pub(super) async fn run(
     };
     let both = async { tokio::join!(write, child.wait_with_output()) };
     let ((), output) = base::within(DEADLINE, format!("the program {program}"), both).await?;
-    output.map_err(|error| failure(program, namespace, error.to_string()))
+    let output = output.map_err(|error| failure(program, namespace, error.to_string()))?;
+    // Callers that tolerate failed commands must not take a crash for one.
+    match output.status.code() {
+        Some(_) => Ok(output),
+        None => Err(failure(program, namespace, format!("it was killed ({})", output.status))),
+    }
 }
 
 /// As [`run`]; an unsuccessful end is an error that has the program's words.
@@ -108,17 +121,6 @@ pub(super) async fn nft(namespace: Option<&Path>, text: &str) -> Result<(), Erro
     order("nft", &["-f", "-"], namespace, text).await.map(drop)
 }
 
-/// What `ip` or `bridge` answers to commands that list something. Commands that fail are left out.
-pub(super) async fn list(program: &'static str, namespace: Option<&Path>, commands: &str) -> Result<Vec<Value>, Error> {
-    let output = run(program, &["-json", "-details", "-force", "-batch", "-"], namespace, commands).await?;
-    let answers = serde_json::Deserializer::from_slice(&output.stdout);
-    let lists: Result<Vec<_>, _> = answers.into_iter::<Vec<Value>>().collect();
-    match lists {
-        Ok(lists) => Ok(lists.into_iter().flatten().collect()),
-        Err(error) => Err(failure(program, namespace, format!("its answer cannot be read: {error}"))),
-    }
-}
-
 /// The program's words, and the command that they are about.
 fn explain(said: &str, commands: &str) -> String {
     let said = said.trim();
@@ -130,8 +132,12 @@ fn explain(said: &str, commands: &str) -> String {
 }
 
 fn failure(program: &'static str, namespace: Option<&Path>, said: String) -> Error {
-    let place = namespace.map_or_else(|| "the host's network".to_owned(), |path| path.display().to_string());
-    Error::Program { program, place, said }
+    Error::Program { program, place: place(namespace), said }
+}
+
+/// Names a network namespace in messages.
+pub(super) fn place(namespace: Option<&Path>) -> String {
+    namespace.map_or_else(|| "the host's network namespace".to_owned(), |path| path.display().to_string())
 }
 
 fn package(program: &str) -> &'static str {
@@ -145,6 +151,12 @@ fn package(program: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_crash_is_an_error() {
+        let error = run("sh", &["-c", "kill -KILL $$"], None, "").await.unwrap_err().to_string();
+        assert!(error.contains("SIGKILL"), "{error}");
+    }
 
     #[test]
     fn a_failure_names_its_command() {

@@ -31,7 +31,7 @@ impl Router {
             None => match (Changes::listen(None).await, Changes::listen(Some(&self.0.path)).await) {
                 (Ok(host), Ok(router)) => known.changes.insert([host, router]),
                 (Err(error), _) | (_, Err(error)) => {
-                    tracing::debug!(%error, "every check of the node's router lists everything");
+                    tracing::debug!(%error, "failed to subscribe to network changes; checking the whole router");
                     return true;
                 }
             },

@@ -1,14 +1,15 @@
-//! The links, addresses and routes of a network namespace: what `ip` lists, and the commands for what is missing.
+//! The links, addresses and routes of a network namespace: what the kernel has, and the `ip` commands for what is missing.
 
 use super::Error;
-use super::programs::list;
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use serde_json::Value;
-use std::collections::BTreeSet;
+use super::rtnetlink::{self, RouteEntry};
+use ipnet::IpNet;
+use netlink_packet_route::route::RouteType;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use std::str::FromStr;
+
+pub(super) use super::rtnetlink::Link;
 
 /// The metric that the kernel gives to IPv6 routes without one.
 const IPV6_METRIC: u32 = 1024;
@@ -20,21 +21,6 @@ pub(super) const IPV6_MTU: u32 = 1280;
 pub(super) struct State {
     pub links: Vec<Link>,
     pub routes: BTreeSet<Route>,
-}
-
-/// A link.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Link {
-    pub name: String,
-    pub index: u64,
-    /// The index of a veth's other end, which may be in another namespace.
-    pub peer: Option<u64>,
-    pub mtu: u32,
-    pub up: bool,
-    pub mac: String,
-    pub addresses: BTreeSet<IpAddr>,
-    /// Identifier, own address and port of a VXLAN device.
-    pub vxlan: Option<(u64, Ipv4Addr, u64)>,
 }
 
 /// A route; without a device its destination is unreachable.
@@ -58,14 +44,12 @@ pub(super) struct Plan {
 impl State {
     /// Reads the state of a network namespace, or of the host's.
     pub async fn read(namespace: Option<&Path>) -> Result<Self, Error> {
-        Ok(Self::parse(&list("ip", namespace, "address show\nroute show table all\n").await?))
-    }
-
-    fn parse(items: &[Value]) -> Self {
-        Self {
-            links: items.iter().filter_map(Link::parse).collect(),
-            routes: items.iter().filter_map(Route::parse).collect(),
-        }
+        rtnetlink::query(namespace, "links and routes", |socket| {
+            let (links, routes) = (rtnetlink::links(socket)?, rtnetlink::routes(socket)?);
+            let routes = routes.iter().filter_map(|entry| Route::of(entry, &links)).collect();
+            Ok(Self { links: links.into_values().collect(), routes })
+        })
+        .await
     }
 
     pub fn link(&self, name: &str) -> Option<&Link> {
@@ -88,25 +72,6 @@ impl State {
 }
 
 impl Link {
-    fn parse(item: &Value) -> Option<Self> {
-        // An address that changes every day, is about to go, or may be somebody else's, is none to rely on.
-        let passing = |one: &Value| ["temporary", "deprecated", "tentative"].iter().any(|flag| one[flag] == true);
-        let all = item["addr_info"].as_array()?.iter();
-        let addresses = all.filter(|one| !passing(one)).filter_map(|one| address(&one["local"]));
-        let (kind, data) = (&item["linkinfo"]["info_kind"], &item["linkinfo"]["info_data"]);
-        let vxlan = || Some((data["id"].as_u64()?, address(&data["local"])?, data["port"].as_u64()?));
-        Some(Self {
-            name: item["ifname"].as_str()?.to_owned(),
-            index: item["ifindex"].as_u64()?,
-            peer: item["link_index"].as_u64(),
-            mtu: item["mtu"].as_u64().and_then(|mtu| u32::try_from(mtu).ok())?,
-            up: item["flags"].as_array()?.iter().any(|flag| flag == "UP"),
-            mac: item["address"].as_str().unwrap_or_default().to_owned(),
-            addresses: addresses.collect(),
-            vxlan: if kind == "vxlan" { vxlan() } else { None },
-        })
-    }
-
     /// Whether two links are the ends of one veth.
     pub fn joins(&self, other: &Self) -> bool {
         self.peer == Some(other.index) && other.peer == Some(self.index)
@@ -140,30 +105,18 @@ impl Route {
         self.destination.prefix_len() == 0
     }
 
-    fn parse(item: &Value) -> Option<Self> {
-        // The kernel gives a preference to IPv6 routes only.
-        let is_ipv6 = item["pref"].is_string();
-        if item["table"].as_str().is_some_and(|table| table != "main") || (is_ipv6 && item["protocol"] == "kernel") {
+    /// `None` for routes that no plan can contain: those of other tables and types, and the kernel's own for IPv6.
+    fn of(entry: &RouteEntry, links: &BTreeMap<u64, Link>) -> Option<Self> {
+        let RouteEntry { destination, metric, gateway, source, .. } = *entry;
+        if !entry.in_main_table || (destination.addr().is_ipv6() && entry.by_kernel) {
             return None;
         }
-        let destination = match item["dst"].as_str()? {
-            "default" if is_ipv6 => Ipv6Net::default().into(),
-            "default" => Ipv4Net::default().into(),
-            text => text.parse().ok().or_else(|| Some(text.parse::<IpAddr>().ok()?.into()))?,
+        let device = match entry.kind {
+            RouteType::Unicast => Some(links.get(&entry.link?)?.name.clone()),
+            RouteType::Unreachable => None,
+            _ => return None,
         };
-        // Those of IPv6 name the loopback link.
-        let is_unreachable = item["type"] == "unreachable";
-        let device = item["dev"].as_str().filter(|_| !is_unreachable).map(str::to_owned);
-        if device.is_none() && !is_unreachable {
-            return None;
-        }
-        Some(Self {
-            destination,
-            metric: item["metric"].as_u64().and_then(|metric| u32::try_from(metric).ok()).unwrap_or(0),
-            device,
-            gateway: address(&item["gateway"]),
-            source: address(&item["prefsrc"]),
-        })
+        Some(Self { destination, metric, device, gateway, source })
     }
 }
 
@@ -220,45 +173,18 @@ impl Plan {
     }
 }
 
-/// Reads an address, or something else that is a text.
-pub(super) fn address<T: FromStr>(value: &Value) -> Option<T> {
-    value.as_str()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
-    fn what_ip_lists_is_read_and_needs_no_commands() {
-        let state = State::parse(&[
-            json!({"ifindex": 2, "link_index": 9, "ifname": "up0", "flags": ["BROADCAST", "UP"], "mtu": 1450,
-                   "address": "02:00:00:00:00:01", "addr_info": [{"family": "inet", "local": "10.1.2.1"}]}),
-            json!({"ifindex": 3, "ifname": "bqvx", "flags": [], "mtu": 1450, "addr_info": [], "linkinfo":
-                   {"info_kind": "vxlan", "info_data": {"id": 7, "local": "192.0.2.1", "port": 4789}}}),
-            json!({"type": "unicast", "dst": "default", "gateway": "10.1.2.254", "dev": "up0", "prefsrc": "10.1.2.1"}),
-            json!({"type": "unicast", "dst": "10.1.2.7", "dev": "p0207", "metric": 5}),
-            json!({"type": "unreachable", "dst": "10.96.0.0/12"}),
-            json!({"type": "unreachable", "dst": "fd01::/48", "dev": "lo", "metric": 1024, "pref": "medium"}),
-            json!({"type": "unicast", "dst": "default", "gateway": "fe80::2", "dev": "up0", "table": "main",
-                   "prefsrc": "fd01::1", "metric": 1024, "pref": "medium"}),
-            json!({"type": "unicast", "dst": "fe80::1", "dev": "up0", "protocol": "kernel", "pref": "medium"}),
-            json!({"type": "local", "dst": "10.1.2.1", "dev": "up0", "table": "local"}),
-        ]);
+    fn only_missing_addresses_and_routes_get_commands() {
         let own = Ipv4Addr::new(10, 1, 2, 1);
-        assert_eq!(state.link("bqvx").unwrap().vxlan, Some((7, Ipv4Addr::new(192, 0, 2, 1), 4789)));
-        let routes: Vec<String> = state.routes.iter().map(Route::to_string).collect();
-        assert_eq!(
-            routes,
-            [
-                "0.0.0.0/0 via 10.1.2.254 dev up0 onlink src 10.1.2.1",
-                "10.1.2.7/32 dev p0207 metric 5",
-                "unreachable 10.96.0.0/12",
-                "::/0 via fe80::2 dev up0 src fd01::1 metric 1024",
-                "unreachable fd01::/48 metric 1024",
-            ]
-        );
+        let link = |name: &str| Link { name: name.to_owned(), mtu: 1450, ..Link::default() };
+        let state = State {
+            links: vec![Link { up: true, addresses: [own.into()].into(), ..link("up0") }, link("bqvx")],
+            routes: [Route::new(ipnet::Ipv4Net::default(), "up0").via([10, 1, 2, 254]).from(own)].into(),
+        };
         let mut plan = Plan { links: vec![("up0".to_owned(), vec![own.into()])], routes: state.routes.clone() };
         assert_eq!(plan.commands(&state), "");
         let ipv6: IpAddr = "fd01::1".parse().unwrap();

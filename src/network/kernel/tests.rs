@@ -4,6 +4,7 @@
 mod changes;
 mod deaths;
 mod ipv6;
+mod listing;
 
 use super::names::{Names, UPLINK};
 use super::programs::{ip, order};

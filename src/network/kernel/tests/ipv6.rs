@@ -150,6 +150,33 @@ fn services_and_the_world_are_reached_or_refused_over_ipv6() {
 }
 
 #[test]
+fn replies_with_two_hops_reach_pods_and_those_with_one_do_not() {
+    testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
+    let scene = Scene::new();
+    let _cleanup = Cleanup(&scene.machine, &["six"]);
+    scene.serve(&[]);
+    scene.neighbour.run(ip(None, "address add 192.0.2.12/24 dev eth0\n")).unwrap();
+    for (any, address, setting) in
+        [("0.0.0.0", "192.0.2.12", "ipv4/ip_default_ttl"), ("::", NEIGHBOUR, "ipv6/conf/eth0/hop_limit")]
+    {
+        let server = scene.neighbour.enter(|| UdpSocket::bind(socket(address, 8080))).unwrap();
+        let client = scene.pods[0].enter(|| UdpSocket::bind(socket(any, 0))).unwrap();
+        for end in [&server, &client] {
+            end.set_read_timeout(Some(PATIENCE)).unwrap();
+        }
+        let mut buffer = [0];
+        client.send_to(b"?", socket(address, 8080)).unwrap();
+        let (_, sender) = server.recv_from(&mut buffer).unwrap();
+        for hops in ["1", "2"] {
+            scene.neighbour.enter(|| std::fs::write(format!("/proc/sys/net/{setting}"), hops)).unwrap();
+            server.send_to(hops.as_bytes(), sender).unwrap();
+        }
+        client.recv(&mut buffer).unwrap();
+        assert_eq!(&buffer, b"2", "from {address}");
+    }
+}
+
+#[test]
 fn datagrams_over_ipv6_follow_their_endpoint() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
