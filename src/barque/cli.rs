@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::flags;
+use crate::doctor::args::DoctorArgs;
 use crate::logging::LogArgs;
 
 /// A highly available container orchestrator with the Kubernetes API.
@@ -29,6 +30,14 @@ pub enum Command {
     Leave(LeaveArgs),
     /// Show the leader, masters, nodes and current problems; works without a quorum
     Status(StatusArgs),
+    /// Check this machine and its connections to the cluster, and show how to fix each problem; exits with 1 on a failure
+    Doctor {
+        #[command(flatten)]
+        args: DoctorArgs,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t = Output::Text)]
+        output: Output,
+    },
     /// Run, remove, rebuild or restore a master
     Master(MasterArgs),
     /// Run a node agent
@@ -620,6 +629,8 @@ mod tests {
             "barque token create --role master --uses 2 --hours 1",
             "barque keys show",
             "barque keys rotate --kubeconfig f -o json",
+            "barque doctor --bundle",
+            "barque doctor --role node --config-dir d --kubeconfig f --live-restore --bundle b -o json",
             "barque net check",
             "barque net check --kubeconfig f -o json",
             "barque net why web-1 api",

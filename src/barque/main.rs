@@ -3,6 +3,7 @@
 mod backup;
 mod cli;
 mod config;
+mod doctor;
 mod down;
 mod error;
 mod first_start;
@@ -110,6 +111,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Token(args) => token::run(args).await,
         Command::Keys(args) => keys::run(args).await,
         Command::Backup(args) => backup::run(args).await,
+        Command::Doctor { args, output } => Box::pin(doctor::run(args, output)).await,
         Command::Net(args) => net::run(args).await,
         Command::Upgrade(args) => upgrade::run(args).await,
         Command::Kubeconfig(args) => match (&args.update, &args.user) {

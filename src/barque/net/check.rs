@@ -19,7 +19,7 @@ const PARALLEL: usize = 16;
 pub async fn run(args: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
     let nodes = quorum::guard(&client, client.list("/api/v1/nodes")).await?;
-    let report = Report::new(&ask(&client, nodes["items"].as_array().map_or(&[][..], Vec::as_slice)).await);
+    let report = diagnose(&client, nodes["items"].as_array().map_or(&[][..], Vec::as_slice)).await;
     match args.output {
         Output::Json => println!("{}", json!(report)),
         Output::Text => print!("{}", report.render()),
@@ -29,6 +29,11 @@ pub async fn run(args: AdministratorOptions) -> Result<(), Error> {
         1 => Err(Error::Network("the network has a fault".to_owned())),
         count => Err(Error::Network(format!("the network has {count} faults"))),
     }
+}
+
+/// The report on these nodes.
+pub async fn diagnose(client: &Client, nodes: &[Value]) -> Report {
+    Report::new(&ask(client, nodes).await)
 }
 
 /// Asks the agents of all nodes, several at once.

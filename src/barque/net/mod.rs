@@ -11,6 +11,8 @@ mod why;
 
 use crate::Error;
 use crate::cli::{NetArgs, NetCommand};
+pub use check::diagnose;
+pub use report::Report;
 
 /// Looks for faults, and fails if there are any.
 pub async fn run(args: NetArgs) -> Result<(), Error> {

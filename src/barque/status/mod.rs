@@ -21,7 +21,7 @@ use crate::cli::{CheckLevel, Output, RuntimeChoice, StatusArgs};
 use crate::layout::{self, Layout};
 use crate::location::{self, Origin};
 use crate::{Error, kubeconfig, process};
-use finding::{Finding, Severity};
+pub use finding::{Finding, Severity};
 use observation::{Local, Observation};
 use report::Report;
 use survey::Survey;
@@ -98,6 +98,12 @@ pub async fn live(dir: &Path) -> Result<(), Error> {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+/// The status of a cluster and its masters, for `barque doctor`.
+pub async fn diagnose(client: &Client) -> (Report, Vec<master::health::MemberFacts>) {
+    let seen = Observation::new(survey::survey(client).await, base::clock::now());
+    (Report::new(&seen, |_| None), seen.cluster.members)
 }
 
 async fn local(dir: &Path) -> Result<Report, Error> {

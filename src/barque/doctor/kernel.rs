@@ -1,0 +1,140 @@
+//! Checks of a node's kernel: cgroup controllers, modules and nftables.
+
+use std::path::Path;
+
+use network::kernel::Router;
+
+use super::check::Check;
+use super::check::Status::{Failure, Warning};
+use super::engine::Info;
+use super::probe;
+use crate::machine;
+
+/// Where Raspberry Pi OS keeps the kernel's command line, since Bookworm and before it.
+const PI_COMMAND_LINES: [&str; 2] = ["/boot/firmware/cmdline.txt", "/boot/cmdline.txt"];
+
+/// Checks the cgroup controllers. The engine's view counts, if there is one: it applies the limits.
+pub fn cgroups(engine: Option<&Info>) -> Vec<Check> {
+    let unified = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").ok();
+    let enabled = controllers(unified.as_deref(), &probe::read("/proc/cgroups"));
+    let has = |name: &str| enabled.iter().any(|it| it == name);
+    let available = engine.map_or_else(
+        || [has("memory"), has("cpu"), has("pids")],
+        |info| [info.memory_limit, info.cpu_cfs_quota, info.pids_limit],
+    );
+    let pi_file = PI_COMMAND_LINES.into_iter().find(|file| Path::new(file).exists());
+    judge_cgroups(if unified.is_some() { 2 } else { 1 }, available, pi_file)
+}
+
+/// The enabled controllers, from the root of cgroup v2 or else from `/proc/cgroups`.
+fn controllers(unified: Option<&str>, legacy: &str) -> Vec<String> {
+    let mounted = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, hierarchy, _, "1"] if hierarchy != "0" => Some(name.to_owned()),
+        _ => None,
+    };
+    match unified {
+        Some(list) => list.split_whitespace().map(str::to_owned).collect(),
+        None => legacy.lines().filter_map(mounted).collect(),
+    }
+}
+
+fn judge_cgroups(version: u8, [memory, cpu, pids]: [bool; 3], pi_file: Option<&str>) -> Vec<Check> {
+    let missing = [("memory", memory, "memory limits"), ("cpu", cpu, "CPU limits"), ("pids", pids, "process limits")];
+    let warn = |(name, _, limits): (&str, bool, &str)| {
+        let remedy = match pi_file {
+            Some(file) if name == "memory" => {
+                format!("Enable it and reboot:\n  sed -i '1 s/$/ cgroup_enable=memory/' {file}\n  reboot")
+            }
+            _ => format!(
+                "Remove cgroup_disable={name} from the kernel's command line (/proc/cmdline) and reboot. In a container, \
+                 have the host delegate the controller."
+            ),
+        };
+        let message = format!("The {name} controller of cgroup v{version} is missing: {limits} are not enforced.");
+        Warning.check(format!("cgroups.{name}"), message, remedy)
+    };
+    let warnings: Vec<Check> = missing.into_iter().filter(|(_, is_there, _)| !is_there).map(warn).collect();
+    if warnings.is_empty() {
+        return vec![Check::ok("cgroups", format!("cgroup v{version} with the memory, cpu and pids controllers."))];
+    }
+    warnings
+}
+
+/// Tries links and nftables rules in a temporary network namespace, as the agent does when it starts.
+pub async fn network() -> Vec<Check> {
+    if !machine::is_root() {
+        return vec![Check::needs_root("kernel.network"), Check::needs_root("kernel.modules")];
+    }
+    let (missing, has_socket_match) =
+        tokio::join!(probe::blocking(Router::missing), probe::blocking(Router::sees_sockets));
+    let release = probe::read("/proc/sys/kernel/osrelease");
+    let modules = Path::new("/lib/modules");
+    let is_replaced = modules.exists() && !modules.join(release.trim()).exists();
+    match missing {
+        Ok(missing) if missing.is_empty() => vec![
+            Check::ok("kernel.network", format!("Linux {} has veth, VXLAN and nftables.", release.trim())),
+            judge_modules(has_socket_match.unwrap_or(true), Path::new("/dev/loop-control").exists()),
+        ],
+        Ok(missing) => vec![judge_missing(&missing, is_replaced)],
+        Err(reason) => vec![Check::skipped("kernel.network", reason)],
+    }
+}
+
+/// `is_replaced`: the modules of the running kernel are gone, as after an upgrade without a reboot.
+fn judge_missing(missing: &[String], is_replaced: bool) -> Check {
+    let reboot =
+        if is_replaced { "\nThe running kernel has no modules in /lib/modules: reboot after an upgrade." } else { "" };
+    Failure.check(
+        "kernel.network",
+        format!("The pod network cannot work: {}.", missing.join("; ")),
+        format!(
+            "Install the programs and load the modules:\n  apt install iproute2 nftables\n  modprobe -a veth vxlan nf_tables \
+             nft_chain_nat nft_nat nft_reject_ipv4 nft_numgen\nUbuntu has some of them in linux-modules-extra-$(uname -r).{reboot}"
+        ),
+    )
+}
+
+fn judge_modules(has_socket_match: bool, has_loop_devices: bool) -> Check {
+    let optional = [
+        (has_socket_match, "nft_socket nft_hash", "pods have no DNS while their node's agent restarts"),
+        (has_loop_devices, "loop", "volumes with a size limit cannot be mounted"),
+    ];
+    let (modules, effects): (Vec<&str>, Vec<&str>) =
+        optional.into_iter().filter(|(is_there, ..)| !is_there).map(|(_, module, effect)| (module, effect)).unzip();
+    if modules.is_empty() {
+        return Check::ok("kernel.modules", "nft_socket, nft_hash and loop are available.");
+    }
+    let message = format!("Kernel modules are missing: {}.", effects.join("; "));
+    Warning.check("kernel.modules", message, format!("Load them:\n  modprobe -a {}", modules.join(" ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::check::Status;
+    use super::*;
+
+    #[test]
+    fn controllers_are_read_for_both_versions() {
+        let legacy = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t1\t1\nmemory\t0\t1\t0\npids\t0\t1\t1\n";
+        assert_eq!(controllers(None, legacy), ["cpu"]);
+        assert_eq!(controllers(Some("cpu io pids\n"), legacy), ["cpu", "io", "pids"]);
+    }
+
+    #[test]
+    fn a_missing_controller_names_the_boot_parameter() {
+        judge_cgroups(1, [true; 3], None)[0].assert(Status::Ok, "cgroup v1");
+        let pi = judge_cgroups(2, [false, true, true], Some(PI_COMMAND_LINES[0]));
+        pi[0].assert(Warning, "cgroup_enable=memory/' /boot/firmware/cmdline.txt");
+        let codes: Vec<String> = judge_cgroups(2, [false; 3], None).into_iter().map(|check| check.code).collect();
+        assert_eq!(codes, ["cgroups.memory", "cgroups.cpu", "cgroups.pids"]);
+    }
+
+    #[test]
+    fn required_modules_fail_and_optional_ones_warn() {
+        judge_missing(&["no VXLAN".to_owned()], false).assert(Failure, "no VXLAN");
+        judge_missing(&["no VXLAN".to_owned()], true).assert(Failure, "reboot");
+        judge_modules(true, true).assert(Status::Ok, "loop");
+        judge_modules(true, false).assert(Warning, "modprobe -a loop");
+        judge_modules(false, false).assert(Warning, "modprobe -a nft_socket nft_hash loop");
+    }
+}
