@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::flags;
 use crate::doctor::args::DoctorArgs;
+use crate::flags;
 use crate::logging::LogArgs;
 
 /// A highly available container orchestrator with the Kubernetes API.

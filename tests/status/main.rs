@@ -1,8 +1,10 @@
-//! `barque status` on clusters with faults, commands without a quorum, and the alerting rules.
+//! `barque status` and `barque doctor` on clusters with faults, commands without a quorum, and the alerting rules.
 
 #[cfg(test)]
 mod alerts;
 #[path = "../deployed/mod.rs"]
 mod deployed;
+#[cfg(test)]
+mod doctor;
 #[cfg(test)]
 mod faults;

@@ -49,7 +49,10 @@ impl Rule {
             Packet::Port(protocol, port) => {
                 on(|name| name != "lo" && ![ROUTER_LINK, "docker", "br-"].iter().any(|it| name.starts_with(it)))
                     && (self.protocols.is_empty() || self.protocols.iter().any(|it| it == protocol))
-                    && self.ports.as_ref().is_none_or(|all| all.iter().any(|it| (it.0..=it.1).contains(&u64::from(port))))
+                    && self
+                        .ports
+                        .as_ref()
+                        .is_none_or(|all| all.iter().any(|it| (it.0..=it.1).contains(&u64::from(port))))
             }
             Packet::Pod => on(|name| name.starts_with(ROUTER_LINK)) && self.protocols.is_empty() && !self.has_address,
         };
