@@ -130,7 +130,8 @@ def configure_by_hand(masters: list[Machine], nodes: list[Machine], addresses: d
         if machine is not first:
             config["join"] = {"masters": servers[:1], "tokenFile": "/etc/barque/token"}
         start(machine, "master", config)
-        machine.run(f"umask 077; mkdir -p ~/.kube; barque kubeconfig --dir /var/lib/barque/master >{KUBECONFIG}")
+        kubeconfig = f"barque kubeconfig --dir /var/lib/barque/master --servers {address[machine.name]}:6443"
+        machine.write(KUBECONFIG, machine.out(kubeconfig), "600")
 
     def start_node(machine: Machine) -> None:
         config = {"masters": servers, "tokenFile": "/etc/barque/token", "address": address[machine.name]}
