@@ -56,7 +56,7 @@ lint: tools-build tools-lint
 	cargo fmt --all --check
 	shellcheck --severity=warning $$(git ls-files '*.sh') .ci/run
 	$(RUFF) check . && $(RUFF) format --check --line-length 120 .
-	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/stress.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
+	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/stress.py tests/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
 	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/machines
 	cargo clippy --locked --workspace --all-targets -- -D warnings -D clippy::large_futures
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps

@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::doctor::args::DoctorArgs;
 use crate::flags;
 use crate::logging::LogArgs;
+use crate::setup::args::{InitArgs, JoinArgs};
 
 /// A highly available container orchestrator with the Kubernetes API.
 #[derive(Debug, Parser)]
@@ -22,6 +23,10 @@ pub struct Cli {
 /// One command.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Create a cluster on this machine, and print the command that joins others to it
+    Init(InitArgs),
+    /// Join this machine to a cluster
+    Join(JoinArgs),
     /// Start a local cluster, or restart its stopped processes
     Up(UpArgs),
     /// Stop a local cluster and remove its containers
@@ -421,6 +426,9 @@ pub struct TokenCreateArgs {
     /// Number of machines that can join with the token; retries by the same machine count once
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub uses: u32,
+    /// Print a complete `barque join` command, whose token includes the masters' addresses
+    #[arg(long)]
+    pub print_join_command: bool,
     /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,

@@ -114,10 +114,9 @@ impl Layout {
                 })
             })
             .collect::<Result<_, Error>>()?;
-        // A machine without one of these files has no routes or name servers.
-        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let mut used = routes(&read(ROUTES));
-        used.extend(RESOLVERS.iter().flat_map(|path| name_servers(&read(path))));
+        // A machine without this file has no routes.
+        let mut used = routes(&std::fs::read_to_string(ROUTES).unwrap_or_default());
+        used.extend(own_name_servers());
         let ranges = Ranges::draw(&used, base::random::u128());
         Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges, seccomp_default: None })
     }
@@ -216,6 +215,11 @@ fn routes_ipv6(text: &str) -> Vec<AddressRange> {
         Some(AddressRange::v6(Ipv6Addr::from_bits(first), bits))
     };
     text.lines().filter_map(route).collect()
+}
+
+/// The IPv4 name servers of this machine.
+pub fn own_name_servers() -> Vec<AddressRange> {
+    RESOLVERS.iter().flat_map(|path| name_servers(&std::fs::read_to_string(path).unwrap_or_default())).collect()
 }
 
 /// The IPv4 name servers in a `resolv.conf`.

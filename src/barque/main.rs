@@ -10,6 +10,7 @@ mod first_start;
 mod flags;
 mod gateway;
 mod gateway_epoch;
+mod join_token;
 mod key_replacement;
 mod keys;
 mod kubeconfig;
@@ -43,6 +44,7 @@ mod relocation;
 mod removal;
 mod restore;
 mod session;
+mod setup;
 mod status;
 mod supervisor;
 mod token;
@@ -96,6 +98,8 @@ fn main() -> ExitCode {
 
 async fn run(command: Command) -> Result<(), Error> {
     match command {
+        Command::Init(args) => Box::pin(setup::init::run(args)).await,
+        Command::Join(args) => Box::pin(setup::join::run(args)).await,
         Command::Up(args) => up::run(args).await,
         Command::Leave(args) => Box::pin(leave::run(args)).await,
         Command::Down(args) => down::run(args).await,

@@ -221,7 +221,7 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
     let joined = dir.join("node.json").exists();
     let token_file = file.token_file.clone().filter(|_| args.token.is_none());
     let token = match (args.token, file.token_file) {
-        (Some(text), _) => Some(text.parse()?),
+        (Some(text), _) => Some(text.parse::<crate::join_token::Invitation>()?.token),
         // A node that is in already needs no token, and its file may be gone; if not, it tells the cluster.
         (None, Some(path)) if joined => config::read_token(&path).ok(),
         (None, Some(path)) => Some(config::read_token(&path)?),

@@ -16,6 +16,8 @@ use crate::{Error, config, first_start};
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// The status code with which a master refuses a node of another cluster.
 const OTHER_CLUSTER: u16 = 412;
+/// The keys of a join request whose answer is not saved yet.
+const PENDING_KEYS: [&str; 2] = ["joining-client.pem", "joining-serving.pem"];
 
 /// The record of a node that has joined.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -74,6 +76,11 @@ pub fn known(dir: &Path) -> Result<Option<Record>, Error> {
     if path.exists() { config::read(&path).map(Some) } else { Ok(None) }
 }
 
+/// Whether a join request from this directory may have been counted without its answer being saved.
+pub fn is_joining(dir: &Path) -> bool {
+    PENDING_KEYS.iter().all(|file| dir.join(file).exists())
+}
+
 /// A node that is about to join.
 pub struct Joining<'a> {
     pub dir: &'a Path,
@@ -86,12 +93,22 @@ pub struct Joining<'a> {
 impl Joining<'_> {
     /// Asks the cluster for certificates. The record is written last, so that half a folder counts as none.
     pub async fn join(&self, token: &JoinToken, deadline: Duration) -> Result<Record, Error> {
+        self.join_as_machine(token, None, deadline).await
+    }
+
+    /// As [`Self::join`]. With the `secret` of this machine, a token for masters is accepted too.
+    pub async fn join_as_machine(
+        &self,
+        token: &JoinToken,
+        secret: Option<&str>,
+        deadline: Duration,
+    ) -> Result<Record, Error> {
         // Kept until the answer is: a node that has to ask again must be known by its keys, its token may be used up.
-        let asked = ["joining-client.pem", "joining-serving.pem"].map(|file| self.dir.join(file));
+        let asked = PENDING_KEYS.map(|file| self.dir.join(file));
         let [client_key, serving_key] = [0, 1].map(|which| KeyRequest::load_or_generate(&asked[which], self.name));
         let (client_key, serving_key) = (client_key?, serving_key?);
         let request = json!({
-            "role": "node", "name": self.name, "cluster": self.cluster,
+            "role": "node", "name": self.name, "cluster": self.cluster, "secret": secret.unwrap_or_default(),
             "csr": client_key.request_pem(), "servingCsr": serving_key.request_pem(),
         });
         let answer = self.ask(token, &request, deadline).await;

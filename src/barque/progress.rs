@@ -34,12 +34,21 @@ impl Progress {
 
     /// The phase is done.
     pub fn done(&mut self) {
+        self.end('✓');
+    }
+
+    /// The phase has failed.
+    pub fn fail(&mut self) {
+        self.end('✗');
+    }
+
+    fn end(&mut self, mark: char) {
         if let Some((what, since)) = self.phase.take() {
             let took = since.elapsed().as_secs_f64();
             if self.terminal {
                 eprint!("\r\x1b[K");
             }
-            eprintln!("  ✓ {what:<46} {took:>5.1} s");
+            eprintln!("  {mark} {what:<46} {took:>5.1} s");
         }
     }
 

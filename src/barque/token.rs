@@ -4,19 +4,29 @@ use std::time::Duration;
 
 use client::{Call, Client};
 use http::Method;
-use identity::{CaBundle, JoinRole, JoinToken};
+use identity::{CaBundle, JoinRole, JoinToken, JoinTokenRecord};
+use master::health::Facts;
+use serde::Deserialize;
 
 use crate::cli::{TokenArgs, TokenCommand};
+use crate::join_token::Invitation;
 use crate::quorum::{self, DEADLINE};
 use crate::{Error, kubeconfig};
+
+const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 /// Makes a token and prints it.
 pub async fn run(args: TokenArgs) -> Result<(), Error> {
     let TokenCommand::Create(args) = args.command;
     let role: JoinRole = args.role.parse()?;
     let (client, trust) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let token = quorum::guard(&client, create(&client, &trust, role, args.hours, args.uses)).await?;
-    println!("{}", token.expose());
+    let invitation = quorum::guard(&client, prepare(&client, &trust, role, args.hours)).await?;
+    quorum::guard(&client, register(&client, &invitation, args.uses)).await?;
+    if args.print_join_command {
+        println!("barque join {}", invitation.expose());
+    } else {
+        println!("{}", invitation.token.expose());
+    }
     let machines = if args.uses == 1 { "one machine".to_owned() } else { format!("{} machines", args.uses) };
     eprintln!(
         "A token for {machines} to join as {role}, valid for {} h. Whoever has it can join: keep it secret.",
@@ -25,12 +35,18 @@ pub async fn run(args: TokenArgs) -> Result<(), Error> {
     Ok(())
 }
 
-/// The hash of the authority that masters show to joiners: a kubeconfig may have several, while keys are replaced and afterwards.
-async fn shown_authority(client: &Client, trusted: &CaBundle) -> Result<String, Error> {
+/// Makes a token, which is not valid until it is registered.
+pub async fn prepare(client: &Client, trusted: &CaBundle, role: JoinRole, hours: u32) -> Result<Invitation, Error> {
     let status = client.json(Call::get("/barque/v1/status").deadline(DEADLINE)).await?;
-    choose_authority(status["serving_authority"].as_str(), trusted)
+    let members = Facts::deserialize(&status).unwrap_or_default().members;
+    Ok(Invitation {
+        token: JoinToken::new(role, choose_authority(status["serving_authority"].as_str(), trusted)?),
+        expires: Some(base::clock::now() + Duration::from_secs(3_600 * u64::from(hours))),
+        masters: members.iter().filter_map(|member| member.api.parse().ok()).collect(),
+    })
 }
 
+/// The hash of the CA that masters present. A kubeconfig may trust several, during and after a key replacement.
 fn choose_authority(named: Option<&str>, trusted: &CaBundle) -> Result<String, Error> {
     match named.filter(|hash| trusted.has(hash)) {
         Some(hash) => Ok(hash.to_owned()),
@@ -47,16 +63,36 @@ pub async fn create(
     hours: u32,
     uses: u32,
 ) -> Result<JoinToken, Error> {
-    let token = JoinToken::new(role, shown_authority(client, serving).await?);
-    let expires = base::clock::now() + Duration::from_secs(3_600 * u64::from(hours));
-    let secret = token.record(expires, Some(uses)).secret();
-    let call = Call::new(Method::POST, "/api/v1/namespaces/kube-system/secrets").json(&secret).deadline(DEADLINE);
-    // The name is random, so a repeat after a lost answer meets only itself.
+    let invitation = prepare(client, serving, role, hours).await?;
+    register(client, &invitation, uses).await?;
+    Ok(invitation.token)
+}
+
+/// Stores the record of a token in the cluster, unless it is there already.
+pub async fn register(client: &Client, invitation: &Invitation, uses: u32) -> Result<(), Error> {
+    let secret = invitation.token.record(invitation.expires.unwrap_or_default(), Some(uses)).secret();
+    let call = Call::new(Method::POST, SECRETS).json(&secret).deadline(DEADLINE);
+    // The name is random, so a conflict means that an earlier attempt succeeded.
     match client.json(call.repeatable()).await {
-        Ok(_) => Ok(token),
-        Err(error) if error.is_already_exists() => Ok(token),
-        Err(error) => Err(error.into()),
+        Err(error) if !error.is_already_exists() => Err(error.into()),
+        _ => Ok(()),
     }
+}
+
+/// How many more machines may join with a token.
+pub async fn uses_left(client: &Client, token: &JoinToken) -> Result<u32, Error> {
+    let secret = client.json(Call::get(record_path(token)).deadline(DEADLINE)).await?;
+    Ok(JoinTokenRecord::of_secret(&secret).and_then(|record| record.uses_left).unwrap_or_default())
+}
+
+/// Deletes the record of a token.
+pub async fn revoke(client: &Client, token: &JoinToken) -> Result<(), Error> {
+    client.json(Call::new(Method::DELETE, record_path(token)).deadline(DEADLINE)).await?;
+    Ok(())
+}
+
+fn record_path(token: &JoinToken) -> String {
+    format!("{SECRETS}/{}", identity::token::secret_name(token.id()))
 }
 
 #[cfg(test)]

@@ -14,8 +14,21 @@ const ID_BITS: u32 = 53;
 /// Characters of the secret in a request to join: 152 bits.
 const SECRET_LENGTH: usize = 32;
 
+/// Founds or joins a cluster without starting the master. `secret` identifies a machine that has used the token already.
+///
+/// # Errors
+/// When the directory is in use or cannot be written, or the cluster refuses the request.
+pub async fn enroll(options: &Options, secret: Option<&str>) -> Result<(), Error> {
+    found_or_join(options, secret).await.map(drop)
+}
+
+/// Whether a join request from this directory may have been counted without its answer being saved.
+pub fn is_joining(dir: &Path) -> bool {
+    JoinAttempt::path(dir).exists()
+}
+
 /// Founds or joins a cluster and writes the record of this master into its folder.
-pub async fn found_or_join(options: &Options) -> Result<(Record, Authority), Error> {
+pub async fn found_or_join(options: &Options, secret: Option<&str>) -> Result<(Record, Authority), Error> {
     let _lock = folder::lock(&options.dir)?;
     // Again under the lock: another command may have been quicker.
     if !options.dir.join(record::FILE).exists() {
@@ -44,7 +57,7 @@ pub async fn found_or_join(options: &Options) -> Result<(Record, Authority), Err
             )
         }
         Some(join) => {
-            let attempt = JoinAttempt::kept(&options.dir)?;
+            let attempt = JoinAttempt::kept(&options.dir, secret)?;
             let request = json!({
                 "role": "master", "name": options.name, "id": attempt.id, "secret": attempt.secret,
                 "peer": options.peers.advertise, "api": format!("https://{}", options.api.advertise),
@@ -97,12 +110,15 @@ impl JoinAttempt {
     }
 
     /// The request kept in the folder, or a new one.
-    fn kept(dir: &Path) -> Result<Self, Error> {
+    fn kept(dir: &Path, secret: Option<&str>) -> Result<Self, Error> {
         let known = files::read_private(&Self::path(dir))?;
         // It is written atomically; one that does not parse is replaced.
         match known.and_then(|text| serde_json::from_str(&text).ok()) {
             Some(known) => Ok(known),
-            None => Self { id: draw_id(), secret: base::random::suffix(SECRET_LENGTH) }.keep(dir),
+            None => {
+                let secret = secret.map_or_else(|| base::random::suffix(SECRET_LENGTH), str::to_owned);
+                Self { id: draw_id(), secret }.keep(dir)
+            }
         }
     }
 
@@ -127,13 +143,13 @@ mod tests {
     #[test]
     fn a_repeat_asks_under_the_same_id() {
         let folder = tempfile::tempdir().unwrap();
-        let first = JoinAttempt::kept(folder.path()).unwrap();
-        let again = JoinAttempt::kept(folder.path()).unwrap();
+        let first = JoinAttempt::kept(folder.path(), None).unwrap();
+        let again = JoinAttempt::kept(folder.path(), None).unwrap();
         assert_eq!((first.id, &first.secret), (again.id, &again.secret));
         let renewed = again.renew(folder.path()).unwrap();
         assert!(renewed.id != first.id && renewed.secret == first.secret);
-        assert_eq!(JoinAttempt::kept(folder.path()).unwrap().id, renewed.id);
+        assert_eq!(JoinAttempt::kept(folder.path(), None).unwrap().id, renewed.id);
         std::fs::write(JoinAttempt::path(folder.path()), "{").unwrap();
-        assert_ne!(JoinAttempt::kept(folder.path()).unwrap().secret, first.secret);
+        assert_ne!(JoinAttempt::kept(folder.path(), None).unwrap().secret, first.secret);
     }
 }

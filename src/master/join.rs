@@ -1,6 +1,7 @@
 //! Join requests of nodes and masters: the join token is checked against its record, then certificates are issued.
 
 mod node_name;
+pub mod precheck;
 mod token;
 
 use identity::epoch::founded_as;
@@ -39,7 +40,7 @@ struct Request {
     #[serde(default)]
     id: u64,
     /// Masters: drawn with the id and sent only here; a repeated request proves with it that it comes from the same
-    /// master.
+    /// master. A node sends one to join with a token for masters.
     #[serde(default)]
     secret: String,
     /// Masters: `host:port` for other masters.
@@ -55,15 +56,19 @@ struct Request {
 
 /// Answers a join request.
 pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> {
+    if request["role"] == precheck::ROLE {
+        return precheck::answer(serving, request).await;
+    }
     let request: Request = serde_json::from_value(request)
         .map_err(|error| Status::bad_request(format!("the join request is not understood: {error}")))?;
     let role: JoinRole = request.role.parse().map_err(|_| {
         Status::bad_request(format!("the role \"{}\" is unknown: join as \"node\" or \"master\"", request.role))
     })?;
     let token: JoinToken = request.token.parse().map_err(unauthorized)?;
-    let joiner = request.joiner(role);
+    let counted_as = request.counted_as(role, &token);
+    let joiner = request.joiner(counted_as);
     // Checked before the token's use is counted, so that a refused request does not use it up.
-    check(&serving.store, &token, role, &joiner).await?;
+    check(&serving.store, &token, counted_as, &joiner).await?;
     let mut answer = request.prepare(serving, role)?;
     if role == JoinRole::Node {
         node_name::check_free(&serving.store, &request.name).await?;
@@ -71,7 +76,7 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
     {
         // Join requests to this master take turns; those to other masters are detected by the revision of the record.
         let _turn = serving.joining.lock().await;
-        use_up(&serving.store, &token, role, &joiner).await?;
+        use_up(&serving.store, &token, counted_as, &joiner).await?;
     }
     if role == JoinRole::Master {
         // The level may have been raised since.
@@ -93,6 +98,13 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
 }
 
 impl Request {
+    /// The role that the token must allow. A machine that could join as a master may ask to be a node instead, or first;
+    /// both requests carry the same secret and count as one use.
+    fn counted_as(&self, role: JoinRole, token: &JoinToken) -> JoinRole {
+        let is_machine = token.role() == JoinRole::Master && self.secret.len() >= SECRET_LENGTH_MIN;
+        if is_machine { JoinRole::Master } else { role }
+    }
+
     /// Identifies the joining node or master: the same for a repeated request, and unique to it.
     fn joiner(&self, role: JoinRole) -> String {
         match role {

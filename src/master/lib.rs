@@ -43,11 +43,13 @@ use tracing::{info, warn};
 
 pub use ::audit;
 pub use apiserver::api_level as kubernetes_version;
+pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;
 pub use consensus::{Member, Timers};
 pub use error::Error;
 pub use folder::check_unused;
+pub use join::precheck::{NameHolder, Precheck, PrecheckRequest};
 pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
@@ -159,7 +161,7 @@ pub async fn run_with(
     let log = audit::Log::open(options.audit.clone())?;
     let (mut record, authority) = match record::load(&options.dir)? {
         Some(known) => known,
-        None => bootstrap::found_or_join(&options).await?,
+        None => bootstrap::found_or_join(&options, None).await?,
     };
     if record.removed {
         return Err(Error::Removed(options.dir.clone()));

@@ -31,12 +31,16 @@ pub async fn check_free(store: &Store, name: &str) -> Result<(), Status> {
 
 /// Address of a node, if it is alive: its agent reports the condition Ready as "True" or "False"; for a silent one the
 /// leader sets "Unknown", and one that never reported has no such condition.
-fn alive_at(node: &Value) -> Option<&str> {
+pub fn alive_at(node: &Value) -> Option<&str> {
     let mut conditions = node["status"]["conditions"].as_array()?.iter();
     let ready = conditions.find(|condition| condition["type"] == "Ready")?;
-    let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-    let address = addresses.find(|address| address["type"] == "InternalIP").and_then(|found| found["address"].as_str());
-    matches!(ready["status"].as_str(), Some("True" | "False")).then_some(address.unwrap_or("an unknown address"))
+    matches!(ready["status"].as_str(), Some("True" | "False")).then_some(address(node).unwrap_or("an unknown address"))
+}
+
+/// The internal address of a node.
+pub fn address(node: &Value) -> Option<&str> {
+    let mut addresses = node["status"]["addresses"].as_array()?.iter();
+    addresses.find(|address| address["type"] == "InternalIP")?["address"].as_str()
 }
 
 #[cfg(test)]

@@ -18,6 +18,20 @@ pub async fn check(store: &Store, token: &JoinToken, role: JoinRole, joiner: &st
     read_record(store, token, role, joiner, Instant::now() + store::DEADLINE).await.map(|_| ())
 }
 
+/// As [`check`] for any new joiner. With `may_be_used_up`, a token without uses left is accepted.
+///
+/// # Errors
+/// As [`check`].
+pub async fn check_unclaimed(store: &Store, token: &JoinToken, may_be_used_up: bool) -> Result<(), Status> {
+    let fresh = store.fresh(Instant::now() + store::DEADLINE).await;
+    let state = fresh.map_err(|error| Status::unavailable(error.to_string()))?;
+    let record = state.get(&Key::new("secrets", NAMESPACE, &secret_name(token.id()))).and_then(|stored| read(stored));
+    match token.verify(record.as_ref(), token.role(), "", base::clock::now()) {
+        Err(identity::Error::TokenUsedUp) if may_be_used_up => Ok(()),
+        outcome => outcome.map(drop).map_err(unauthorized),
+    }
+}
+
 /// Counts the use of a token. A repeated request, whose answer was lost, is accepted again and not counted. Of several
 /// requests for the last use, one succeeds.
 ///

@@ -1,0 +1,97 @@
+//! What `init` and `join` wait for and report at their end. Pure.
+
+use std::net::IpAddr;
+
+use master::health::Facts;
+
+use super::args::Roles;
+
+/// The fewest masters that tolerate a failure.
+pub const HIGHLY_AVAILABLE: usize = 3;
+
+/// Whether the cluster has a quorum, and this node, if there is one, is Ready.
+pub fn is_ready(facts: &Facts, node: Option<&str>) -> bool {
+    facts.quorum && node.is_none_or(|name| facts.nodes.iter().any(|node| node.name == name && node.ready))
+}
+
+/// Whether the leader is about to promote learners. It keeps the number of voters odd.
+pub fn awaits_promotion(facts: &Facts) -> bool {
+    running_voters(facts) + 1 < facts.members.len() + facts.members.len() % 2
+}
+
+fn running_voters(facts: &Facts) -> usize {
+    facts.members.iter().filter(|member| member.voter && member.is_connected()).count()
+}
+
+/// What this machine is now, and how many masters may fail.
+pub fn state(facts: &Facts, name: &str, address: IpAddr, roles: Roles) -> String {
+    let role = match roles {
+        Roles::Both => "a master and a node",
+        Roles::Master => "a master",
+        Roles::Node => "a node",
+    };
+    let quorum = facts.members.iter().filter(|member| member.voter).count() / 2 + 1;
+    let tolerated = match running_voters(facts).saturating_sub(quorum) {
+        0 => "no failure".to_owned(),
+        failures => count(failures, "failure"),
+    };
+    format!(
+        "This machine, {name} at {address}, is {role} of cluster {}.\nThe cluster has {} and tolerates {tolerated}.",
+        facts.cluster.as_deref().unwrap_or_default(),
+        count(facts.members.len(), "master"),
+    )
+}
+
+/// What to do next. `join_command` is one that admits so many more masters.
+pub fn next_steps(masters: usize, join_command: Option<&str>) -> String {
+    let missing = HIGHLY_AVAILABLE.saturating_sub(masters);
+    let machines = count(missing, "more machine");
+    let more_masters = match join_command {
+        _ if missing == 0 => String::new(),
+        Some(command) => format!("To tolerate a failure, run this as root on {machines}:\n\n    {command}\n\n"),
+        None => format!(
+            "To tolerate a failure, join {machines} as master. If you have no token for that, run on a master:\n\n    \
+             barque token create --role master --print-join-command\n\n"
+        ),
+    };
+    format!(
+        "\n{more_masters}To add a machine that only runs pods, get its command on a master:\n\n    \
+         barque token create --role node --print-join-command\n\n\
+         To see the cluster:\n\n    kubectl get nodes\n    barque status"
+    )
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use master::health::MemberFacts;
+
+    use super::*;
+
+    #[test]
+    fn only_running_voters_count_towards_tolerance() {
+        // v: voter, l: learner, d: dead voter.
+        for (members, expected, awaits) in [
+            ("v", "1 master and tolerates no failure", false),
+            ("vl", "2 masters and tolerates no failure", false),
+            ("vll", "3 masters and tolerates no failure", true),
+            ("vvv", "3 masters and tolerates 1 failure", false),
+            ("vvd", "3 masters and tolerates no failure", true),
+            ("vvvl", "4 masters and tolerates 1 failure", false),
+            ("vvvvv", "5 masters and tolerates 2 failures", false),
+        ] {
+            let member = |kind| MemberFacts {
+                voter: kind != 'l',
+                last_contact_ms: (kind != 'd').then_some(0),
+                ..MemberFacts::default()
+            };
+            let facts = Facts { members: members.chars().map(member).collect(), ..Facts::default() };
+            let text = state(&facts, "a", [10, 0, 0, 1].into(), Roles::Both);
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(awaits_promotion(&facts), awaits, "{members}");
+        }
+    }
+}
