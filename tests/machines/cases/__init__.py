@@ -3,6 +3,8 @@
 # The order of a run. Groups that use the same shared cluster are neighbours, so that it is formed once.
 GROUPS = [
     # On lab.cluster() and fresh machines.
+    "engine",
     # On lab.pair(), with the guest.
     "guest",
+    "containers",
 ]
