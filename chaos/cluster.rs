@@ -9,6 +9,7 @@ use client::Client;
 use identity::epoch::founded_as;
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use testkit::{PATIENCE, Wait, precondition};
 
 use crate::fixture::{self, Access, run};
@@ -260,12 +261,19 @@ impl Cluster {
         })
     }
 
-    /// Kills a node as a power cut would: its agent and its containers.
+    /// Kills a node as a power cut would: its agent, its router and its containers.
     ///
     /// # Errors
     /// [`Error::Late`] when the engine does not kill them.
     pub fn kill_node(&self, node: &Node) -> Result<(), Error> {
         self.signal(node.pid, Signal::SIGKILL)?;
+        self.ended(node.pid)?;
+        // While the router answers, the node keeps its pods.
+        let hash = Sha256::digest(format!("{}/{}", self.id()?, node.name));
+        let router = format!("barque-{:010x}", hash[..5].iter().fold(0_u64, |id, byte| (id << 8) | u64::from(*byte)));
+        if Path::new("/run/netns").join(&router).exists() {
+            run(Command::new("ip").args(["netns", "delete", &router]))?;
+        }
         let label = format!("label=io.barque.node={}", node.name);
         let cluster = format!("label=io.barque.cluster={}", self.id()?);
         // A container may end by itself between the list and the kill, and an agent's last call may still start one.

@@ -122,30 +122,31 @@ fn when_most_nodes_vanish_nothing_is_moved() {
 #[test]
 fn a_pods_own_toleration_is_honoured_on_a_dead_node() {
     let cluster = failover_cluster(2);
-    let victim = cluster.nodes().unwrap().remove(0);
-    let pod = |name: &str, tolerations: Value| {
-        json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
-            "spec": {"nodeSelector": {"kubernetes.io/hostname": victim.name}, "tolerations": tolerations,
-                "containers": [{"name": "main", "image": "sim"}]},
-        })
-    };
-    apply(&cluster, &pod("usual", json!([])));
-    let patient = json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
-        "tolerationSeconds": 300}]);
-    apply(&cluster, &pod("patient", patient));
-    ok(&cluster, "wait --for=condition=Ready pod/usual pod/patient --timeout=60s");
+    let [victim, other] = &cluster.nodes().unwrap()[..] else { panic!("two nodes") };
+    ok(&cluster, &format!("cordon {}", other.name));
+    let mut patient = set("Deployment", "patient", "sim", json!({}));
+    patient["spec"]["template"]["spec"]["tolerations"] = json!([{"key": "node.kubernetes.io/unreachable",
+        "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}]);
+    apply(&cluster, &patient);
+    apply(&cluster, &set("Deployment", "usual", "sim", json!({})));
+    ok(&cluster, "run bare --image=sim --labels=app=bare");
+    ok(&cluster, "wait --for=condition=Available deployment/usual deployment/patient --timeout=60s");
+    ok(&cluster, "wait --for=condition=Ready pod/bare --timeout=60s");
+    ok(&cluster, &format!("uncordon {}", other.name));
+    // A simulated node has no router.
     cluster.signal(victim.pid, Signal::SIGKILL).unwrap();
+    let staying = || {
+        let stays =
+            |pod: &Value| pod["spec"]["nodeName"] == *victim.name && pod["metadata"]["deletionTimestamp"].is_null();
+        let pods = list(&cluster, "pods")?.into_iter().filter(stays);
+        Ok::<_, Error>(pods.map(|pod| pod["metadata"]["labels"]["app"].clone()).collect::<Vec<_>>())
+    };
     cluster
         .wait("a node long lost, and its usual pod evicted", PATIENCE, || {
-            let usual = cluster.kubectl(&["get", "pod", "usual", "-o", "jsonpath={.metadata.deletionTimestamp}"]);
-            // Evicted and not confirmed by its dead agent, or gone.
-            let evicted = usual.map_or_else(|error| error.to_string().contains("NotFound"), |text| !text.is_empty());
-            Ok((evicted && long_lost(&cluster)? == [victim.name.clone()]).then_some(()))
+            Ok((!staying()?.contains(&json!("usual")) && long_lost(&cluster)? == [victim.name.clone()]).then_some(()))
         })
         .unwrap();
-    let patient = ok(&cluster, "get pod patient -o jsonpath={.metadata.deletionTimestamp}/{.spec.nodeName}");
-    assert_eq!(patient, format!("/{}", victim.name));
+    assert_eq!(staying().unwrap(), ["bare", "patient"]);
 }
 
 /// A set of `apps/v1` whose pods run `image`, with `more` in its spec.

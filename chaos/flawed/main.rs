@@ -214,7 +214,7 @@ impl Proposer for Flawed {
         }
     }
 
-    fn heartbeat(&self, beat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+    fn heartbeat(&self, beat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         self.own.heartbeat(beat, deadline)
     }
 }

@@ -32,7 +32,10 @@ pub async fn measure(cluster: &Cluster, runs: usize) -> Result<bool, Error> {
         vec![what.to_owned(), runs.to_string(), format!("{:.0} / {:.0}", samples.quantile(0.5), samples.worst())]
     };
     let rows = [row("node is NotReady", &not_ready), row("all pods Running elsewhere", &elsewhere)];
-    println!("{}", table(&["after an agent and its containers are killed", "runs", "ms (median / worst)"], &rows));
+    println!(
+        "{}",
+        table(&["after a node's agent, router and containers are killed", "runs", "ms (median / worst)"], &rows)
+    );
     let mut held = check(not_ready.worst() <= 6_000.0, "NotReady within 6 s");
     held &= check(elsewhere.worst() <= 10_000.0, "pods Running elsewhere within 10 s");
     Ok(held)

@@ -45,6 +45,7 @@ pub use data_folder::{
 };
 pub use decoders::Decoders;
 pub use error::Error;
+pub use node::{StopCause, announce_stop};
 pub use options::{GatewayOptions, NetworkOptions, Options};
 pub use pod_network::{
     EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings,

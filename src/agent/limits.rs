@@ -6,6 +6,10 @@ use std::time::Duration;
 /// period.
 pub(crate) const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(1);
 
+/// How long a stopping agent tries to announce its stop: enough for a change of leader, since the leader often runs on the
+/// same machine and stops too.
+pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);
+
 /// The interval in which the node's Lease is renewed, as upstream's kubelet.
 pub(crate) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -42,7 +46,7 @@ pub(crate) const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an engine that accepts connections may answer nothing, not even a ping, before the node is NotReady.
 pub(crate) const ENGINE_SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// How long an engine that answers pings may fail to list containers before the node is NotReady. Pods are evicted
+/// How long an engine that answers pings may fail to list containers before the node is NotReady. Pods may be evicted
 /// seconds later, so this is upstream's three minutes for a list plus its five minutes of toleration.
 pub(crate) const ENGINE_BUSY_MAX: Duration = Duration::from_secs(480);
 

@@ -63,8 +63,8 @@ pub struct Options {
     pub to_agents: Option<Arc<rustls::ClientConfig>>,
     /// The interval of heartbeats.
     pub heartbeat: Duration,
-    /// How long listing the containers may fail before the node is NotReady. A node that is NotReady loses its pods
-    /// within seconds, so the timeout should be longer than a restart of the container engine.
+    /// How long listing the containers may fail before the node is NotReady. If its containers have stopped as well,
+    /// it then loses its pods within seconds, so the timeout should be longer than a restart of the container engine.
     pub engine_timeout: Duration,
     /// Becomes true when the agent has registered its node.
     pub registered: watch::Sender<bool>,

@@ -34,6 +34,7 @@ mod node;
 mod node_join;
 mod node_name;
 mod node_rejoin;
+mod node_stop;
 mod notify;
 mod process;
 mod progress;

@@ -18,7 +18,7 @@ use crate::layout::remove_if_present;
 pub use crate::node_join::agent_folder;
 use crate::node_join::{Issuer, Joining, Record, known, record_path};
 use crate::node_rejoin::Rejoin;
-use crate::{Error, first_start, logging, node_name, notify, process};
+use crate::{Error, first_start, logging, node_name, node_stop, notify, process};
 
 /// The agent's port, as a kubelet's.
 const PORT: u16 = 10_250;
@@ -78,6 +78,7 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
                 notify::ready();
             }
         });
+        let (client, has_registered) = (Arc::clone(&node.client), node.options.registered.subscribe());
         let shutdown = base::Shutdown::new();
         let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
         let rejoined = tokio::select! {
@@ -94,8 +95,18 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
             outcome = running => outcome?,
             _ = signals.next() => return Ok(()),
         }
+        let Some(joined) = rejoined else {
+            // Until then the Node may be that of another machine, or have the announcement of the last agent.
+            if *has_registered.borrow() {
+                let announcing = async { agent::announce_stop(&client, &record.name, node_stop::cause().await).await };
+                tokio::select! {
+                    () = Box::pin(announcing) => {}
+                    _ = signals.next() => {}
+                }
+            }
+            return Ok(());
+        };
         // The agent starts again with its new certificates, and adopts its containers.
-        let Some(joined) = rejoined else { return Ok(()) };
         record = joined;
     }
 }

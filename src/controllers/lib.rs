@@ -59,7 +59,7 @@ use store::{FencedStore, Liveness};
 pub use backlog::Backlog;
 pub use certificates::{CertificateRequest, Signer};
 pub use error::Error;
-pub use options::{Compact, ControllerStatus, MasterUrls, Options};
+pub use options::{Clock, Compact, ControllerStatus, MasterUrls, Options};
 
 /// What every controller needs to read, to write and to record Kubernetes Events.
 #[derive(Clone)]

@@ -20,6 +20,9 @@ pub type Compact = Arc<dyn Fn(Revision) -> BoxFuture<'static, Result<(), store::
 /// The API URLs of the current masters, as `https://10.0.0.1:6443`; consensus implements it.
 pub type MasterUrls = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
+/// Reads the wall clock.
+pub type Clock = Arc<dyn Fn() -> jiff::Timestamp + Send + Sync>;
+
 /// Settings of the controllers.
 #[derive(Clone)]
 pub struct Options {
@@ -33,6 +36,8 @@ pub struct Options {
     pub signer: Option<Arc<dyn Signer>>,
     /// How long a node may be without a heartbeat before it is unreachable. Agents send one every second.
     pub node_grace: Duration,
+    /// The clock by which taints and tolerations are timed; tests simulate it.
+    pub node_clock: Clock,
     /// How long a pod outlives the Node object it is bound to (upstream: `podgc/gc_controller.go`, `quarantineTime`).
     pub orphan_grace: Duration,
     /// Terminated pods that are kept; beyond it the oldest are deleted. Upstream's default.
@@ -64,6 +69,7 @@ impl Options {
             data_keys: None,
             signer: None,
             node_grace: Duration::from_secs(4),
+            node_clock: Arc::new(base::clock::now),
             orphan_grace: Duration::from_secs(40),
             ended_pods_max: 12_500,
             event_ttl: Duration::from_secs(3600),

@@ -7,6 +7,7 @@ mod certificates;
 mod data_keys;
 mod jobs;
 mod namespaces;
+mod node_outages;
 mod nodes;
 mod services;
 mod sets;
@@ -316,7 +317,7 @@ async fn beat(store: Store, liveness: Arc<Liveness>, node: String, stopping: bas
         if let Some(stored) = store.current().get(&Key::new("nodes", "", &node))
             && stored.meta().label("dead") != Some("true")
         {
-            liveness.record(NodeHeartbeat { node: node.clone(), uid: stored.meta().uid.to_string() });
+            liveness.record(NodeHeartbeat { node: node.clone(), uid: stored.meta().uid.to_string(), probes: None });
         }
     }
 }

@@ -7,6 +7,7 @@
 pub mod amounts;
 pub mod nodes;
 pub mod ports;
+pub mod ready_reason;
 
 pub use amounts::{Amounts, InsufficientResource};
 pub use nodes::{matches_node_affinity, matches_term, tolerates, toleration_matches};

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 pub use error::Error;
 pub use fenced::FencedStore;
 pub use limit::STATE_BYTES_MAX;
-pub use liveness::{Liveness, NodeHeartbeat};
+pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;
 pub use replica::Replica;
 pub use watch::Watch;
@@ -221,11 +221,11 @@ impl Store {
         self.check_room(&state, transaction)
     }
 
-    /// Reports a node's heartbeat to the leader.
+    /// Reports a node's heartbeat to the leader, and returns the nodes whose routers its agent is to probe.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when no leader received it: the agent should try another master.
-    pub async fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> Result<(), Error> {
+    pub async fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> Result<Vec<String>, Error> {
         self.proposer.heartbeat(heartbeat, deadline).await
     }
 }

@@ -1,15 +1,18 @@
-//! Node heartbeats: when each node was last heard from. Soft state of the leader, never replicated; only the conditions
-//! and evictions that follow from it are.
+//! Node heartbeats: when each node was last heard from, and whether other nodes reach the routers of silent ones. Soft
+//! state of the leader, never replicated; only the conditions and evictions that follow from it are.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use tokio::time::Instant;
 
 /// Most nodes in the table; far above what three masters can serve, and a bound against invented names.
 const NODES_MAX: usize = 10_000;
+/// Most routers that an agent probes per heartbeat, so that the cost is linear in the number of nodes.
+const PROBES_MAX: usize = 8;
 
 /// A heartbeat of a node's agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +21,33 @@ pub struct NodeHeartbeat {
     pub node: String,
     /// Uid of the agent's Node object.
     pub uid: String,
+    /// `None` if the agent has no router, or if it or the forwarding master is older than 0.3.0. Must stay the last
+    /// field: older masters ignore trailing bytes.
+    #[serde(deserialize_with = "none_if_absent")]
+    pub probes: Option<RouterProbes>,
+}
+
+/// The results of probes that an agent has just made. Without results, the agent offers to make some.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouterProbes {
+    /// Nodes whose router answered.
+    pub reached: Vec<String>,
+    /// Nodes whose router did not.
+    pub failed: Vec<String>,
+}
+
+/// The latest probes of a silent node's router.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RouterHistory {
+    /// When another node last reached it.
+    pub reached: Option<Instant>,
+    /// When another node last failed to.
+    pub failed: Option<Instant>,
+}
+
+/// bincode has no optional fields: the message of an older master just ends early.
+fn none_if_absent<'de, D: Deserializer<'de>>(input: D) -> Result<Option<RouterProbes>, D::Error> {
+    Option::deserialize(input).or(Ok(None))
 }
 
 /// The leader's table of node heartbeats.
@@ -31,27 +61,79 @@ struct Table {
     heartbeats: HashMap<String, (String, Instant)>,
     /// Silence is counted from this time at the earliest.
     grace_from: Instant,
+    /// The silent nodes whose routers are probed.
+    suspects: BTreeMap<String, RouterHistory>,
+    /// The suspect that was last given to an agent.
+    cursor: String,
 }
 
 impl Default for Liveness {
     fn default() -> Self {
-        Self { table: Mutex::new(Table { heartbeats: HashMap::new(), grace_from: Instant::now() }) }
+        let table = Table {
+            heartbeats: HashMap::new(),
+            grace_from: Instant::now(),
+            suspects: BTreeMap::new(),
+            cursor: String::new(),
+        };
+        Self { table: Mutex::new(table) }
+    }
+}
+
+impl Table {
+    /// The next suspects, round-robin.
+    fn next_suspects(&mut self) -> Vec<String> {
+        let after = self.suspects.range::<str, _>((Excluded(self.cursor.as_str()), Unbounded));
+        let before = self.suspects.range::<str, _>((Unbounded, Included(self.cursor.as_str())));
+        let names: Vec<String> = after.chain(before).take(PROBES_MAX).map(|(name, _)| name.clone()).collect();
+        if let Some(last) = names.last() {
+            self.cursor.clone_from(last);
+        }
+        names
     }
 }
 
 impl Liveness {
-    /// Records a heartbeat. When the table is full, one of an unknown node is dropped.
-    pub fn record(&self, heartbeat: NodeHeartbeat) {
-        let mut table = self.lock();
-        if table.heartbeats.len() < NODES_MAX || table.heartbeats.contains_key(&heartbeat.node) {
-            table.heartbeats.insert(heartbeat.node, (heartbeat.uid, Instant::now()));
+    /// Records a heartbeat, and returns the nodes whose routers its sender is to probe. When the table is full, the
+    /// heartbeat of an unknown node is dropped.
+    pub fn record(&self, heartbeat: NodeHeartbeat) -> Vec<String> {
+        let NodeHeartbeat { node, uid, probes } = heartbeat;
+        let (mut table, now) = (self.lock(), Instant::now());
+        table.suspects.remove(&node);
+        if table.heartbeats.len() < NODES_MAX || table.heartbeats.contains_key(&node) {
+            table.heartbeats.insert(node, (uid, now));
         }
+        let Some(probes) = probes else { return Vec::new() };
+        if probes == RouterProbes::default() {
+            return table.next_suspects();
+        }
+        for name in &probes.reached {
+            if let Some(history) = table.suspects.get_mut(name) {
+                history.reached = Some(now);
+            }
+        }
+        for name in &probes.failed {
+            if let Some(history) = table.suspects.get_mut(name) {
+                history.failed = Some(now);
+            }
+        }
+        Vec::new()
+    }
+
+    /// Has other nodes probe a node's router until its next heartbeat, and returns the results so far.
+    pub fn suspect(&self, node: &str) -> RouterHistory {
+        *self.lock().suspects.entry(node.to_owned()).or_default()
+    }
+
+    /// Ends the probes of a node's router.
+    pub fn stop_probing(&self, node: &str) {
+        self.lock().suspects.remove(node);
     }
 
     /// Gives every node a full grace period again: at the start of a tenure, and after the leader itself was frozen.
     pub fn reset(&self) {
         let mut table = self.lock();
         table.heartbeats.clear();
+        table.suspects.clear();
         table.grace_from = Instant::now();
     }
 
@@ -73,5 +155,39 @@ impl Liveness {
     fn lock(&self) -> std::sync::MutexGuard<'_, Table> {
         // The table stays consistent whatever panics while it is held.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    fn heartbeat(node: &str, probes: Option<RouterProbes>) -> NodeHeartbeat {
+        NodeHeartbeat { node: node.into(), uid: "u".into(), probes }
+    }
+
+    #[test]
+    fn each_heartbeat_gets_a_bounded_share_of_the_suspects() {
+        let liveness = Liveness::default();
+        for number in 0..3 * PROBES_MAX {
+            liveness.suspect(&format!("n{number}"));
+        }
+        assert!(liveness.record(heartbeat("old", None)).is_empty());
+        let shares: Vec<_> = (0..3).map(|_| liveness.record(heartbeat("new", Some(RouterProbes::default())))).collect();
+        assert!(shares.iter().all(|share| share.len() == PROBES_MAX), "{shares:?}");
+        assert_eq!(shares.iter().flatten().collect::<BTreeSet<_>>().len(), 3 * PROBES_MAX);
+    }
+
+    #[test]
+    fn probe_results_count_only_during_the_current_silence() {
+        let liveness = Liveness::default();
+        let report = || heartbeat("b", Some(RouterProbes { reached: vec!["a".into()], failed: Vec::new() }));
+        liveness.record(report());
+        assert_eq!(liveness.suspect("a"), RouterHistory::default(), "nobody had asked");
+        liveness.record(report());
+        assert!(liveness.suspect("a").reached.is_some());
+        liveness.record(heartbeat("a", None));
+        assert_eq!(liveness.suspect("a"), RouterHistory::default());
     }
 }

@@ -29,9 +29,9 @@ pub trait Proposer: Send + Sync + 'static {
     /// [`Error::Unavailable`] without a quorum, or when the deadline passes.
     fn read_barrier(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// Reports a node's heartbeat to the leader's [`crate::Liveness`].
+    /// Reports a node's heartbeat to the leader's [`crate::Liveness`], and returns the nodes to probe.
     ///
     /// # Errors
     /// [`Error::Unavailable`] when no leader could be reached by the deadline.
-    fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<(), Error>>;
+    fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>>;
 }

@@ -135,7 +135,7 @@ impl Proposer for DirectProposer {
         Box::pin(async move { outcome })
     }
 
-    fn heartbeat(&self, heartbeat: NodeHeartbeat, _: Instant) -> BoxFuture<'_, Result<(), Error>> {
+    fn heartbeat(&self, heartbeat: NodeHeartbeat, _: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         let outcome = self.failing().map(|()| self.liveness.record(heartbeat));
         Box::pin(async move { outcome })
     }

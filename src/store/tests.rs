@@ -116,7 +116,7 @@ async fn silence_counts_from_the_last_beat_of_this_incarnation() {
     let liveness = Liveness::default();
     let silence = |uid| liveness.silence("n", uid, Instant::now()).as_secs();
     tokio::time::advance(Duration::from_secs(3)).await;
-    liveness.record(NodeHeartbeat { node: "n".into(), uid: "1".into() });
+    liveness.record(NodeHeartbeat { node: "n".into(), uid: "1".into(), probes: None });
     tokio::time::advance(Duration::from_secs(2)).await;
     assert_eq!((silence("1"), silence("2")), (2, 5));
     liveness.reset();

@@ -7,6 +7,7 @@ mod faults;
 mod machines;
 mod names;
 mod pod;
+mod restarts;
 mod services;
 mod updates;
 

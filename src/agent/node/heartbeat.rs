@@ -1,9 +1,10 @@
-//! Heartbeats to the masters, once a second. Each response lists the masters of the cluster, which the agent saves.
+//! Heartbeats to the masters, once a second. Each response lists the masters of the cluster, which the agent saves, and
+//! the silent nodes whose routers it is to probe.
 
 use super::authorities;
 use crate::context::Context;
 use crate::limits::HEARTBEAT_DEADLINE;
-use crate::pod_network::ClusterRanges;
+use crate::pod_network::{ClusterRanges, RouterProbes};
 use base::Stopping;
 use client::{Address, Call};
 use http::{Method, StatusCode};
@@ -37,7 +38,7 @@ pub(crate) async fn send_heartbeats(
         if context.options.trust.is_some() {
             body["authorities"] = json!(context.authorities.borrow().version);
         }
-        let Some(is_answered) = stopping.unless(send(&context, &body)).await else { return };
+        let Some(is_answered) = stopping.unless(Box::pin(exchange(&context, body))).await else { return };
         missed = if is_answered { 0 } else { missed + 1 };
         if missed % MISSED_PER_WARNING == 1 {
             tracing::warn!(missed, reasons = context.client.endpoints().reasons(), "no master accepted the heartbeat");
@@ -45,19 +46,43 @@ pub(crate) async fn send_heartbeats(
     }
 }
 
-/// Sends one heartbeat to the current master, and to the next one if that fails. False when none answers.
-async fn send(context: &Context, body: &Value) -> bool {
+/// Sends a heartbeat, makes the probes that the leader asks for, and reports their results at once in a second heartbeat,
+/// so that they are never stale. False when no master answers.
+async fn exchange(context: &Context, mut body: Value) -> bool {
+    if context.network.can_probe() {
+        body["probes"] = json!(RouterProbes::default());
+    }
+    let Some(to_probe) = send(context, &body).await else { return false };
+    let results = context.network.probe_routers(&to_probe).await;
+    if results != RouterProbes::default() {
+        body["probes"] = json!(results);
+        // Not retried: the next round has newer results.
+        if let Some(master) = context.client.endpoints().candidates().into_iter().next()
+            && let Err(error) = context.client.request_to(&master, call(&body)).await
+        {
+            tracing::debug!(%master, %error, "failed to report the probes of other nodes");
+        }
+    }
+    true
+}
+
+fn call(body: &Value) -> Call {
+    Call::new(Method::POST, "/barque/v1/heartbeat").json(body).deadline(HEARTBEAT_DEADLINE).repeatable()
+}
+
+/// Sends one heartbeat to the current master, and to the next one if that fails. Returns the nodes to probe; `None` when
+/// no master answers.
+async fn send(context: &Context, body: &Value) -> Option<Vec<String>> {
     let endpoints = context.client.endpoints();
     for master in endpoints.candidates() {
-        let call = Call::new(Method::POST, "/barque/v1/heartbeat").json(body).deadline(HEARTBEAT_DEADLINE).repeatable();
-        match context.client.request_to(&master, call).await {
+        match context.client.request_to(&master, call(body)).await {
             Ok(response) if response.status.is_success() => {
                 endpoints.succeeded(&master);
                 let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
-                return true;
+                return Some(serde_json::from_value(answer["probe"].clone()).unwrap_or_default());
             }
             Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE || response.status.is_server_error() => {
                 endpoints.failed(&master, &format!("it answered a heartbeat with {}", response.status));
@@ -65,12 +90,12 @@ async fn send(context: &Context, body: &Value) -> bool {
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
                 tracing::warn!(%master, status = %response.status, "a heartbeat was rejected");
-                return true;
+                return Some(Vec::new());
             }
             Err(error) => endpoints.failed(&master, &error.to_string()),
         }
     }
-    false
+    None
 }
 
 /// Uses the cluster's list of masters from now on, beside the configured ones, and saves it.

@@ -1,5 +1,6 @@
 //! This node in the cluster: its Node object, heartbeats, Lease, and disk pressure.
 
+mod announcement;
 mod authorities;
 mod disk_pressure;
 mod epoch;
@@ -8,6 +9,7 @@ mod lease;
 mod registration;
 mod status;
 
+pub use announcement::{StopCause, announce_stop};
 pub(crate) use disk_pressure::{check_disk, watch_disk_pressure};
 pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;

@@ -47,6 +47,7 @@ pub(crate) async fn keep_registered(
             stop_unknown_pods(&context, node).await;
         }
         let problems = NodeProblems {
+            containers_survive: runtime.is_some() && has_running_sandbox(&context),
             runtime,
             disk: disk.borrow_and_update().clone(),
             network: connected,
@@ -108,6 +109,13 @@ pub(crate) async fn keep_registered(
             () = tokio::time::sleep(NODE_STATUS_INTERVAL) => {}
         }
     }
+}
+
+/// Whether a sandbox of the last successful list still has its network namespace. Does not need the runtime.
+fn has_running_sandbox(context: &Context) -> bool {
+    let snapshot = context.runtime_cache.snapshot();
+    let mut sandboxes = snapshot.pods.values().filter_map(|(_, observed)| observed.sandbox());
+    sandboxes.any(|sandbox| sandbox.namespace.as_ref().is_some_and(|path| path.exists()))
 }
 
 /// The message about the last rollback, until it is acknowledged in the `node`. The agent remembers that, because a Node

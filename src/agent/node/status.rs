@@ -128,6 +128,8 @@ impl NodeFacts {
 pub(crate) struct NodeProblems {
     /// The error of a container runtime that is down.
     pub runtime: Option<String>,
+    /// Whether containers keep running although the runtime is down, as with Docker's `live-restore`.
+    pub containers_survive: bool,
     /// The message of the condition DiskPressure.
     pub disk: Option<String>,
     /// Whether pods have the cluster's network, or else why they are on the container engine's bridge; `None` while that
@@ -161,6 +163,11 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
 fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
     let ready = match &problems.runtime {
         None => ("True", "KubeletReady", "kubelet is posting ready status".to_owned()),
+        Some(error) if problems.containers_survive => (
+            "False",
+            fit::ready_reason::RUNTIME_UNREACHABLE,
+            format!("container runtime is down: {error}. Pods still run, and are kept for up to five minutes."),
+        ),
         Some(error) => ("False", "KubeletNotReady", format!("container runtime is down: {error}")),
     };
     let fine = |reason: &'static str, what: &str| ("False", reason, format!("kubelet has {what}"));
@@ -285,6 +292,7 @@ mod tests {
         assert_eq!(find("DiskPressure")["lastTransitionTime"], "1970-01-01T00:00:00Z");
         let problems = NodeProblems {
             runtime: Some("no engine".into()),
+            containers_survive: false,
             rollback: None,
             disk: Some("the disk is full".into()),
             network: Some(Err("nft is missing".into())),
@@ -312,6 +320,15 @@ mod tests {
         assert!(found.unwrap()["message"].as_str().unwrap().contains("cgroup_enable=memory"));
         let rebooted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
         assert!(!rebooted.to_string().contains(LIMITS_NOT_ENFORCED));
+    }
+
+    #[test]
+    fn a_runtime_that_is_down_is_reported_with_the_state_of_its_containers() {
+        for (containers_survive, reason) in [(false, "KubeletNotReady"), (true, "ContainerRuntimeUnreachable")] {
+            let problems = NodeProblems { runtime: Some("no engine".into()), containers_survive, ..Default::default() };
+            let status = facts().status(&Value::Null, &problems, None, Timestamp::UNIX_EPOCH);
+            assert_eq!(["status", "reason"].map(|name| conditions::field(&status, "Ready", name)), ["False", reason]);
+        }
     }
 
     #[test]

@@ -23,14 +23,14 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 /// How often each suspected node is asked.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an answer may take, and how often a question is repeated before the machine counts as dead.
-const ANSWER_DEADLINE: Duration = Duration::from_millis(400);
+pub(super) const ANSWER_DEADLINE: Duration = Duration::from_millis(400);
 const ATTEMPTS: usize = 4;
 /// How many nodes are asked at a time.
 const PARALLEL: usize = 128;
 /// After this time without an answer from any master, what they said about nodes may be out of date.
 const MASTERS_SILENCE: Duration = Duration::from_secs(3);
 /// A TCP port at which no router listens.
-const CLOSED_PORT: u16 = 7;
+pub(super) const CLOSED_PORT: u16 = 7;
 
 /// Keeps `gone` up to date: the addresses of all pods of dead nodes.
 pub(super) async fn find(context: Arc<Context>, routed: Arc<Routed>, gone: watch::Sender<BTreeSet<Ipv4Addr>>) {

@@ -23,6 +23,7 @@ mod numbers;
 mod probe;
 mod relays;
 mod resets;
+mod router_probes;
 mod settings;
 mod taken;
 mod withdrawals;
@@ -34,6 +35,7 @@ pub use findings::{
 };
 pub(crate) use health_ports::serve_health;
 pub(crate) use maintain::maintain;
+pub(crate) use router_probes::RouterProbes;
 pub(crate) use settings::ClusterRanges;
 
 use crate::Error;

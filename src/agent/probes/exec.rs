@@ -1,8 +1,9 @@
 //! Exec probes and hooks: a program in the container.
 
 use super::target::{CheckError, Target};
-use crate::limits::PROBE_BYTES_MAX;
+use crate::limits::{PROBE_BYTES_MAX, RELIST_PAUSE};
 use crate::pod::env::expand;
+use base::Backoff;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Container, ExecAction};
 use runtime::{ExecSpec, OutputStream, Session};
@@ -31,6 +32,8 @@ pub(super) async fn exec_probe(target: &Target, action: &ExecAction, timeout: Du
         let message = format!("command timed out: {:?} timed out after {timeout:?}", command.join(" "));
         match control.kill().await {
             Ok(true) => return Err(CheckError::Failed(message)),
+            // The output may have ended late because the engine restarted.
+            Err(error @ runtime::Error::EngineUnreachable { .. }) => return Err(error.into()),
             Err(error) => return Err(CheckError::Failed(format!("{message}, and could not be killed: {error}"))),
             // It has exited, and the engine has not closed its output yet.
             Ok(false) => {}
@@ -44,20 +47,45 @@ pub(super) async fn exec_probe(target: &Target, action: &ExecAction, timeout: Du
     }
 }
 
-/// Runs the program of a hook.
+/// Runs the program of a hook. While the engine restarts it is retried, until the caller gives up: as upstream, a hook
+/// may run more than once.
 ///
 /// # Errors
 /// With the program's output, unless it exits with code 0.
 pub(crate) async fn exec_hook(target: &Target, action: &ExecAction) -> Result<(), String> {
-    let mut printed = Vec::new();
-    let code = async {
-        let session = start(target, action.command.clone().unwrap_or_default()).await?;
-        read_output(session.output, &mut printed).await?;
-        session.control.exit_code().await
-    };
-    match code.await.map_err(|error| error.to_string())? {
-        0 => Ok(()),
-        code => Err(format!("command exited with {code}: {}", String::from_utf8_lossy(&printed).trim())),
+    let mut pause = Backoff::doubling(RELIST_PAUSE.0, RELIST_PAUSE.1);
+    loop {
+        let (mut printed, mut started) = (Vec::new(), false);
+        let code = async {
+            let session = start(target, action.command.clone().unwrap_or_default()).await?;
+            started = true;
+            read_output(session.output, &mut printed).await?;
+            session.control.exit_code().await
+        }
+        .await;
+        match code {
+            Ok(0) => return Ok(()),
+            Ok(code) => {
+                return Err(format!("command exited with {code}: {}", String::from_utf8_lossy(&printed).trim()));
+            }
+            Err(error) if is_engine_restart(&error, started) => {
+                tracing::debug!(%error, container = target.container.name, "failed to run a hook, retrying");
+                pause.wait().await;
+            }
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+}
+
+/// Whether an error of an exec, before or after it `started`, is one that a restart of the engine causes.
+fn is_engine_restart(error: &runtime::Error, started: bool) -> bool {
+    match error {
+        runtime::Error::EngineUnreachable { .. } => true,
+        // systemd accepts connections for an engine that is still starting.
+        runtime::Error::Timeout { .. } => !started,
+        // A restarted engine has forgotten its execs.
+        runtime::Error::NotFound { .. } => started,
+        _ => false,
     }
 }
 

@@ -321,3 +321,27 @@ async fn a_pod_that_selects_other_nodes_is_rejected() {
     node.event("NodeAffinity", "didn't match Pod's node affinity/selector").await;
     node.agent.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exec_probes_and_hooks_do_not_fail_while_the_engine_restarts() {
+    let node = Node::start().await;
+    let probe = json!({"exec": {"command": ["true"]}, "periodSeconds": 1, "failureThreshold": 1});
+    node.run(json!({"containers": [{"name": "a", "image": "web:1", "command": ["serve"],
+        "livenessProbe": probe, "readinessProbe": probe, "lifecycle": {"preStop": {"exec": {"command": ["false"]}}}}]}));
+    let before = ready(&node.cluster).await["status"].take();
+    node.sim.set_reachable(false);
+    node.event("Unhealthy", "Liveness probe errored").await;
+    node.event("Unhealthy", "Readiness probe errored").await;
+    node.sim.set_reachable(true);
+    heartbeats(&node.cluster, 5).await;
+    assert_eq!(node.cluster.get(POD).unwrap()["status"], before);
+
+    // The hook runs once the engine is back, as its exit code shows.
+    node.sim.set_reachable(false);
+    node.delete(HOUR);
+    node.event("Killing", "").await;
+    node.sim.set_reachable(true);
+    let failed = node.event("FailedPreStopHook", "").await;
+    assert!(failed["message"].as_str().unwrap().contains("command exited with 1"), "{failed}");
+    node.agent.stop().await;
+}

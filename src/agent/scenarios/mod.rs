@@ -396,6 +396,26 @@ async fn a_node_is_not_ready_while_its_container_engine_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_agent_withdraws_an_announced_reboot() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let reason = || {
+        let node = cluster.get("/api/v1/nodes/n").unwrap_or_default();
+        objects::conditions::field(&node["status"], "Ready", "reason").to_owned()
+    };
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    eventually("the node is registered", async || reason() == "KubeletReady").await;
+    agent.stop().await;
+    let endpoints = Endpoints::in_order([master.address.into()]).unwrap();
+    let client = Client::new(endpoints, tls::api_client(&CLUSTER.serving().unwrap(), None).unwrap());
+    crate::announce_stop(&client, "n", crate::StopCause::Reboot).await;
+    assert_eq!(reason(), "NodeRebooting");
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    eventually("the announcement is withdrawn", async || reason() == "KubeletReady").await;
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_overwritten_status_is_corrected() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;

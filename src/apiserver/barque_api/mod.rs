@@ -14,7 +14,7 @@ use objects::Status;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use store::NodeHeartbeat;
+use store::{NodeHeartbeat, RouterProbes};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -196,11 +196,14 @@ struct Heartbeat {
     /// The version of the authorities that the agent trusts; older agents do not name it.
     #[serde(default)]
     authorities: Option<String>,
+    /// Absent if the agent cannot probe the routers of other nodes.
+    #[serde(default)]
+    probes: Option<RouterProbes>,
 }
 
 async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Response, Status> {
     let bytes = body::read(body, HEARTBEAT_BYTES_MAX).await?;
-    let Heartbeat { node, uid, authorities } = serde_json::from_slice(&bytes)
+    let Heartbeat { node, uid, authorities, probes } = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("a heartbeat holds node and uid: {error}")))?;
     if context.caller.node() != Some(node.as_str()) {
         let (user, path) = (&context.caller.user, "/barque/v1/heartbeat");
@@ -208,15 +211,19 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     }
     // Without a uid the agent has no Node yet, and only needs the masters: the Node of this name may be another
     // machine's.
+    let mut to_probe = Vec::new();
     if !uid.is_empty() {
-        context
+        to_probe = context
             .api
             .store
-            .heartbeat(NodeHeartbeat { node, uid }, Instant::now() + HEARTBEAT_DEADLINE)
+            .heartbeat(NodeHeartbeat { node, uid, probes }, Instant::now() + HEARTBEAT_DEADLINE)
             .await
             .map_err(|error| Status::unavailable(format!("no leader took the heartbeat: {error}")))?;
     }
     let mut answer = json!({"masters": context.api.cluster.masters()});
+    if !to_probe.is_empty() {
+        answer["probe"] = json!(to_probe);
+    }
     // Absent until the leader has recorded it.
     if let Some(network) = registry::network(&context.api.store.current()) {
         answer["network"] = network.to_value();

@@ -105,8 +105,8 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::NodeHeartbeat(heartbeat) => match *inner.leadership.borrow() {
             Leadership::Leader { .. } => {
-                inner.liveness.record(heartbeat);
-                Response::Done
+                let nodes = inner.liveness.record(heartbeat);
+                if nodes.is_empty() { Response::Done } else { Response::ProbeRouters(nodes) }
             }
             Leadership::Follower { .. } => Response::Unavailable("this master is not the leader".into()),
         },

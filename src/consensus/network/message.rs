@@ -105,6 +105,8 @@ pub enum Response {
     Refused(String),
     /// Response to [`Request::Report`].
     Report(Box<Report>),
+    /// Response to a [`Request::NodeHeartbeat`] with `probes`, which older releases do not send: the nodes to probe.
+    ProbeRouters(Vec<String>),
 }
 
 /// Outcome of a proposed transaction.
@@ -189,7 +191,7 @@ mod tests {
             }),
             Request::PreVote(PreVote { term: 4, last_log_id: None }),
             Request::Propose(vec![transaction()], 5_000),
-            Request::NodeHeartbeat(NodeHeartbeat { node: "n".into(), uid: "u".into() }),
+            Request::NodeHeartbeat(NodeHeartbeat { node: "n".into(), uid: "u".into(), probes: None }),
             Request::AddMember(2, Member::default()),
             Request::Announcement(vec![1, 2, 3]),
             Request::Report(Box::default()),
@@ -212,6 +214,18 @@ mod tests {
             ]),
             Response::Refused("no".into()),
         ]
+    }
+
+    #[test]
+    fn heartbeats_are_compatible_with_older_masters() {
+        use crate::codec::{decode, encode};
+        let old = ("n".to_owned(), "u".to_owned());
+        let new = NodeHeartbeat { node: "n".into(), uid: "u".into(), probes: Some(store::RouterProbes::default()) };
+        let bytes = encode("new", &new).unwrap();
+        assert_eq!(decode::<NodeHeartbeat>("new", &bytes).unwrap(), new);
+        assert_eq!(decode::<(String, String)>("new", &bytes).unwrap(), old);
+        let from_old: NodeHeartbeat = decode("old", &encode("old", &old).unwrap()).unwrap();
+        assert_eq!(from_old, NodeHeartbeat { probes: None, ..new });
     }
 
     /// The first frame of `bytes`, encoded again; `None` when it is refused.

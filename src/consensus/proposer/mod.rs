@@ -35,7 +35,7 @@ impl Proposer for Consensus {
         Box::pin(read_index::barrier(self.inner(), deadline))
     }
 
-    fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+    fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         Box::pin(report_heartbeat(self.inner(), heartbeat, deadline))
     }
 }
@@ -140,19 +140,17 @@ pub async fn propose_for_peer(inner: &Inner, transactions: Vec<Transaction>, dea
     Response::Propose(outcomes)
 }
 
-async fn report_heartbeat(inner: &Inner, heartbeat: NodeHeartbeat, deadline: Instant) -> Result<(), Error> {
+async fn report_heartbeat(inner: &Inner, heartbeat: NodeHeartbeat, deadline: Instant) -> Result<Vec<String>, Error> {
     let mut leadership = inner.leadership.subscribe();
     loop {
         let view = *leadership.borrow_and_update();
         let until = deadline.min(response_deadline(inner));
         let reason = match view {
-            Leadership::Leader { .. } => {
-                inner.liveness.record(heartbeat);
-                return Ok(());
-            }
+            Leadership::Leader { .. } => return Ok(inner.liveness.record(heartbeat)),
             Leadership::Follower { leader: Some(leader) } => match inner.peer(leader) {
                 Some(peer) => match peer.call(&Request::NodeHeartbeat(heartbeat.clone()), until).await {
-                    Ok(Response::Done) => return Ok(()),
+                    Ok(Response::Done) => return Ok(Vec::new()),
+                    Ok(Response::ProbeRouters(nodes)) => return Ok(nodes),
                     Ok(Response::Unavailable(reason)) => reason,
                     Ok(_) => "unexpected response from the leader".into(),
                     Err(error) => error.to_string(),

@@ -91,9 +91,12 @@ fn many_writers_share_entries() {
 fn heartbeats_reach_the_leader_through_any_master() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
+    cluster.nodes[leader].live().liveness.suspect("silent");
     for (position, node) in cluster.nodes.iter().enumerate() {
-        let heartbeat = NodeHeartbeat { node: format!("n{position}"), uid: "u".into() };
-        node.block_on(|consensus| async move { consensus.heartbeat(heartbeat, soon()).await }).unwrap();
+        let probes = Some(store::RouterProbes::default());
+        let heartbeat = NodeHeartbeat { node: format!("n{position}"), uid: "u".into(), probes };
+        let to_probe = node.block_on(|consensus| async move { consensus.heartbeat(heartbeat, soon()).await }).unwrap();
+        assert_eq!(to_probe, ["silent"]);
     }
     for position in 0..3 {
         assert!(cluster.nodes[leader].live().liveness.has_heartbeat(&format!("n{position}"), "u"));

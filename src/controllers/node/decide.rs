@@ -2,9 +2,13 @@
 //!
 //! Follows upstream's `controller/nodelifecycle/node_lifecycle_controller.go`.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use objects::{conditions, time};
 use serde_json::{Value, json};
+
+use super::outage::{self, Router};
 
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -24,8 +28,29 @@ pub(super) fn ready(node: &Value) -> &str {
     conditions::field(&node["status"], "Ready", "status")
 }
 
-/// Sets the reported conditions of an unreachable node to `Unknown`.
-pub(super) fn mark_unreachable(node: &mut Value, now: Timestamp) {
+/// Reason of the condition `Ready`.
+pub(super) fn ready_reason(node: &Value) -> &str {
+    conditions::field(&node["status"], "Ready", "reason")
+}
+
+/// How long the condition `Ready` has been `Unknown`.
+pub(super) fn unknown_for(node: &Value, now: Timestamp) -> Duration {
+    let since = conditions::field(&node["status"], "Ready", "lastTransitionTime").parse::<Timestamp>().ok();
+    // The time has whole seconds: count from the end of that second.
+    let elapsed = since.filter(|_| ready(node) == "Unknown").map(|since| now.duration_since(since));
+    let elapsed = elapsed.and_then(|elapsed| Duration::try_from(elapsed).ok()).unwrap_or_default();
+    elapsed.saturating_sub(Duration::from_secs(1))
+}
+
+/// Whether the agent has written the node's status since it was marked as unreachable.
+pub(super) fn has_returned(node: &Value) -> bool {
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    matches!(ready(node), "True" | "False") && taints.any(|taint| taint["key"] == UNREACHABLE)
+}
+
+/// Sets the reported conditions of an unreachable node to `Unknown`, and the reason of `Ready` to the verdict.
+pub(super) fn mark_unreachable(node: &mut Value, router: Router, now: Timestamp) {
+    let (reason, message) = outage::verdict(ready_reason(node), router, unknown_for(node, now));
     if !node["status"].is_object() {
         node["status"] = json!({});
     }
@@ -44,6 +69,13 @@ pub(super) fn mark_unreachable(node: &mut Value, now: Timestamp) {
         };
         condition["status"] = json!("Unknown");
         conditions::set(&mut node["status"], condition, now);
+    }
+    if let Some(mut ready) = conditions::find(&node["status"], "Ready").cloned()
+        && ready["reason"] != "NodeStatusNeverUpdated"
+    {
+        ready["reason"] = json!(reason);
+        ready["message"] = json!(message);
+        conditions::set(&mut node["status"], ready, now);
     }
 }
 
@@ -159,7 +191,7 @@ mod tests {
     #[test]
     fn the_conditions_of_an_unreachable_node_are_unknown() {
         let mut lost = node("True");
-        mark_unreachable(&mut lost, at(0));
+        mark_unreachable(&mut lost, Router::Unknown, at(0));
         let ready = conditions::find(&lost["status"], "Ready").unwrap();
         assert_eq!(
             (&ready["status"], &ready["reason"], &ready["lastTransitionTime"], &ready["lastHeartbeatTime"]),
@@ -173,7 +205,7 @@ mod tests {
         let memory = conditions::find(&lost["status"], "MemoryPressure").unwrap();
         assert_eq!(memory["reason"], "NodeStatusNeverUpdated");
         let before = lost.clone();
-        mark_unreachable(&mut lost, at(60));
+        mark_unreachable(&mut lost, Router::Unknown, at(60));
         assert_eq!(lost, before);
     }
 }

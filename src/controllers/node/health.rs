@@ -7,11 +7,12 @@ use std::time::Duration;
 use base::Stopping;
 use jiff::Timestamp;
 use state::State;
-use store::Liveness;
+use store::{Liveness, NodeHeartbeat};
 use tokio::time::Instant;
 
 use super::mass_failure::MassFailure;
-use crate::options::{ControllerStatus, Options};
+use super::outage::Router;
+use crate::options::{Clock, ControllerStatus, Options};
 
 /// The interval at which this process checks that it is running.
 const TICK: Duration = Duration::from_millis(500);
@@ -23,6 +24,7 @@ pub(crate) struct NodeHealth {
     liveness: Arc<Liveness>,
     status: Arc<ControllerStatus>,
     pub(super) grace: Duration,
+    clock: Clock,
     inner: Mutex<Inner>,
 }
 
@@ -39,6 +41,8 @@ struct Inner {
 pub(super) struct NodeCheck {
     /// Whether there was no heartbeat during the whole grace period.
     pub unreachable: bool,
+    /// What other nodes report about its router.
+    pub router: Router,
     /// Whether no pod is evicted from unreachable nodes.
     pub evictions_held: bool,
     /// Whether `evictions_held` has just changed.
@@ -55,24 +59,52 @@ impl NodeHealth {
             evictions_held: false,
             tainted: HashMap::new(),
         };
-        Self { liveness, status: Arc::clone(&options.status), grace: options.node_grace, inner: Mutex::new(inner) }
+        let (status, clock) = (Arc::clone(&options.status), Arc::clone(&options.node_clock));
+        Self { liveness, status, grace: options.node_grace, clock, inner: Mutex::new(inner) }
+    }
+
+    /// The current wall-clock time.
+    pub(super) fn now(&self) -> Timestamp {
+        (self.clock)()
     }
 
     /// Checks a node at `now`.
     pub(super) fn check(&self, state: &State, node: &str, uid: &str, now: Instant) -> NodeCheck {
         self.tick(now);
-        let nodes = state.list(&"nodes".into());
-        let silences: Vec<Duration> =
-            nodes.map(|node| self.liveness.silence(&node.key.name, &node.meta().uid, now)).collect();
         let silence = self.liveness.silence(node, uid, now);
-        let mut inner = self.lock();
-        let evictions_held = inner.mass_failure.update(&silences, self.grace);
-        let hold_changed = evictions_held != inner.evictions_held;
-        inner.evictions_held = evictions_held;
-        self.status.set_evictions_held(evictions_held);
         let unreachable = silence >= self.grace;
-        let next = if unreachable { TICK } else { self.grace - silence };
-        NodeCheck { unreachable, evictions_held, hold_changed, next }
+        // Probes begin early enough for two rounds of heartbeats to report before the grace period ends.
+        let until_suspect = (self.grace * 3 / 8).saturating_sub(silence);
+        let (router, next) = if until_suspect.is_zero() {
+            let history = self.liveness.suspect(node);
+            let age = |at: Option<Instant>| at.map(|at| now.saturating_duration_since(at));
+            let router = Router::of(age(history.reached), age(history.failed), self.grace);
+            (router, if unreachable { TICK } else { self.grace - silence })
+        } else {
+            (Router::Unknown, until_suspect)
+        };
+        let mut inner = self.lock();
+        let held_before = inner.evictions_held;
+        // A mass failure begins only with an unreachable node.
+        if unreachable || held_before {
+            let nodes = state.list(&"nodes".into());
+            let silences: Vec<Duration> =
+                nodes.map(|node| self.liveness.silence(&node.key.name, &node.meta().uid, now)).collect();
+            inner.evictions_held = inner.mass_failure.update(&silences, self.grace);
+        }
+        let evictions_held = inner.evictions_held;
+        self.status.set_evictions_held(evictions_held);
+        NodeCheck { unreachable, router, evictions_held, hold_changed: evictions_held != held_before, next }
+    }
+
+    /// Counts another sign of life of a node's agent as a heartbeat.
+    pub(super) fn record_contact(&self, node: &str, uid: &str) {
+        self.liveness.record(NodeHeartbeat { node: node.to_owned(), uid: uid.to_owned(), probes: None });
+    }
+
+    /// Ends the probes of a node's router, until it is checked again.
+    pub(super) fn stop_probing(&self, node: &str) {
+        self.liveness.stop_probing(node);
     }
 
     /// Detects a suspension of this process, during which it received no heartbeats.
@@ -121,7 +153,6 @@ pub(crate) async fn detect_suspensions(health: Arc<NodeHealth>, stopping: Stoppi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use store::NodeHeartbeat;
 
     fn health() -> (NodeHealth, Arc<Liveness>) {
         let liveness = Arc::new(Liveness::default());
@@ -132,7 +163,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_a_suspension_nodes_get_a_new_grace_period() {
         let (health, liveness) = health();
-        liveness.record(NodeHeartbeat { node: "n".into(), uid: "u".into() });
+        liveness.record(NodeHeartbeat { node: "n".into(), uid: "u".into(), probes: None });
         for _ in 0..9 {
             tokio::time::advance(TICK).await;
             health.tick(Instant::now());
@@ -140,7 +171,7 @@ mod tests {
         assert!(health.check(&State::default(), "n", "u", Instant::now()).unreachable);
         tokio::time::advance(Duration::from_secs(3)).await;
         let check = health.check(&State::default(), "n", "u", Instant::now());
-        assert_eq!((check.unreachable, check.next), (false, Duration::from_secs(4)));
+        assert_eq!((check.unreachable, check.next), (false, Duration::from_millis(1500)));
     }
 
     #[test]

@@ -2,10 +2,13 @@
 //! addresses.
 
 mod decide;
+mod default_tolerations;
 mod health;
 mod mass_failure;
+mod outage;
 mod pod_gc;
 mod pod_ranges;
+mod replacement;
 mod taint_eviction;
 
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use tokio::time::Instant;
 use crate::pods::on_node;
 use crate::runner::{Controller, Requeue};
 use crate::{Context, Error};
+use outage::{LONG_TOLERATION, Outage};
 use registry::{Draft, value_of};
 
 pub(crate) use health::{NodeHealth, detect_suspensions};
@@ -30,7 +34,7 @@ pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";
 
-/// The controller of nodes. Each is reconciled when it changes, and when its grace period would end.
+/// The controller of nodes. Each is reconciled when it changes, and when its silence would become significant.
 pub(crate) struct NodeLifecycle {
     context: Context,
     health: Arc<NodeHealth>,
@@ -45,19 +49,27 @@ impl NodeLifecycle {
         let state = self.context.store.current();
         let Some(stored) = state.get(key) else {
             let known: Vec<String> = state.list(&"nodes".into()).map(|node| node.meta().uid.to_string()).collect();
+            self.health.stop_probing(&key.name);
             self.health.retain_nodes(|uid| known.iter().any(|one| one == uid));
             return Ok(Requeue::Never);
         };
         let uid = &stored.meta().uid;
+        let before = value_of(stored)?;
+        // A returning agent writes its status before its first heartbeat.
+        if decide::has_returned(&before) {
+            self.health.record_contact(&key.name, uid);
+        }
         let check = self.health.check(&state, &key.name, uid, Instant::now());
         if check.hold_changed {
             self.report_hold(stored, check.evictions_held);
         }
-        let now = base::clock::now();
-        let before = value_of(stored)?;
+        let now = self.health.now();
+        if decide::unknown_for(&before, now) >= LONG_TOLERATION {
+            self.health.stop_probing(&key.name);
+        }
         let mut after = before.clone();
         if check.unreachable {
-            decide::mark_unreachable(&mut after, now);
+            decide::mark_unreachable(&mut after, check.router, now);
         }
         decide::taint(&mut after, check.evictions_held, now);
         if after != before {
@@ -69,9 +81,14 @@ impl NodeLifecycle {
                     self.health.record_taint(uid, taint, now);
                 }
             }
-            self.report_node(stored, decide::ready(&before), decide::ready(&after));
+            self.report_node(stored, &before, &after);
         }
-        if !matches!(decide::ready(&after), "True" | "") && !check.evictions_held {
+        let pods_are_down = match (decide::ready(&after), Outage::of(decide::ready_reason(&after))) {
+            ("True" | "", _) | (_, Outage::Serving) => false,
+            (_, Outage::Rebooting) => true,
+            (_, Outage::Down) => !check.evictions_held,
+        };
+        if pods_are_down {
             self.mark_pods_not_ready(&state, stored, now).await?;
         }
         Ok(Requeue::After(check.next))
@@ -93,14 +110,20 @@ impl NodeLifecycle {
         Ok(())
     }
 
-    fn report_node(&self, node: &Stored, before: &str, after: &str) {
-        if before == after {
+    fn report_node(&self, node: &Stored, before: &Value, after: &Value) {
+        let (ready, reason) = (decide::ready(after), decide::ready_reason(after));
+        let status_changed = decide::ready(before) != ready;
+        if !status_changed && decide::ready_reason(before) == reason {
             return;
         }
-        tracing::info!(node = %node.key.name, ready = after, "node status changed");
-        if after != "True" {
+        tracing::info!(node = %node.key.name, ready, reason, "node status changed");
+        if status_changed {
             let message = format!("Node {} status is now: NodeNotReady", node.key.name);
             self.context.record_event(COMPONENT, node, false, "NodeNotReady", message);
+        }
+        if Outage::of(reason) != Outage::Down {
+            let message = objects::conditions::field(&after["status"], "Ready", "message");
+            self.context.record_event(COMPONENT, node, false, "EvictionDeferred", message.to_owned());
         }
     }
 

@@ -2,7 +2,8 @@
 //! `tolerationSeconds`.
 //!
 //! Follows upstream's `controller/tainteviction/taint_eviction.go`; the time counts from when the taint was set, not
-//! from when this leader saw it.
+//! from when this leader saw it. Unlike upstream, the default toleration is short if the node is down and the pod can be
+//! replaced elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +11,18 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
+use objects::defaulting::TOLERATION_SECONDS;
 use objects::{Key, Resource, conditions};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 use tokio::time::Instant;
 
+use super::decide::{NOT_READY, UNREACHABLE};
+use super::default_tolerations;
 use super::health::NodeHealth;
+use super::outage::{LONG_TOLERATION, Outage};
+use super::replacement::{self, Irreplaceable};
 use crate::pods::{is_terminal, on_node};
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::background;
@@ -26,7 +32,7 @@ use registry::Draft;
 const COMPONENT: &str = "taint-eviction-controller";
 const NO_EXECUTE: &str = "NoExecute";
 /// The taints of nodes that the leader does not hear.
-const IS_AWAY: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+const IS_AWAY: [&str; 2] = [UNREACHABLE, NOT_READY];
 
 /// The controller of pods on tainted nodes.
 pub(crate) struct TaintEviction {
@@ -69,14 +75,6 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     fit::toleration_matches(toleration, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
 }
 
-/// Whether a claim is bound to a local volume.
-fn is_local(namespace: &str, claim: &str, state: &State) -> bool {
-    let claim = state.get(&Key::new("persistentvolumeclaims", namespace, claim));
-    let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
-    let volume = claim.and_then(|claim| state.get(&Key::new("persistentvolumes", "", ::claims::bound_volume(&claim)?)));
-    volume.is_some_and(|volume| volume.meta().label(::claims::NODE_LABEL).is_some())
-}
-
 impl TaintEviction {
     pub fn new(context: Context, health: Arc<NodeHealth>) -> Self {
         Self { context, health, began: Instant::now() }
@@ -91,18 +89,37 @@ impl TaintEviction {
             return Ok(Requeue::Never);
         };
         let typed = node.typed::<Node>()?;
-        let taints = no_execute(&typed);
+        let mut conditions = typed.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let ready = conditions.find(|condition| condition.type_ == "Ready");
+        let mut taints = no_execute(&typed);
+        // The node is back, and these taints are about to be removed.
+        if ready.is_some_and(|ready| ready.status == "True") {
+            taints.retain(|taint| !IS_AWAY.contains(&taint.key.as_str()));
+        }
         if taints.is_empty() {
             return Ok(Requeue::Never);
         }
         let pod = stored.typed::<Pod>()?;
-        let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
-        let now = base::clock::now();
+        let is_down = Outage::of(ready.and_then(|ready| ready.reason.as_deref()).unwrap_or_default()) == Outage::Down;
+        let template = replacement::template(&pod, &state);
+        let obstacle = replacement::obstacle(&pod, template.as_ref(), &state);
+        let [written, in_template] = [pod.spec.as_ref(), template.as_ref()]
+            .map(|spec| spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default());
+        let long = LONG_TOLERATION.as_secs().cast_signed();
+        let seconds = if is_down && obstacle.is_none() { TOLERATION_SECONDS } else { long };
+        let tolerations = default_tolerations::resolve(written, in_template, seconds);
+        let now = self.health.now();
         let since = |taint: &Taint| match &taint.time_added {
             Some(added) => self.health.tainted_at(&node.meta().uid, &taint.key, added.0),
             None => now,
         };
-        match stay(&taints, tolerations, since) {
+        let verdict = stay(&taints, &tolerations, since);
+        if let Some(obstacle) = obstacle.filter(|_| is_down) {
+            let is_deferred =
+                verdict != stay(&taints, written, since) && matches!(verdict, Stay::Until(end) if end > now);
+            self.explain(stored, &typed, &obstacle, is_deferred);
+        }
+        match verdict {
             Stay::Forever => Ok(Requeue::Never),
             Stay::Until(end) if end > now => {
                 let left = end.as_millisecond().saturating_sub(now.as_millisecond()).max(1);
@@ -116,13 +133,21 @@ impl TaintEviction {
             }
             Stay::Until(_) | Stay::No => {
                 self.evict(stored, node, now).await?;
-                // The pod of a StatefulSet has no successor to which the scheduler could say it.
-                let local = ::claims::of_pod(&pod).find(|claim| is_local(&key.namespace, &claim.name, &state));
-                if let Some(message) = local.and_then(|claim| ::claims::data_on_silent_node(&claim.name, &typed)) {
-                    self.context.record_event(COMPONENT, stored, true, "VolumeNodeUnreachable", message);
-                }
                 Ok(Requeue::Never)
             }
+        }
+    }
+
+    /// Records why a pod on a node that is down is not replaced.
+    fn explain(&self, pod: &Stored, node: &Node, obstacle: &Irreplaceable, is_deferred: bool) {
+        if let Irreplaceable::LocalVolume(claim) = obstacle
+            && let Some(message) = ::claims::data_on_silent_node(claim, node)
+        {
+            self.context.record_event(COMPONENT, pod, true, "VolumeNodeUnreachable", message);
+        }
+        if is_deferred {
+            let message = format!("The pod waits up to five minutes for its node, because {obstacle}");
+            self.context.record_event(COMPONENT, pod, false, "EvictionDeferred", message);
         }
     }
 

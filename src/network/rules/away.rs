@@ -25,7 +25,12 @@ pub(super) fn chains(rules: &mut Rules, view: &View, own: &Side) {
     let question = format!("ip daddr {dns} udp dport 53 {here}notrack");
     let answer = format!("ip saddr {dns} udp sport 53 notrack");
     rules.chain("dns-in", "filter hook prerouting priority -300", vec![question]);
-    rules.chain("dns-out", "filter hook output priority -300", vec![answer]);
+    // Where no agent listens, neither here nor at a stand-in, the kernel's refusals are dropped, so that clients retransmit
+    // until the agent is back. The first matches the UDP port in the quoted packet, the second a reset that answers a SYN.
+    let no_udp = format!("ip saddr {{ {dns}, {router} }} icmp type destination-unreachable @th,240,16 53 drop");
+    let no_tcp =
+        format!("ip saddr {{ {api}, {dns}, {router} }} tcp sport {{ 53, 443 }} tcp flags rst tcp sequence 0 drop");
+    rules.chain("dns-out", "filter hook output priority -300", vec![answer, no_udp, no_tcp]);
 
     // At the router's own address agents serve the cluster's pods and nodes, not those who reach it from outside.
     let hosts = own.hosts.iter().filter(|host| !cluster_pods.contains(*host)).map(|host| format!(", {host}"));

@@ -27,12 +27,15 @@ fn one_writer_at_a_time() {
     apply(&cluster, &wanted);
     let main = json!({"name": "main", "image": IMAGE, "command": ["sh", "-c", WRITER],
         "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    // By default a pod stays for minutes while its node's router answers.
+    let briefly = json!({"key": "node.kubernetes.io/unreachable", "operator": "Exists", "tolerationSeconds": 1,
+        "effect": "NoExecute"});
     apply(
         &cluster,
         &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "writer"},
             "spec": {"selector": {"matchLabels": {"app": "writer"}}, "template": {
                 "metadata": {"labels": {"app": "writer"}},
-                "spec": {"terminationGracePeriodSeconds": 5, "containers": [main],
+                "spec": {"terminationGracePeriodSeconds": 5, "containers": [main], "tolerations": [briefly],
                     "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}}}}),
     );
     ok(&cluster, &["rollout", "status", "deployment", "writer", "--timeout=60s"]);

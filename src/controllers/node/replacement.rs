@@ -1,0 +1,71 @@
+//! Whether the eviction of a pod from a failed node would lead to a replacement on another node. Pure.
+
+use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, ReplicationController};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use objects::Key;
+use state::State;
+
+/// Why a pod would not be replaced on another node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Irreplaceable {
+    #[error("it has no controller")]
+    NoController,
+    #[error("its StatefulSet replaces it only after the node has confirmed that it stopped")]
+    StatefulSet,
+    #[error("it cannot run on any other node")]
+    Pinned,
+    #[error("no other node can use the volume of claim {0:?}")]
+    LocalVolume(String),
+}
+
+fn controller(pod: &Pod) -> Option<&OwnerReference> {
+    pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
+}
+
+/// The spec in the pod template of a pod's controller, if that is a built-in one.
+pub(super) fn template(pod: &Pod, state: &State) -> Option<PodSpec> {
+    let (owner, namespace) = (controller(pod)?, pod.metadata.namespace.as_deref()?);
+    let get = |resource: &str| {
+        state.get(&Key::new(resource, namespace, owner.name.as_str())).filter(|found| *found.meta().uid == *owner.uid)
+    };
+    match owner.kind.as_str() {
+        "ReplicaSet" => get("replicasets.apps")?.typed::<ReplicaSet>().ok()?.spec.clone()?.template?.spec,
+        "StatefulSet" => get("statefulsets.apps")?.typed::<StatefulSet>().ok()?.spec.clone()?.template.spec,
+        "Job" => get("jobs.batch")?.typed::<Job>().ok()?.spec.clone()?.template.spec,
+        "ReplicationController" => {
+            get("replicationcontrollers")?.typed::<ReplicationController>().ok()?.spec.clone()?.template?.spec
+        }
+        _ => None,
+    }
+}
+
+/// Why nothing would replace a pod on another node; `None` if something would. `template` is that of [`template`].
+pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> Option<Irreplaceable> {
+    let (spec, namespace) = (pod.spec.as_ref()?, pod.metadata.namespace.as_deref()?);
+    let others = || {
+        let nodes = state.list(&"nodes".into()).filter(|node| spec.node_name.as_deref() != Some(&*node.key.name));
+        nodes.filter_map(|node| node.typed::<Node>().ok())
+    };
+    // A replacement gets new ephemeral volumes.
+    for used in ::claims::of_pod(pod).filter(|used| !used.is_ephemeral) {
+        let claim = state.get(&Key::new("persistentvolumeclaims", namespace, used.name.as_str()));
+        let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
+        let name = claim.as_deref().and_then(::claims::bound_volume);
+        let volume = name.and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
+        let Some(volume) = volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()) else { continue };
+        if !others().any(|node| ::claims::reaches(&volume, &node)) {
+            return Some(Irreplaceable::LocalVolume(used.name));
+        }
+    }
+    let Some(owner) = controller(pod) else { return Some(Irreplaceable::NoController) };
+    let names_node = template.and_then(|spec| spec.node_name.as_deref()).is_some_and(|name| !name.is_empty());
+    match (owner.api_version.as_str(), owner.kind.as_str()) {
+        ("apps/v1", "StatefulSet") => Some(Irreplaceable::StatefulSet),
+        // A Node owns its mirror pods.
+        ("apps/v1", "DaemonSet") | ("v1", "Node") => Some(Irreplaceable::Pinned),
+        _ if names_node || !others().any(|node| fit::matches_node_affinity(spec, &node)) => Some(Irreplaceable::Pinned),
+        _ => None,
+    }
+}
