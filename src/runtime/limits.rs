@@ -67,6 +67,12 @@ pub const INSPECT_PARALLEL: usize = 16;
 /// Log bytes kept per file and number of files per container: what a kubelet keeps by default (10Mi, 5 files).
 pub const LOG_FILE: (&str, &str) = ("10m", "5");
 
+/// How long a followed log waits for an engine that restarts: as long as its pod does.
+pub const LOG_RESUME_DEADLINE: Duration = Duration::from_secs(300);
+
+/// The first and the longest pause between attempts to follow a log again.
+pub const LOG_RESUME_RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+
 /// Messages at the end of a followed log that are read again when it ends: the engine loses what came in its last moment.
 pub const LOG_END_MESSAGES: usize = 1000;
 

@@ -9,7 +9,7 @@ use std::panic::AssertUnwindSafe;
 
 const BUSYBOX: &str = "/bin/busybox";
 
-fn image(reference: &str) -> Vec<u8> {
+pub(super) fn image(reference: &str) -> Vec<u8> {
     let bytes = std::fs::read(BUSYBOX)
         .unwrap_or_else(|error| panic!("{BUSYBOX} ({error}): install it with `apt-get install busybox-static`"));
     let link = |name: &str| Entry::Link { path: format!("bin/{name}"), target: "busybox".into() };

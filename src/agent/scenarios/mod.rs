@@ -5,6 +5,7 @@ mod config;
 mod disk_pressure;
 mod docker;
 mod drivers;
+mod engine_restart;
 mod fake_cluster;
 mod health;
 mod lifecycle;

@@ -31,8 +31,8 @@ pub(super) fn template(pod: &Pod, state: &State) -> Option<PodSpec> {
         state.get(&Key::new(resource, namespace, owner.name.as_str())).filter(|found| *found.meta().uid == *owner.uid)
     };
     match owner.kind.as_str() {
-        "ReplicaSet" => get("replicasets.apps")?.typed::<ReplicaSet>().ok()?.spec.clone()?.template?.spec,
-        "StatefulSet" => get("statefulsets.apps")?.typed::<StatefulSet>().ok()?.spec.clone()?.template.spec,
+        "ReplicaSet" => get("replicasets.apps")?.typed::<ReplicaSet>().ok()?.spec.template.clone()?.spec,
+        "StatefulSet" => get("statefulsets.apps")?.typed::<StatefulSet>().ok()?.spec.template.spec.clone(),
         "Job" => get("jobs.batch")?.typed::<Job>().ok()?.spec.clone()?.template.spec,
         "ReplicationController" => {
             get("replicationcontrollers")?.typed::<ReplicationController>().ok()?.spec.clone()?.template?.spec

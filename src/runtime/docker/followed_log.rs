@@ -5,6 +5,7 @@
 use crate::{Output, OutputStream, Source};
 use futures::StreamExt;
 use futures::future::ready;
+use futures::stream::BoxStream;
 use jiff::Timestamp;
 
 /// The place of a message in one output: its time, and its number among those of that time. The parts of a long line have
@@ -27,18 +28,27 @@ impl Positions {
     }
 }
 
-/// All of `followed`, then those messages of `end` that it lacked and that are not older than `floor`. In both, each piece
+/// All of `followed`, then those messages of `rereads` that are new and not older than `floor`. In all, each piece
 /// is one message that begins with its timestamp; these stay if `timestamps`.
-pub(super) fn complete(followed: OutputStream, end: OutputStream, floor: Timestamp, timestamps: bool) -> OutputStream {
+pub(super) fn complete(
+    followed: OutputStream,
+    rereads: BoxStream<'static, OutputStream>,
+    floor: Timestamp,
+    timestamps: bool,
+) -> OutputStream {
     let from = |time| Positions([(time, 0); 2]);
-    let (mut delivered, mut first, mut second) = (from(floor), from(Timestamp::MIN), from(Timestamp::MIN));
+    let (mut delivered, mut reached) = (from(floor), (0, from(Timestamp::MIN)));
     // A container that was removed meanwhile has no log left; that is no error of the one that was followed.
-    let end = end.take_while(|item| ready(item.is_ok()));
-    let both = followed.map(|item| (false, item)).chain(end.map(|item| (true, item)));
-    let kept = both.filter_map(move |(again, item)| {
+    let rereads = rereads.map(|log| log.take_while(|item| ready(item.is_ok())).boxed());
+    let reads = futures::stream::once(ready(followed)).chain(rereads).enumerate();
+    let kept = reads.flat_map(|(read, log)| log.map(move |item| (read, item))).filter_map(move |(read, item)| {
+        let again = read > 0;
+        if reached.0 != read {
+            reached = (read, from(Timestamp::MIN));
+        }
         let Ok(Output { source, bytes }) = &item else { return ready(Some(item)) };
         let Some((time, text)) = timestamp(bytes) else { return ready((!again).then_some(item)) };
-        let position = if again { &mut second } else { &mut first }.advance(*source, time);
+        let position = reached.1.advance(*source, time);
         let newest = delivered.of(*source);
         if again && position <= *newest {
             return ready(None);
@@ -50,7 +60,7 @@ pub(super) fn complete(followed: OutputStream, end: OutputStream, floor: Timesta
 }
 
 /// The time of a message, and where its text begins.
-fn timestamp(message: &[u8]) -> Option<(Timestamp, usize)> {
+pub(super) fn timestamp(message: &[u8]) -> Option<(Timestamp, usize)> {
     let space = message.iter().position(|byte| *byte == b' ')?;
     Some((std::str::from_utf8(&message[..space]).ok()?.parse().ok()?, space + 1))
 }
@@ -71,6 +81,11 @@ mod tests {
         futures::stream::iter(words.split_whitespace().map(message).collect::<Vec<_>>()).boxed()
     }
 
+    /// Logs that are separated by `|`.
+    fn logs(all: &str) -> BoxStream<'static, OutputStream> {
+        futures::stream::iter(all.split('|').map(log).collect::<Vec<_>>()).boxed()
+    }
+
     async fn text(output: OutputStream) -> String {
         let piece =
             |item: crate::Result<Output>| item.map_or("!".into(), |it| String::from_utf8_lossy(&it.bytes).into_owned());
@@ -87,13 +102,14 @@ mod tests {
             ("both outputs have their own order", "3:eA 1:oB", "3:eA 1:oB 2:oC", 0, "ABC"),
             ("the clock was set back", "5:oA 1:oB", "5:oA 1:oB", 0, "AB"),
             ("older lines were not asked for", "2:oC", "1:eA 2:oB 2:oC 6:eD", 5, "CD"),
+            ("the engine restarted twice", "1:oA", "1:oA | 1:oA 2:oB | 1:oA 2:oB", 0, "AB"),
             ("the container is gone", "1:oA", "!", 0, "A"),
             ("an error is passed on", "1:oA !", "", 0, "A!"),
         ] {
             let floor = Timestamp::from_second(floor).unwrap();
-            assert_eq!(text(complete(log(followed), log(end), floor, false)).await, expected, "{case}");
+            assert_eq!(text(complete(log(followed), logs(end), floor, false)).await, expected, "{case}");
         }
-        let timed = complete(log("1:oA"), log("1:oA 2:oB"), Timestamp::MIN, true);
+        let timed = complete(log("1:oA"), logs("1:oA 2:oB"), Timestamp::MIN, true);
         assert_eq!(text(timed).await, "1970-01-01T00:00:01.000000000Z A1970-01-01T00:00:02.000000000Z B");
     }
 }

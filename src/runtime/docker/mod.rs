@@ -22,6 +22,7 @@ mod oom;
 mod open_files;
 mod pods;
 mod port_forward;
+mod resumed_log;
 mod streams;
 mod terminal;
 mod timestamps;

@@ -5,6 +5,7 @@ use super::engine::Docker;
 use super::errors;
 use super::exec_control::ExecControl;
 use super::followed_log;
+use super::resumed_log::ResumePoint;
 use super::timestamps::TimestampFilter;
 use crate::labels::{CLUSTER, Identity, NODE};
 use crate::limits::{
@@ -52,8 +53,10 @@ impl Docker {
                 self.outputs(client.logs(id, Some(request)))
             };
             if follow && is_running(&found) {
-                let end = read(false, true, LOG_END_MESSAGES.to_string());
-                followed_log::complete(read(true, true, tail), end, floor, timestamps)
+                let point = ResumePoint::new(since.max(i32::try_from(floor.as_second()).unwrap_or(0)));
+                let followed = point.track(read(true, true, tail));
+                let end = stream::iter([read(false, true, LOG_END_MESSAGES.to_string())]);
+                followed_log::complete(followed, self.resume_log(id, point).chain(end).boxed(), floor, timestamps)
             } else {
                 read(follow, timestamps, tail)
             }
@@ -138,7 +141,7 @@ impl Docker {
         Ok(Session { stdin: spec.stdin.then_some(input), output, control })
     }
 
-    fn outputs(
+    pub(super) fn outputs(
         &self,
         stream: impl Stream<Item = std::result::Result<LogOutput, Bollard>> + Send + 'static,
     ) -> OutputStream {
@@ -165,7 +168,7 @@ impl Docker {
     }
 }
 
-fn is_running(found: &ContainerInspectResponse) -> bool {
+pub(super) fn is_running(found: &ContainerInspectResponse) -> bool {
     found.state.as_ref().is_some_and(|state| state.running == Some(true))
 }
 
