@@ -109,8 +109,12 @@ impl TaintEviction {
         let seconds = if is_down && obstacle.is_none() { TOLERATION_SECONDS } else { long };
         let tolerations = default_tolerations::resolve(written, in_template, seconds);
         let now = self.health.now();
+        // A pod whose template names the node is replaced on it, and would otherwise be evicted again at once.
+        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0).filter(|time| *time <= now);
         let since = |taint: &Taint| match &taint.time_added {
-            Some(added) => self.health.tainted_at(&node.meta().uid, &taint.key, added.0),
+            Some(added) => {
+                self.health.tainted_at(&node.meta().uid, &taint.key, added.0).max(created.unwrap_or(added.0))
+            }
             None => now,
         };
         let verdict = stay(&taints, &tolerations, since);

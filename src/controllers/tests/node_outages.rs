@@ -186,9 +186,9 @@ async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
         scene.bare_pod("bare", json!({})),
         scene.replica("local", claim).await,
         scene.replica("selected", json!({"nodeSelector": {"kubernetes.io/hostname": "n1"}})).await,
-        scene.replica("named", json!({"nodeName": "n1"})).await,
         scene.pod_of("StatefulSet", "stateful", json!({})).await,
     ];
+    let named = scene.replica("named", json!({"nodeName": "n1"})).await;
     scene.set(Machine::Dead);
     pass(4).await;
     assert_eq!(scene.ready(), ["Unknown", "NodeStatusUnknown"]);
@@ -198,9 +198,15 @@ async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
     assert!(scene.has_event("EvictionDeferred", "it has no controller"));
     assert!(scene.has_event("VolumeNodeUnreachable", "on n1 only"));
     pass(295).await;
-    assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["unready"; 5]);
+    assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["unready"; 4]);
+    assert_eq!(scene.state(&named), "unready");
+    // Its replacements would have creation times of the real clock.
+    scene.world.delete(&Key::new("replicasets.apps", "default", "named"), Propagation::Background);
+    let late = scene.bare_pod("late", json!({}));
+    scene.write(&late, |pod| pod["metadata"]["creationTimestamp"] = json!(time::format((scene.clock)())));
     pass(5).await;
-    assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["evicted"; 5]);
+    assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["evicted"; 4]);
+    assert_eq!(scene.state(&late), "unready", "a toleration counts from the pod's creation at the earliest");
     scene.world.stop().await;
 }
 
