@@ -73,7 +73,7 @@ def save_logs(lab: Lab, directory: Path) -> str:
         journal = machine.journal()
         (directory / f"{machine.name}.journal").write_text(journal)
         warnings = [line for line in journal.splitlines() if "barque[" in line and ("WARN" in line or "ERROR" in line)]
-        excerpt += [line[:240] for line in warnings[-4:]]
+        excerpt += [line[:240] for line in warnings[-2:]]
     return "\n".join([*excerpt, f"Logs: {directory}"])
 
 

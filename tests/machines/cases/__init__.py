@@ -3,6 +3,14 @@
 # The order of a run. Groups that use the same shared cluster are neighbours, so that it is formed once.
 GROUPS = [
     # On lab.cluster() and fresh machines.
+    "install",
+    "bad_input",
+    "doctor",
+    "restarts",
+    "power",
+    "removal",
+    # On fresh machines only.
+    "upgrade",
     "engine",
     # On lab.pair(), with the guest.
     "guest",

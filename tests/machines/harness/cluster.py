@@ -2,7 +2,6 @@
 
 import json
 import re
-from typing import Any
 
 from . import manifests
 from .machine import Machine
@@ -80,9 +79,6 @@ class Cluster:
         assert {pod["spec"]["nodeName"] for pod in pods} == {node.name for node in self.nodes}, "pods are not spread"
         return pods
 
-    def status(self) -> Any:
-        return json.loads(self.admin.out(f"barque status --kubeconfig {KUBECONFIG} -o json"))
-
     def leader(self) -> Machine:
         text = self.admin.out(f"barque status --kubeconfig {KUBECONFIG}")
         return next(master for master in self.masters if re.search(rf"^Leader {master.name}\b", text, re.MULTILINE))
@@ -111,10 +107,9 @@ class Cluster:
             return f"no master answers: {error}\n"
 
 
-def configure_by_hand(masters: list[Machine], nodes: list[Machine], addresses: dict[str, str] | None = None) -> Cluster:
-    """Deploys with configuration files, as Ansible would and as all releases allow. `addresses` overrides by name."""
-    address = {machine.name: machine.address for machine in masters + nodes} | (addresses or {})
-    servers = [f"{address[master.name]}:6443" for master in masters]
+def configure_by_hand(masters: list[Machine], nodes: list[Machine]) -> Cluster:
+    """Deploys with configuration files, as Ansible would and as all releases allow."""
+    servers = [f"{master.address}:6443" for master in masters]
     first = masters[0]
 
     def start(machine: Machine, role: str, config: Object) -> None:
@@ -124,17 +119,17 @@ def configure_by_hand(masters: list[Machine], nodes: list[Machine], addresses: d
 
     def start_master(machine: Machine) -> None:
         config: Object = {
-            key: {"listen": f"0.0.0.0:{port}", "advertise": f"{address[machine.name]}:{port}"}
+            key: {"listen": f"0.0.0.0:{port}", "advertise": f"{machine.address}:{port}"}
             for key, port in (("api", 6443), ("peers", 6444))
         }
         if machine is not first:
             config["join"] = {"masters": servers[:1], "tokenFile": "/etc/barque/token"}
         start(machine, "master", config)
-        kubeconfig = f"barque kubeconfig --dir /var/lib/barque/master --servers {address[machine.name]}:6443"
+        kubeconfig = f"barque kubeconfig --dir /var/lib/barque/master --servers {machine.address}:6443"
         machine.write(KUBECONFIG, machine.out(kubeconfig), "600")
 
     def start_node(machine: Machine) -> None:
-        config = {"masters": servers, "tokenFile": "/etc/barque/token", "address": address[machine.name]}
+        config = {"masters": servers, "tokenFile": "/etc/barque/token", "address": machine.address}
         start(machine, "node", config | {"gateway": "127.0.0.1:7443", "runtime": "docker"})
 
     def distribute_token(role: str, machines: list[Machine]) -> None:

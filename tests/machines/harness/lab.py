@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from . import wireguard
-from .cluster import Cluster, configure_by_hand, join_command
+from .cluster import Cluster, join_command
 from .machine import Machine
 from .process import until
 from .site import Site, on_each
@@ -15,6 +15,8 @@ from .site import Site, on_each
 TRIO = "m1", "m2", "m3"
 PAIR = "m4", "guest"
 DISPOSABLE = "m5", "m6", "m7", "m8", "m9"
+# On m1 to m3: what `barque init` or `barque join` printed there.
+SETUP_OUTPUT = "/root/setup-output"
 # With --keep, these files on a machine tell a later run what it need not repeat.
 INSTALLED = "/root/installed-package"
 FORMED = "/root/cluster-formed"
@@ -32,8 +34,6 @@ class Lab:
         self.site = site
         self.package = package
         self.measurements: list[Measurement] = []
-        # What `barque init` and the two `barque join` printed when they formed the shared cluster.
-        self.printed: list[str] = []
         self._keep = keep
         self._clusters: dict[tuple[str, ...], Cluster] = {}
         self._used: list[Cluster] = []
@@ -125,10 +125,12 @@ class Lab:
         results = [first.run("barque init")]
         results += [machine.run(join_command(results[0].stdout)) for machine in others]
         cluster.wait_healthy()
-        self.printed = [result.output for result in results]
         self.measure("init and two joins, until three nodes are Ready", time.monotonic() - start, target=60)
+        for machine, result in zip(cluster.masters, results, strict=True):
+            machine.write(SETUP_OUTPUT, result.stderr + result.stdout)
 
     def _form_pair(self, cluster: Cluster) -> None:
         wireguard.connect(*cluster.nodes)
-        addresses = {machine.name: wireguard.address(machine) for machine in cluster.nodes}
-        configure_by_hand(cluster.masters, cluster.nodes, addresses)
+        master, guest = cluster.nodes
+        master.run(f"barque init --address {wireguard.address(master)}")
+        guest.run(cluster.token("node"), timeout=600)
