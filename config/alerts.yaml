@@ -14,12 +14,12 @@ groups:
     expr: max by (job) (barque_raft_has_leader) == 0
     for: 1m
     labels: {severity: critical, finding: no-quorum}
-    annotations: {summary: "{{ $labels.job }} has no leader with a quorum: nothing can be changed. Run `barque status`."}
+    annotations: {summary: "{{ $labels.job }} has no leader with a quorum: the cluster is read-only. Run `barque status`."}
   - alert: BarqueNoFaultTolerance
     expr: barque_raft_voters_reachable <= floor(barque_raft_voters / 2) + 1 and barque_raft_leader == 1
     for: 5m
     labels: {severity: warning, finding: no-fault-tolerance}
-    annotations: {summary: "One more failed master stops all changes in {{ $labels.job }}. Run `barque status`."}
+    annotations: {summary: "{{ $labels.job }} loses its quorum if one more master fails. Run `barque status`."}
   - alert: BarqueMasterDown
     expr: up{job=~"barque.*"} == 0
     for: 5m
@@ -29,7 +29,7 @@ groups:
     expr: barque_raft_member_reachable == 0 and on (job, instance) barque_raft_leader == 1
     for: 5m
     labels: {severity: warning, finding: master-cut-off}
-    annotations: {summary: "The leader does not reach master {{ $labels.member }}. Run `barque status`."}
+    annotations: {summary: "The leader cannot reach master {{ $labels.member }}. Run `barque status`."}
   - alert: BarqueMasterLags
     expr: barque_raft_member_lag_seconds > 10 or barque_raft_member_lag_entries > 5000
     for: 5m
@@ -52,7 +52,7 @@ groups:
     expr: max by (job) (barque_raft_learners) > 0
     for: 15m
     labels: {severity: warning, finding: learner}
-    annotations: {summary: "A master of {{ $labels.job }} has no vote. Run `barque status`."}
+    annotations: {summary: "A master of {{ $labels.job }} is still a learner. Run `barque status`."}
   - alert: BarqueSplitCluster
     expr: count by (job) (count by (job, cluster_id, epoch) (barque_cluster_epoch)) > 1
     for: 1m
@@ -65,17 +65,17 @@ groups:
     expr: barque_disk_free_bytes < barque_disk_reserve_bytes
     for: 1m
     labels: {severity: critical, finding: disk-full}
-    annotations: {summary: "The disk of {{ $labels.instance }} is full or nearly so. Free space there."}
+    annotations: {summary: "The disk of {{ $labels.instance }} is full or nearly full. Free up disk space."}
   - alert: BarqueDiskFilling
     expr: barque_disk_free_bytes < 2 * barque_disk_reserve_bytes and barque_disk_free_bytes >= barque_disk_reserve_bytes
     for: 5m
     labels: {severity: warning, finding: disk-filling}
-    annotations: {summary: "The disk of {{ $labels.instance }} is filling up. Free space there."}
+    annotations: {summary: "The disk of {{ $labels.instance }} is filling up. Free up disk space."}
   - alert: BarqueSlowSync
     expr: barque_log_fsync_recent_seconds > 0.1
     for: 10m
     labels: {severity: warning, finding: slow-sync}
-    annotations: {summary: "{{ $labels.instance }} syncs its log slowly. Find the load on its disk, or use a faster one."}
+    annotations: {summary: "{{ $labels.instance }} syncs its log slowly. Check the load on its disk, or use a faster one."}
   - alert: BarqueStateSize
     expr: max by (job) (apiserver_storage_size_bytes / barque_storage_limit_bytes) >= 0.8
     for: 5m
@@ -110,7 +110,7 @@ groups:
     expr: max by (job) (barque_keys_replacing) == 1
     for: 1h
     labels: {severity: warning, finding: keys-being-replaced}
-    annotations: {summary: "The former keys of {{ $labels.job }} are still valid. Run `barque keys replace --finish`."}
+    annotations: {summary: "The old keys of {{ $labels.job }} are still valid. Run `barque keys replace --finish`."}
 
 - name: barque-backups
   rules:
@@ -146,7 +146,7 @@ groups:
     expr: max by (job) (barque_evictions_paused) == 1
     for: 1m
     labels: {severity: critical, finding: evictions-paused}
-    annotations: {summary: "Most nodes of {{ $labels.job }} are unreachable, and no pod is moved. Check the network."}
+    annotations: {summary: "Most nodes of {{ $labels.job }} are unreachable, so evictions are paused. Check the network."}
   - alert: BarqueNodeNotReady
     expr: max by (job) (barque_nodes_not_ready) > 0
     for: 5m
@@ -170,4 +170,4 @@ groups:
     expr: max by (job) (barque_nodes_unknown_pods) > 0
     for: 5m
     labels: {severity: warning, finding: unknown-pods}
-    annotations: {summary: "Nodes of {{ $labels.job }} run pods that the cluster does not know. Run `barque status`."}
+    annotations: {summary: "Nodes of {{ $labels.job }} run pods that are unknown to the cluster. Run `barque status`."}

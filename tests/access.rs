@@ -169,12 +169,11 @@ async fn strangers_are_refused_and_the_log_names_them() {
 
     // The API: a caller without a certificate is nobody, one of another cluster does not even get to ask.
     assert_eq!(house.get(None, "/api/v1/nodes").await, 401);
-    house
-        .logged("master-1", &["a request was refused", "from=127.0.0.1:", "/api/v1/nodes", "code=401", "Unauthorized"]);
+    house.logged("master-1", &["request denied", "from=127.0.0.1:", "/api/v1/nodes", "code=401", "Unauthorized"]);
     let host = names::host_server_name("127.0.0.1").expect("a server name");
     let intruder = house.client(Some(foreign.administrator("admin").expect("a foreign credential")));
     let from = turned_away(house.api, intruder, host.clone()).await;
-    let words = ["a caller of the API was refused", &format!("from={from}"), "issued by another authority"];
+    let words = ["rejected API connection", &format!("from={from}"), "issued by another authority"];
     house.logged("master-1", &words);
 
     // A node that wants what is not its own.
@@ -182,18 +181,19 @@ async fn strangers_are_refused_and_the_log_names_them() {
     let node =
         Credential::load(&folder.join("client.json")).expect("a credential that can be read").expect("a certificate");
     assert_eq!(house.get(Some(node.clone()), "/api/v1/namespaces/kube-system/secrets").await, 403);
-    house.logged("master-1", &["a request was refused", "system:node:node-1", "code=403", "secrets", "forbidden"]);
+    house.logged("master-1", &["request denied", "system:node:node-1", "code=403", "secrets", "forbidden"]);
 
     // The masters' own port.
     let name = names::peer_server_name(house.master);
     let from =
         turned_away(house.peers, tls::insecure_client().expect("a client without a certificate"), name.clone()).await;
-    house.logged("master-1", &["a caller of the peer port was refused", &format!("from={from}"), "no certificate"]);
+    house
+        .logged("master-1", &["rejected peer connection", &format!("from={from}"), "a client certificate is required"]);
     let other_master = reloadable(foreign.master_peer(house.master).expect("a foreign credential"));
     let intruder =
         tls::peer_client(&house.authority.peers().expect("the peers' authority"), other_master).expect("a peer's TLS");
     let from = turned_away(house.peers, intruder, name).await;
-    house.logged("master-1", &["a caller of the peer port was refused", &format!("from={from}"), "another authority"]);
+    house.logged("master-1", &["rejected peer connection", &format!("from={from}"), "another authority"]);
 
     // The agent's port: masters, and nodes that send volumes.
     let config = read_json(&folder.join("config.json"));
@@ -204,12 +204,12 @@ async fn strangers_are_refused_and_the_log_names_them() {
     let serving = house.authority.serving().expect("the serving authority");
     let client = |own: Credential| tls::agent_client(&serving, reloadable(own)).expect("a caller's TLS");
     for (tls, reason) in [
-        (tls::insecure_client().expect("a client without a certificate"), "no certificate was shown"),
+        (tls::insecure_client().expect("a client without a certificate"), "a client certificate is required"),
         (client(foreign.master_client(house.master).expect("a foreign credential")), "issued by another authority"),
         (client(house.authority.administrator("admin").expect("a credential")), "neither to a master nor to a node"),
     ] {
         let from = turned_away(agent, tls, name.clone()).await;
-        house.logged("node-1", &["a caller of the agent was refused", &format!("from={from}"), reason]);
+        house.logged("node-1", &["rejected client connection", &format!("from={from}"), reason]);
     }
 }
 
@@ -226,7 +226,7 @@ async fn tokens_that_are_no_good_are_refused_and_the_log_names_them() {
         let name = format!("late-{number}");
         let ended = join(&house, &name, &token.expose());
         one_line(&ended, &["joining was refused", reason, "barque token create"]);
-        let line = house.logged("master-1", &["a join was refused", &name, &token.to_string(), "code=401", reason]);
+        let line = house.logged("master-1", &["rejected join request", &name, &token.to_string(), "code=401", reason]);
         let secret = token.expose();
         assert!(!line.contains(secret.split('.').nth(3).expect("the token's secret")), "{line}");
     }
@@ -256,7 +256,7 @@ async fn a_token_is_used_up_by_whoever_joins_with_it() {
     let running = Running::start(node(&house, first.path(), ("first", &token), 201));
     came_in(first.path());
     one_line(&join(&house, "second", &token), &["joining was refused", "used up", "barque token create"]);
-    house.logged("master-1", &["a join was refused", "second", "used up", "code=401"]);
+    house.logged("master-1", &["rejected join request", "second", "used up", "code=401"]);
     drop(running);
 
     // An answer that was lost: the request has reached the cluster, and nothing of it came back.
@@ -289,7 +289,7 @@ async fn a_token_is_used_up_by_whoever_joins_with_it() {
     assert_eq!(racers[lost].0.try_wait().expect("a child").and_then(|status| status.code()), Some(1));
     came_in(folders[1 - lost].path());
     assert!(!folders[lost].path().join("node.json").exists());
-    house.logged("master-1", &["a join was refused", &format!("racer-{lost}"), "used up"]);
+    house.logged("master-1", &["rejected join request", &format!("racer-{lost}"), "used up"]);
 
     // A token for several.
     let token = create(&["--uses", "2"]);
@@ -318,8 +318,8 @@ fn a_nodes_folder_of_another_cluster_is_refused() {
     let words = [
         &*folder.path().display().to_string(),
         &one.cluster.id().expect("the cluster's id"),
-        "another cluster's",
-        "empty the folder",
+        "is for another cluster",
+        "empty the directory",
     ];
     one_line(&ending(&mut node(&other, folder.path(), ("mover", &create(&other)), 210)), &words);
     assert_eq!(read_json(&folder.path().join("node.json")), before, "the folder is as it was");
@@ -359,7 +359,10 @@ fn a_folder_of_another_cluster_is_refused() {
         (one.cluster.id().expect("the cluster's id"), other.cluster.id().expect("the other cluster's id"));
     let data = dir.join("data").display().to_string();
     let whose = format!("master {} of cluster {theirs}", other.master);
-    one_line(&run(&config), &[&data, &whose, &format!("this is master {} of cluster {ours}", one.master), "join anew"]);
+    one_line(
+        &run(&config),
+        &[&data, &whose, &format!("this is master {} of cluster {ours}", one.master), "join it again"],
+    );
 
     // A whole folder of one cluster, told to join the other: it neither moves nor silently stays.
     std::fs::remove_dir_all(dir.join("data")).expect("the other's log is removed");
@@ -367,7 +370,8 @@ fn a_folder_of_another_cluster_is_refused() {
     let token_file = folder.path().join("token");
     config["join"] = serde_json::json!({"masters": [other.api.to_string()], "tokenFile": token_file});
     std::fs::write(&token_file, &tokens[1]).expect("the token is written");
-    let words = [&*dir.display().to_string(), &ours, "another cluster's", "empty the folder", "take the token out"];
+    let words =
+        [&*dir.display().to_string(), &ours, "is for another cluster", "empty the directory", "remove the token"];
     one_line(&run(&config), &words);
 
     // With a token of its own cluster, or none that can be read, it runs.

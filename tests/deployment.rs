@@ -235,7 +235,7 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
     let mut site = Site::start();
     let mut node = site.node(1);
     let unknown = site.remove("master-9", &[]).expect_err("nobody has this name");
-    assert!(unknown.contains("there are master-1"), "{unknown}");
+    assert!(unknown.contains("the masters are master-1"), "{unknown}");
     let leader = site.leader();
     let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let name = |position: usize| format!("master-{}", position + 1);
@@ -243,7 +243,9 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
     assert!(tried.contains("nothing was changed"), "{tried}");
     site.masters[dead].1.kill();
     until("a refusal to lose the quorum", || {
-        site.remove(&name(other), &["--dry-run"]).err().filter(|reason| reason.contains("only 1 answer"))
+        site.remove(&name(other), &["--dry-run"])
+            .err()
+            .filter(|reason| reason.contains("only 1 of the 2 remaining masters"))
     });
 
     // Another machine takes its place: the same name, an empty disk and a new address.

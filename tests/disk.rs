@@ -121,22 +121,23 @@ fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
             written.push(name);
             continue;
         }
-        assert!(code == 500 && text.contains("the cluster is full: the disks"), "{code} {text}");
+        assert!(code == 500 && text.contains("the cluster is full: the masters' disks"), "{code} {text}");
         assert!(written.len() > 20, "{} writes: {}", written.len(), running.log());
         // What is there cannot be rewritten: that takes as much of the log.
         let (code, text) = caller.replace(&written[rewritten], &"y".repeat(WRITE_BYTES)).expect("an answer");
-        if code == 500 && text.contains("the cluster is full: the disks") {
+        if code == 500 && text.contains("the cluster is full: the masters' disks") {
             break;
         }
         // Unless a flush or a compaction has just ended and freed space.
         assert_eq!(code, 200, "{text}");
         rewritten += 1;
         until("room that explains the rewrite", || {
-            (running.log().matches("the disks have room again").count() >= rewritten).then_some(())
+            (running.log().matches("disk space recovered").count() >= rewritten).then_some(())
         });
     }
     let log = running.log();
-    let warning = log.lines().find(|line| line.contains("the disk is nearly full")).unwrap_or_else(|| panic!("{log}"));
+    let warning =
+        log.lines().find(|line| line.contains("disk is nearly full; free up space")).unwrap_or_else(|| panic!("{log}"));
     let reserve_mib: u64 = warning.rsplit("reserve_mib=").next().unwrap().trim().parse().expect(warning);
     assert!(reserve_mib > 128, "no space is kept for a compaction: {warning}");
     // It can be made smaller, and deleted.

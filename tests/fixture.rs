@@ -35,7 +35,7 @@ fn a_settled_cluster_shows_the_work_of_its_controllers_on_every_master() {
 fn up_refuses_invalid_timers_before_it_writes_anything() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("cluster");
-    for (timers, words) in [("{electionMsMin: 400}", "electionMsMax 350"), ("{soon: 1}", "--timers does not parse")] {
+    for (timers, words) in [("{electionMsMin: 400}", "electionMsMax 350"), ("{soon: 1}", "failed to parse --timers")] {
         let mut up = Command::new(BARQUE);
         let output = up.args(["up", "--detach", "--runtime", "sim", "--timers", timers, "--dir"]).arg(&dir).output();
         let output = output.unwrap();

@@ -206,10 +206,10 @@ fn log_follows_flag_variable_and_key_and_has_journal_priorities() {
     };
     let [port] = free_ports();
     let first = gateway(&format!("127.0.0.1:{port}"));
-    until("a warning", || first.log().contains("no master answers"));
+    until("a warning", || first.log().contains("no master is reachable ("));
     assert!(!gateway(&format!("127.0.0.1:{port}")).wait().success());
     let log = first.log();
-    assert!(log.starts_with("<4>") && log.contains("\n<3>barque: cannot listen") && !log.contains("INFO"), "{log}");
+    assert!(log.starts_with("<4>") && log.contains("\n<3>barque: failed to listen") && !log.contains("INFO"), "{log}");
 }
 
 fn copy_folder(from: &Path, to: &Path) {

@@ -60,9 +60,9 @@ async fn readiness_tells_stops_and_lost_quorums() {
         (code, body) => Err(format!("{code} {body}")),
     })
     .await;
-    assert!(reason.contains("no quorum: 1 of 3 masters answers, 2 are needed"), "{reason}");
+    assert!(reason.contains("no quorum: 1 of 3 masters is reachable, 2 are needed"), "{reason}");
     let (code, refusal) = get(&left, "/api/v1/namespaces/default/configmaps/kept").await.expect("an answer");
-    assert!(code == 503 && refusal.contains("reads cannot be answered") && refusal.contains("1 of 3"), "{refusal}");
+    assert!(code == 503 && refusal.contains("cannot serve reads") && refusal.contains("1 of 3"), "{refusal}");
     let lost = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "lost"}});
     let write = Call::new(http::Method::POST, "/api/v1/namespaces/default/configmaps").json(&lost);
     let (code, refusal) = ask(&left, write).await.expect("an answer");
@@ -74,14 +74,14 @@ async fn readiness_tells_stops_and_lost_quorums() {
     let status = cluster.status().expect("it ends with 0");
     assert!(status["leader"].is_null() && status["tolerates"] == 0, "{status}");
     let warnings = status["warnings"].to_string();
-    assert!(warnings.contains("No quorum: 1 of 3 masters answer, 2 are needed"), "{warnings}");
+    assert!(warnings.contains("No quorum: 1 of 3 masters are reachable, 2 are needed"), "{warnings}");
     let shown = cluster.barque(&["status"]).unwrap();
     assert!(shown.contains("unreachable") && shown.contains("! No quorum"), "{shown}");
 
     let check = with_kubeconfig(&cluster, &["upgrade", "check"]);
     let shown = String::from_utf8_lossy(&check.stdout);
     assert_eq!(check.status.code(), Some(1), "no other master may be restarted: {check:?}");
-    assert!(shown.contains("no leader with a quorum") && shown.contains("master-1 does not answer"), "{check:?}");
+    assert!(shown.contains("no leader with a quorum") && shown.contains("master-1 is unreachable"), "{check:?}");
 
     // With one of them back all is as before.
     cluster.up().unwrap();
@@ -138,7 +138,7 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     cluster.tolerates(2).unwrap();
     let other = cluster.leader().unwrap().name;
     let planned = with_kubeconfig(&cluster, &["master", "remove", &other, "--untrusted", "--dry-run"]);
-    let obstacle = format!("could not be replaced yet: master {} does not answer", dead.name);
+    let obstacle = format!("cannot be replaced yet: master {} is unreachable", dead.name);
     assert!(String::from_utf8_lossy(&planned.stdout).contains(&obstacle), "{planned:?}");
 
     // In a folder with a local cluster, for somebody who has another one, too.
@@ -150,7 +150,7 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     let mut unsure = Command::new(env!("CARGO_BIN_EXE_barque"));
     unsure.args(["master", "remove", &dead.name]).env_remove("KUBECONFIG").env("HOME", home.path());
     let unsure = unsure.current_dir(home.path()).output().unwrap();
-    assert!(String::from_utf8_lossy(&unsure.stderr).contains("which cluster is meant"), "{unsure:?}");
+    assert!(String::from_utf8_lossy(&unsure.stderr).contains("select a cluster with --kubeconfig"), "{unsure:?}");
 
     let removed = with_kubeconfig(&cluster, &["master", "remove", &dead.name]);
     let told = String::from_utf8_lossy(&removed.stdout);
@@ -161,7 +161,7 @@ async fn seven_masters_lose_the_leader_and_do_without_it() {
     let through_it = ["--context", &dead.name, "get", "configmap", "after"];
     cluster.kubectl(&through_it).expect_err("nobody listens there");
     std::fs::set_permissions(cluster.kubeconfig(), PermissionsExt::from_mode(0o640)).unwrap();
-    for words in ["replaced by", "is unchanged"] {
+    for words in ["replaced with", "is unchanged"] {
         let mut update = Command::new(env!("CARGO_BIN_EXE_barque"));
         let updated = update.args(["kubeconfig", "--update"]).arg(cluster.kubeconfig()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&updated.stdout).matches(words).count(), 1, "{updated:?}");

@@ -371,7 +371,7 @@ fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
     let cluster = cluster.with_program(&later);
     replace(&cluster, follower(&cluster).pid);
     let refused = upgrade(&later, &cluster, "finish").expect_err("the leader does not know it");
-    assert!(refused.contains("leads, and runs a release that knows levels up to 1"), "{refused}");
+    assert!(refused.contains(", runs a release that supports levels up to 1"), "{refused}");
     replace(&cluster, cluster.leader().expect("a leader").pid);
     let refused = upgrade(&later, &cluster, "finish").expect_err("one master does not know it");
     assert!(refused.contains("up to 1: upgrade it first"), "{refused}");

@@ -257,8 +257,8 @@ fn a_cloned_disk_is_no_second_node() {
     assert_eq!(clone.wait().code(), Some(1));
     let log = clone.log();
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("\"n1\" is alive on another machine") && last.contains("127.0.0.73"), "{log}");
-    assert!(!log.contains("taken up again"), "it runs none of the pods: {log}");
+    assert!(last.contains("\"n1\" is already running on another machine") && last.contains("127.0.0.73"), "{log}");
+    assert!(!log.contains("restored pod from checkpoint"), "it runs none of the pods: {log}");
     site.ready("127.0.0.73");
 
     // The first one is gone for good, and its disk lives on in another machine.
@@ -309,7 +309,7 @@ fn a_kubeconfig_out_of_date_is_called_so() {
     let hour = Duration::from_secs(3_600);
     let now = base::clock::now();
     for (issued, words) in
-        [(now - hour, ["has expired", "barque kubeconfig"]), (now + hour, ["is not valid before", "clock"])]
+        [(now - hour, ["certificate expired", "barque kubeconfig"]), (now + hour, ["is not valid before", "clock"])]
     {
         let key = KeyRequest::named("jane", None, Vec::new()).expect("a key");
         let request = SigningRequest::parse(key.request_pem().as_bytes()).expect("a request");

@@ -59,20 +59,27 @@ fn an_occupied_port_is_named() {
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     for (own, what) in [(place.api.clone(), "API"), (place.peers.clone(), "peers")] {
         place.edit(&own, &taken);
-        let says = [&*format!("cannot listen for {what} on {taken}: Address already in use"), "choose another address"];
+        let says =
+            [&*format!("failed to listen on {taken} for {what}: Address already in use"), "choose another address"];
         refused(folder.path(), &place.arguments(), 1, &says);
         assert!(!place.dir.exists(), "nothing was founded");
         place.edit(&taken, &own);
     }
     for (change, what) in [(json!({"port": port}), "the agent"), (json!({"gateway": taken}), "the gateway")] {
         let path = node(folder.path(), &change);
-        let says = [&*format!("cannot listen for {what} on {taken}: Address already in use"), "choose another address"];
+        let says =
+            [&*format!("failed to listen on {taken} for {what}: Address already in use"), "choose another address"];
         // No master is asked before the ports are known to be free, so the token is not spent.
         refused(folder.path(), &["node", "--config", path.to_str().unwrap()], 1, &says);
         assert!(!folder.path().join("node").exists(), "nothing was joined");
     }
     let arguments = ["gateway", "--masters", &place.api, "--listen", &taken];
-    refused(folder.path(), &arguments, 1, &["cannot listen for the gateway on", &taken, "choose another address"]);
+    refused(
+        folder.path(),
+        &arguments,
+        1,
+        &["failed to listen on", "for the gateway", &taken, "choose another address"],
+    );
 }
 
 #[test]
@@ -83,7 +90,8 @@ fn an_address_list_without_a_master_is_told() {
     // A listener that never answers is as good as frozen.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mute = silent.local_addr().unwrap().to_string();
-    let says = ["no master could be reached within", &dead, "Connection refused", &mute, "check that the masters run"];
+    let says =
+        ["no master could be reached within", &dead, "Connection refused", &mute, "check that the masters are running"];
 
     let path = node(folder.path(), &json!({"masters": [&dead, &mute]}));
     let arguments = ["node", "--config", path.to_str().unwrap(), "--join-seconds", "3"];
@@ -108,7 +116,7 @@ fn a_gateway_to_no_master_says_so_and_goes_on() {
     let log = folder.path().join("gateway.log");
     let mut gateway = Running::barque(&["gateway", "--masters", &place.api, "--listen", &listen], &log);
     let told = until("the gateway's warning", || {
-        gateway.log().lines().find(|line| line.contains("no master answers")).map(str::to_owned)
+        gateway.log().lines().find(|line| line.contains("no master is reachable (")).map(str::to_owned)
     });
     for fragment in [" WARN ", &place.api, "Connection refused", "--masters"] {
         assert!(told.contains(fragment), "{fragment:?} is missing: {told}");
@@ -119,7 +127,7 @@ fn a_gateway_to_no_master_says_so_and_goes_on() {
     place.kubeconfig(&kubeconfig, &[&listen]);
     let caller = Caller::new(&kubeconfig);
     until("an answer through the gateway", || (caller.get("/readyz")?.0 == 200).then_some(()));
-    assert_eq!(gateway.log().matches("no master answers").count(), 1);
+    assert_eq!(gateway.log().matches("no master is reachable (").count(), 1);
     gateway.stop();
 }
 
@@ -143,10 +151,10 @@ fn wrong_files_and_folders_are_named() {
         (
             &["master", "--config", &file("a", &good.replace("name: m", "nam: m"))],
             1,
-            &["does not parse", "nam", "line"],
+            &["failed to parse", "nam", "line"],
         ),
-        (&["master", "--config", &file("b", "]")], 1, &["does not parse", "correct it"]),
-        (&["master", "--config", &file("c", "\u{0}\u{1}")], 1, &["does not parse"]),
+        (&["master", "--config", &file("b", "]")], 1, &["failed to parse", "fix it"]),
+        (&["master", "--config", &file("c", "\u{0}\u{1}")], 1, &["failed to parse"]),
         (
             &["master", "--config", &file("d", &good.replace("heartbeatMs: 60", "heartbeatMs: 10000"))],
             2,
@@ -155,14 +163,14 @@ fn wrong_files_and_folders_are_named() {
         (
             &["master", "--config", &file("e", &good.replace("heartbeatMs: 60", "heartbeatMs: soon"))],
             1,
-            &["does not parse", &*line],
+            &["failed to parse", &*line],
         ),
-        (&["node", "--config", &file("f", "port: 70000")], 1, &["does not parse", "line 1"]),
+        (&["node", "--config", &file("f", "port: 70000")], 1, &["failed to parse", "line 1"]),
         (&["node", "--config", &file("g", "name: n")], 2, &["--masters HOST:PORT"]),
         (&["node", "--masters", api, "--dir", &none, "--address", "127.0.0.1"], 2, &["--token TOKEN"]),
-        (&["node", "--masters", api, "--token", "x", "--dir", &none], 1, &["not a join token"]),
-        (&["kubeconfig", "--dir", &none, "--servers", api], 1, &[&none, "holds no master"]),
-        (&["status", "--dir", &none], 1, &[&none, "holds no cluster", "barque up"]),
+        (&["node", "--masters", api, "--token", "x", "--dir", &none], 1, &["invalid join token"]),
+        (&["kubeconfig", "--dir", &none, "--servers", api], 1, &[&none, "not the data directory of a master"]),
+        (&["status", "--dir", &none], 1, &[&none, "no cluster found", "barque up"]),
         (&["token", "create", "--role", "node", "--kubeconfig", &none], 1, &[&none]),
     ];
     for (arguments, code, says) in rows {
@@ -268,7 +276,7 @@ fn copy_folder(from: &Path, to: &Path) {
 #[test]
 fn damage_is_refused_and_named_and_a_torn_end_is_not_damage() {
     let stopped = stopped();
-    let anew = "join anew";
+    let remedy = "join it again";
     let flip = |bytes: &mut Vec<u8>| {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 0xff;
@@ -276,15 +284,15 @@ fn damage_is_refused_and_named_and_a_torn_end_is_not_damage() {
     let newest = |fits: &dyn Fn(&str) -> bool| stopped.files(fits).pop().unwrap();
     let filled = |name: &str| name.ends_with(".log");
     let wal = stopped.files(filled).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
-    stopped.refuses(&wal, anew, flip);
-    stopped.refuses(&newest(&|name| name == "CURRENT"), anew, Vec::clear);
+    stopped.refuses(&wal, remedy, flip);
+    stopped.refuses(&newest(&|name| name == "CURRENT"), remedy, Vec::clear);
     let manifest = newest(&|name| name.starts_with("MANIFEST-"));
-    stopped.refuses(&manifest, anew, flip);
-    stopped.refuses(&manifest, anew, |bytes| bytes.truncate(bytes.len() / 2));
-    stopped.refuses(&manifest, anew, Vec::clear);
-    stopped.refuses(&newest(&|name| name.ends_with(".sst")), anew, flip);
-    stopped.refuses(&stopped.place.dir.join("master.json"), "empty the folder", |bytes| bytes.truncate(9));
-    stopped.refuses_without_its_log(anew);
+    stopped.refuses(&manifest, remedy, flip);
+    stopped.refuses(&manifest, remedy, |bytes| bytes.truncate(bytes.len() / 2));
+    stopped.refuses(&manifest, remedy, Vec::clear);
+    stopped.refuses(&newest(&|name| name.ends_with(".sst")), remedy, flip);
+    stopped.refuses(&stopped.place.dir.join("master.json"), "empty the data directory", |bytes| bytes.truncate(9));
+    stopped.refuses_without_its_log(remedy);
     stopped.serves();
 
     // What a crash leaves: a record that was never whole, so never acknowledged.
@@ -333,7 +341,7 @@ fn without_an_engine_up_says_so_and_goes_on_simulated() {
     assert_eq!(code, Some(0), "{said}");
     let told: Vec<&str> = said.lines().filter(|line| line.contains("!")).collect();
     assert_eq!(told.len(), 1, "{said}");
-    for fragment in ["/none", "start Docker", "--runtime sim", "going on with simulated containers"] {
+    for fragment in ["/none", "start Docker", "--runtime sim", "falling back to simulated containers"] {
         assert!(told[0].contains(fragment), "{fragment:?} is missing: {said}");
     }
     for phase in ["first master", "nodes ready"] {

@@ -108,11 +108,11 @@ fn when_most_nodes_vanish_nothing_is_moved() {
     let status = cluster.status().unwrap();
     freeze(&cluster, &nodes[..2], Signal::SIGCONT);
     lost.unwrap();
-    assert!(status["warnings"].to_string().contains("no pod is moved"), "{status}");
+    assert!(status["warnings"].to_string().contains("evictions are paused"), "{status}");
     cluster
         .wait("the nodes to be back", PATIENCE, || {
             let status = cluster.status()?;
-            let held = status["warnings"].to_string().contains("no pod is moved");
+            let held = status["warnings"].to_string().contains("evictions are paused");
             Ok((!held && cluster.nodes()?.iter().all(|node| node.ready)).then_some(()))
         })
         .unwrap();

@@ -97,7 +97,7 @@ pub(crate) async fn renew_certificates(
             match stopping.unless(renew(&node, &client, stored, serving)).await {
                 None => return,
                 Some(Ok(())) if is_of_newest(&stored.certificate, issuers) => {
-                    tracing::info!(serving, "the agent's certificate was renewed");
+                    tracing::info!(serving, "renewed agent certificate");
                     backoff.reset();
                     wait = wait.min(stored.certificate.renewal_in(base::clock::now()));
                 }
@@ -108,7 +108,7 @@ pub(crate) async fn renew_certificates(
                 }
                 Some(Err(reason)) => {
                     let expires = stored.certificate.credential().not_after();
-                    tracing::warn!(serving, %expires, reason, "the agent's certificate could not be renewed, retrying");
+                    tracing::warn!(serving, %expires, reason, "failed to renew agent certificate, retrying");
                     wait = wait.min(backoff.next_delay());
                     break;
                 }
@@ -131,7 +131,7 @@ async fn renew(node: &str, client: &Client, stored: &StoredCertificate, serving:
     let text = |error: identity::Error| error.to_string();
     let key = KeyRequest::for_agent(node, serving).map_err(text)?;
     let requesting = request_certificate(client, &key, serving);
-    let issued = base::within(CERTIFICATE_DEADLINE, "the certificate", requesting).await;
+    let issued = base::within(CERTIFICATE_DEADLINE, "the certificate request", requesting).await;
     let certificate = issued.map_err(|late| late.to_string())??;
     let credential = key.complete(certificate).map_err(text)?;
     // Saved first: after a crash the old certificate is still valid, but the new one would be lost.
@@ -181,7 +181,7 @@ async fn request_certificate(client: &Client, key: &KeyRequest, serving: bool) -
 fn outcome(request: &Value) -> Option<Result<String, String>> {
     if let Some(text) = request["status"]["certificate"].as_str().filter(|text| !text.is_empty()) {
         let pem = STANDARD.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-        return Some(pem.ok_or_else(|| "the certificate does not decode".to_owned()));
+        return Some(pem.ok_or_else(|| "failed to decode the certificate".to_owned()));
     }
     let denial = request["status"]["conditions"].as_array()?.iter().find(|one| one["type"] != "Approved")?;
     let text = |field: &str| denial[field].as_str().unwrap_or("").to_owned();
@@ -213,7 +213,7 @@ mod tests {
             (json!({}), None),
             (json!({"conditions": [approved]}), None),
             (json!({"conditions": [approved], "certificate": "UEVN"}), Some(Ok("PEM".to_owned()))),
-            (json!({"certificate": "%"}), Some(Err("the certificate does not decode".to_owned()))),
+            (json!({"certificate": "%"}), Some(Err("failed to decode the certificate".to_owned()))),
             (
                 json!({"conditions": [approved, {"type": "Failed", "message": "why"}]}),
                 Some(Err("the request is Failed: why".to_owned())),

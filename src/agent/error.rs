@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An option is invalid.
-    #[error("the agent's options are invalid: {0}")]
+    #[error("invalid agent options: {0}")]
     Options(String),
     /// A file or folder in the agent's data folder cannot be used.
     #[error("cannot {action} {}: {source}", path.display())]
@@ -20,7 +20,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The data folder belongs to an agent of another cluster, and is not changed.
-    #[error("the data folder {} belongs to cluster {found}, not {expected}: use another folder or empty it", path.display())]
+    #[error("the data directory {} belongs to cluster {found}, not {expected}: use another directory or empty it", path.display())]
     OtherCluster {
         /// The data folder.
         path: PathBuf,
@@ -30,7 +30,9 @@ pub enum Error {
         found: String,
     },
     /// A port of the agent cannot be opened.
-    #[error("cannot listen for {what} on {address}: {source}; stop what listens there, or choose another address")]
+    #[error(
+        "failed to listen on {address} for {what}: {source}; stop the process that uses the port, or choose another address"
+    )]
     Listen {
         /// The server that was to listen there.
         what: &'static str,
@@ -43,10 +45,10 @@ pub enum Error {
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
     /// The node's router cannot be removed.
-    #[error("the network of the node's pods cannot be removed: {0}")]
+    #[error("failed to remove the pod network: {0}")]
     Network(#[from] network::kernel::Error),
     /// An essential task of the agent has ended, because of a bug.
-    #[error("the agent's task {0} has ended because of a bug: restart the agent and report this")]
+    #[error("agent task {0} exited unexpectedly: restart the agent and report this bug")]
     Task(String),
 }
 

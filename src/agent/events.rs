@@ -60,7 +60,7 @@ impl EventRecorder {
     /// Queues an event, or drops it when the queue is full.
     pub fn record(&self, event: AgentEvent) {
         if self.sender.try_send(event).is_err() {
-            tracing::debug!("an event was dropped: the queue is full");
+            tracing::debug!("event queue is full, dropping event");
         }
     }
 }
@@ -97,7 +97,7 @@ pub(crate) async fn post_events(client: Arc<Client>, node: String, mut queue: mp
                 Err(error) if error.is_not_found() && posted.remove(&event).is_some() => {}
                 Err(error) if error.is_transient() => pause.wait().await,
                 Err(error) => {
-                    tracing::debug!(%error, reason = %event.reason, "an event could not be posted");
+                    tracing::debug!(%error, reason = %event.reason, "failed to post event");
                     break;
                 }
             }

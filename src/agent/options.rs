@@ -143,10 +143,10 @@ impl Options {
             return refuse("share and pods_max must be at least 1");
         }
         if self.heartbeat.is_zero() {
-            return refuse("the heartbeat must not be zero");
+            return refuse("the heartbeat interval must not be zero");
         }
         if self.address.is_unspecified() {
-            return refuse("address must be one that others can reach");
+            return refuse("address must be reachable from other machines");
         }
         Ok(())
     }

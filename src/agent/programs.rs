@@ -27,7 +27,7 @@ async fn finish_within(deadline: Duration, program: &str, arguments: &[&str]) ->
     let output = match running.await.map_err(|error| error.to_string())? {
         Ok(output) => output,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(format!("the program {program} is missing: install {}", package(program)));
+            return Err(format!("{program} not found: install {}", package(program)));
         }
         Err(error) => return Err(format!("{program}: {error}")),
     };

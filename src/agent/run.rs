@@ -42,7 +42,7 @@ pub async fn run(
         Ok::<_, Error>((data_folder, seen, size))
     })
     .await
-    .map_err(|error| Error::Task(format!("opening the data folder: {error}")))??;
+    .map_err(|error| Error::Task(format!("failed to open the data directory: {error}")))??;
     let listener = listen("the agent", options.listen).await?;
     let port = options.port.or(listener.local_addr().ok().map(|address| address.port())).unwrap_or_default();
     let gateway = match &options.gateway {

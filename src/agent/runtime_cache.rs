@@ -92,7 +92,7 @@ impl RuntimeCache {
                     self.snapshots.send_replace(Arc::new(snapshot));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the containers cannot be listed, retrying");
+                    tracing::warn!(%error, "failed to list containers, retrying");
                     let ping = runtime.ping().await;
                     health.pinged(&ping, Instant::now());
                     let error = health.is_down(Instant::now(), timeout).then(|| error.to_string());

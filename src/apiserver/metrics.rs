@@ -66,13 +66,13 @@ impl Metrics {
         registry.register("apiserver_request", "Requests by verb, resource and code", self.requests.clone());
         registry.register(
             "apiserver_request_duration_seconds",
-            "How long requests other than watches took",
+            "Duration of requests other than watches",
             self.durations.clone(),
         );
-        registry.register("apiserver_current_inflight_requests", "Requests under way", self.inflight.clone());
-        registry.register("apiserver_longrunning_requests", "Watches and streams under way", self.watches.clone());
+        registry.register("apiserver_current_inflight_requests", "Requests in flight", self.inflight.clone());
+        registry.register("apiserver_longrunning_requests", "Open watches and streams", self.watches.clone());
         registry.register("apiserver_connections", "Open connections", self.connections.clone());
-        registry.register("apiserver_rejected_requests", "Requests refused for overload", self.refused.clone());
+        registry.register("apiserver_rejected_requests", "Requests rejected due to overload", self.refused.clone());
         self
     }
 

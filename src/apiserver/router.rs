@@ -63,7 +63,7 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
                 let (user, path, reason, code) = (&summary.user, for_log(&path), for_log(&status.message), status.code);
                 let impersonated = for_log(&summary.impersonated);
                 api.refused_requests.line(|left_out| {
-                    warn!(%from, %user, impersonated, %method, path, code, reason, left_out, "a request was refused");
+                    warn!(%from, %user, impersonated, %method, path, code, reason, left_out, "request denied");
                 });
             }
             reply::status(&status)
@@ -427,7 +427,7 @@ async fn document(context: &RequestContext) -> Result<Response, Status> {
 async fn within<T>(deadline: Instant, handler: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     timeout_at(deadline + MARGIN, handler).await.unwrap_or_else(|_| {
         Err(Status::timeout(
-            "Timeout: request did not complete within its deadline; a write may or may not have taken place",
+            "Timeout: request did not complete within its deadline; a write may or may not have been applied",
         ))
     })
 }

@@ -97,7 +97,7 @@ pub async fn serve(
                 if failures > ACCEPT_FAILURES_MAX {
                     return Err(Error::Accept(source));
                 }
-                error!(error = %source, "cannot accept a connection");
+                error!(error = %source, "failed to accept connection");
                 stopping.sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -165,7 +165,7 @@ impl ConnectionLimits {
 }
 
 fn too_many(api: &Api, from: SocketAddr) {
-    api.failed_handshakes.line(|left_out| warn!(%from, left_out, "too many connections; closing one"));
+    api.failed_handshakes.line(|left_out| warn!(%from, left_out, "too many connections, closing one"));
 }
 
 /// Does the TLS handshake, which authenticates the caller; `None` when it fails.
@@ -180,9 +180,7 @@ async fn handshake(
     match identity::handshake::accept(tls, stream).await {
         Ok(accepted) => return Some(accepted),
         Err(error) if error.is_hangup() => debug!(%from, %error, "connection closed during the TLS handshake"),
-        Err(error) => {
-            api.failed_handshakes.line(|left_out| warn!(%from, %error, left_out, "a caller of the API was refused"))
-        }
+        Err(error) => api.failed_handshakes.line(|left_out| warn!(%from, %error, left_out, "rejected API connection")),
     }
     None
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be opened when the master starts. Not retryable: the operator has to choose another place.
-    #[error("cannot open the audit log {}: {source}; make room for it, or set audit.path to another file", path.display())]
+    #[error("cannot open the audit log {}: {source}; free up disk space, or set audit.path to another file", path.display())]
     Open {
         /// The file.
         path: PathBuf,

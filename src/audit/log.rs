@@ -126,7 +126,7 @@ impl Log {
     pub fn enqueue(&self, text: Vec<u8>) {
         match Arc::clone(&self.space).try_acquire_many_owned(kib(&text)) {
             Ok(space) => self.send(Line { text, done: None, _space: space }),
-            Err(_) => self.counts.lose("there is no room for it"),
+            Err(_) => self.counts.lose("the queue is full"),
         }
     }
 
@@ -151,7 +151,7 @@ impl Log {
     fn send(&self, line: Line) {
         let sent = self.lines.as_ref().is_some_and(|lines| lines.send(line).is_ok());
         if !sent {
-            self.counts.lose("the writer has ended");
+            self.counts.lose("the writer has stopped");
         }
     }
 
@@ -183,7 +183,7 @@ impl Drop for Log {
 impl Counts {
     fn lose(&self, why: &str) {
         self.lost.fetch_add(1, Ordering::Relaxed);
-        self.told.line(|left_out| warn!(why, left_out, "an audit event is lost"));
+        self.told.line(|left_out| warn!(why, left_out, "dropped audit event"));
     }
 }
 
@@ -224,7 +224,7 @@ impl Writer {
             let counter = if self.fails { &self.counts.lost } else { &self.counts.written };
             counter.fetch_add(count, Ordering::Relaxed);
             if let Err(error) = outcome {
-                self.counts.told.line(|left_out| error!(%error, left_out, "the audit log cannot be written"));
+                self.counts.told.line(|left_out| error!(%error, left_out, "failed to write audit log"));
             }
         }
         for done in lines.into_iter().filter_map(|line| line.done) {

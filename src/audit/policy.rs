@@ -122,7 +122,7 @@ impl Policy {
             ));
         }
         if self.rules.is_empty() {
-            return fault("rules: there are none, so nothing would be logged".into());
+            return fault("rules: at least one rule is required".into());
         }
         for (index, rule) in self.rules.iter().enumerate() {
             if let Some(why) = rule.fault() {
@@ -170,10 +170,7 @@ impl Rule {
         }
         for (index, one) in self.resources.iter().enumerate() {
             if !one.group.is_empty() && !objects::validation::names::dns_subdomain(&one.group).is_empty() {
-                return Some(format!(
-                    "resources[{index}].group: {:?} is no API group: leave the version out",
-                    one.group
-                ));
+                return Some(format!("resources[{index}].group: invalid API group {:?}: omit the version", one.group));
             }
             if !one.resource_names.is_empty() && one.resources.is_empty() {
                 return Some(format!(
@@ -348,7 +345,7 @@ mod tests {
         let rules = |rule: Value| json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]});
         let rows = [
             (json!({"apiVersion": "audit.k8s.io/v1beta1", "kind": "Policy", "rules": []}), "apiVersion"),
-            (json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": []}), "rules: there are none"),
+            (json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": []}), "rules: at least one rule"),
             (rules(json!({})), "level"),
             (rules(json!({"level": "All"})), "unknown variant `All`"),
             (rules(json!({"level": "None", "verb": ["get"]})), "unknown field `verb`"),

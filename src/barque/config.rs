@@ -108,11 +108,11 @@ impl Default for BackupsFile {
 impl BackupsFile {
     fn options(self) -> Result<backups::Options, Error> {
         if self.kept == 0 {
-            return Err(Error::Usage("backups.kept is 0, and no backup would stay: set it to at least 1".into()));
+            return Err(Error::Usage("backups.kept must be at least 1".into()));
         }
         for (key, path) in [("copyTo", &self.copy_to), ("hook", &self.hook)] {
             if let Some(path) = path.as_ref().filter(|path| !path.is_absolute()) {
-                return Err(Error::Usage(format!("backups.{key}: {} does not begin with /", path.display())));
+                return Err(Error::Usage(format!("backups.{key}: {} must be an absolute path", path.display())));
             }
         }
         let default = backups::Retention::default();
@@ -172,7 +172,7 @@ impl TimersFile {
     /// Reads the value of `barque up --timers`.
     pub fn from_flag(text: &str) -> Result<Self, Error> {
         let timers: Self =
-            serde_saphyr::from_str(text).map_err(|error| Error::Usage(format!("--timers does not parse: {error}")))?;
+            serde_saphyr::from_str(text).map_err(|error| Error::Usage(format!("failed to parse --timers: {error}")))?;
         timers.check()?;
         Ok(timers)
     }
@@ -180,7 +180,7 @@ impl TimersFile {
     fn check(&self) -> Result<(), Error> {
         if self.election_ms_min >= self.election_ms_max || self.election_ms_min / 2 < self.heartbeat_ms {
             return Err(Error::Usage(format!(
-                "timers: heartbeatMs {} × 2 ≤ electionMsMin {} < electionMsMax {} must hold",
+                "timers must satisfy heartbeatMs {} × 2 ≤ electionMsMin {} < electionMsMax {}",
                 self.heartbeat_ms, self.election_ms_min, self.election_ms_max
             )));
         }
@@ -326,7 +326,7 @@ impl PortFile {
             Some(text) => text.clone(),
             None if self.listen.ip().is_unspecified() => {
                 return Err(Error::Usage(format!(
-                    "{key}.listen is {}, which no other machine can reach: set {key}.advertise to host:port",
+                    "{key}.listen is the wildcard address {}: set {key}.advertise to the host:port that other machines use",
                     self.listen
                 )));
             }
@@ -340,7 +340,7 @@ impl AuditFile {
     /// The audit options of a master with this data directory.
     fn options(&self, dir: &Path) -> Result<audit::Options, Error> {
         if self.file_mib_max == 0 {
-            return Err(Error::Usage("audit.fileMibMax is 0, and no line would fit: set it to at least 1".into()));
+            return Err(Error::Usage("audit.fileMibMax must be at least 1".into()));
         }
         let mut options = audit::Options::in_folder(dir);
         if let Some(path) = &self.policy_file {
@@ -350,7 +350,7 @@ impl AuditFile {
         if let Some(path) = &self.path {
             if matches!(FileKind::of(path), Ok(FileKind::Backup(_) | FileKind::Keys(_))) {
                 let path = path.display();
-                return Err(Error::Usage(format!("audit.path: {path} holds a backup or keys: name another file")));
+                return Err(Error::Usage(format!("audit.path: {path} is a backup or key file: choose another path")));
             }
             options.path.clone_from(path);
         }
@@ -380,9 +380,9 @@ impl MasterFile {
     fn state_bytes_max(&self) -> Result<u64, Error> {
         match self.state_mib_max {
             None => Ok(master::STATE_BYTES_MAX),
-            Some(mib) if mib < STATE_MIB_MIN => Err(Error::Usage(format!(
-                "stateMibMax is {mib}, which leaves a cluster no room for itself: set it to at least {STATE_MIB_MIN}"
-            ))),
+            Some(mib) if mib < STATE_MIB_MIN => {
+                Err(Error::Usage(format!("stateMibMax is {mib}, but must be at least {STATE_MIB_MIN}")))
+            }
             Some(mib) => Ok(mib.saturating_mul(1024 * 1024)),
         }
     }
@@ -475,7 +475,7 @@ mod tests {
         let given =
             Network { pods: "10.1.0.0/16".parse().unwrap(), services: "10.2.0.0/16".parse().unwrap(), ipv6: None };
         assert_eq!(ranges("10.1.0.0/16", "10.2.0.0/16"), Ok(given));
-        assert!(ranges("10.1.0.0/16", "10.1.0.0/16").unwrap_err().contains("have addresses in common"));
+        assert!(ranges("10.1.0.0/16", "10.1.0.0/16").unwrap_err().contains("overlap"));
         // One that is named has to fit the other's default.
         let error = master(&format!("{GOOD}podRange: 10.96.0.0/12\n")).unwrap_err();
         assert!(error.contains("podRange 10.96.0.0/12 and serviceRange 10.96.0.0/16"), "{error}");
@@ -488,7 +488,7 @@ mod tests {
         assert_eq!(network, Network::DEFAULT.with_ipv6(Some("fd12::/48"), Some("fd13::/112")).unwrap());
         assert_eq!(network.to_value()["ipv6"], serde_json::json!({"pods": "fd12::/48", "services": "fd13::/112"}));
         for (alone, fragment) in
-            [(pods, "podRangeIPv6 is set, and serviceRangeIPv6 is not"), (services, "podRangeIPv6 is not")]
+            [(pods, "podRangeIPv6 is set, but serviceRangeIPv6 is not"), (services, "podRangeIPv6 is not")]
         {
             let error = master(&format!("{GOOD}{alone}")).unwrap_err();
             assert!(error.contains(fragment), "{error}");
@@ -563,11 +563,11 @@ mod tests {
         };
         for (text, fragment) in [
             (None, "cannot read"),
-            (Some(""), "does not parse"),
-            (Some("rules: ["), "does not parse"),
+            (Some(""), "failed to parse"),
+            (Some("rules: ["), "failed to parse"),
             (Some(&*format!("{head}rules:\n- level: Metdata\n")), "Metdata"),
             (Some(&*format!("{head}rules:\n- level: None\n  verb: [get]\n")), "verb"),
-            (Some(&*format!("{head}rules: []\n")), "rules: there are none"),
+            (Some(&*format!("{head}rules: []\n")), "rules: at least one rule"),
             (
                 Some(&*format!("{head}rules:\n- level: None\n  nonResourceURLs: [metrics]\n")),
                 "rules[0].nonResourceURLs[0]",

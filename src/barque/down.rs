@@ -33,7 +33,7 @@ pub async fn run(args: DownArgs) -> Result<(), Error> {
             agent::unmount_volumes(&folder)?;
         }
         if purge::delete(&dir, &layout)? {
-            progress.note(&format!("{} was kept: it has files that are not the cluster's", dir.display()));
+            progress.note(&format!("{} was kept: it contains files that do not belong to the cluster", dir.display()));
         }
     }
     progress.done();

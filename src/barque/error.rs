@@ -19,7 +19,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A file of ours that does not parse.
-    #[error("{} does not parse: {reason}; correct it and start again", path.display())]
+    #[error("failed to parse {}: {reason}; fix it and try again", path.display())]
     Parse {
         /// The file.
         path: PathBuf,
@@ -27,7 +27,9 @@ pub enum Error {
         reason: String,
     },
     /// A port that is in use, or an address that is not this machine's.
-    #[error("cannot listen for {what} on {address}: {source}; stop what listens there, or choose another address")]
+    #[error(
+        "failed to listen on {address} for {what}: {source}; stop the process that uses the port, or choose another address"
+    )]
     Listen {
         /// What would be served there.
         what: &'static str,
@@ -37,18 +39,18 @@ pub enum Error {
         source: std::io::Error,
     },
     /// There is no cluster in this folder.
-    #[error("{} holds no cluster: start one with `barque up --dir {}`", .0.display(), .0.display())]
+    #[error("no cluster found in {}: start one with `barque up --dir {}`", .0.display(), .0.display())]
     NoCluster(PathBuf),
     /// A new local cluster would use a folder that has files in it.
     #[error(
-        "{} is not empty, and there is no cluster.json beside it. Nothing was changed. If a cluster was here, put that file \
-         back; otherwise name another folder with --dir",
+        "{} is not empty, but there is no cluster.json next to it. Nothing was changed. If this was a cluster, restore \
+         that file; otherwise choose another directory with --dir",
         .0.display()
     )]
     Occupied(PathBuf),
     /// The folder is a copy that was never started: what its files name is the original's.
     #[error(
-        "{} is a copy of {}: `barque up --dir {}` makes it a cluster of its own",
+        "{} is a copy of {}: run `barque up --dir {}` to make it a separate cluster",
         dir.display(),
         original.display(),
         dir.display()
@@ -71,8 +73,8 @@ pub enum Error {
     },
     /// Another machine is alive under this node's name.
     #[error(
-        "a node {name:?} is alive on another machine, at {other}: to make this one another node, empty {} and join with \
-         a token and a --name of its own",
+        "node {name:?} is already running on another machine, at {other}: to add this machine as a new node, empty {} \
+         and join with a token and a different --name",
         dir.display()
     )]
     NameTaken {
@@ -84,7 +86,7 @@ pub enum Error {
         dir: PathBuf,
     },
     /// A phase of `up` did not end in time.
-    #[error("{phase} did not happen within {seconds} s; {hint}")]
+    #[error("timed out after {seconds} s waiting for {phase}; {hint}")]
     Slow {
         /// What was waited for.
         phase: String,
@@ -94,7 +96,7 @@ pub enum Error {
         hint: String,
     },
     /// A process of the local cluster ended while it was needed.
-    #[error("{name} has ended: {reason} (its log: {})", log.display())]
+    #[error("{name} exited: {reason} (see {})", log.display())]
     Ended {
         /// Which one.
         name: String,
@@ -105,8 +107,8 @@ pub enum Error {
     },
     /// The folder of a master or a node is of one cluster, and the join token of another.
     #[error(
-        "{} belongs to cluster {cluster}, but the join token is another cluster's: to join that one, empty the folder; \
-         to stay, take the token out of the configuration",
+        "{} belongs to cluster {cluster}, but the join token is for another cluster: empty the directory to join that \
+         cluster, or remove the token from the configuration to stay",
         dir.display()
     )]
     OtherCluster {
@@ -116,7 +118,7 @@ pub enum Error {
         cluster: String,
     },
     /// A join answer without what a node needs.
-    #[error("the cluster's answer to the join request lacks {0}: is it of the same release?")]
+    #[error("the join response is missing {0}: check that the cluster runs the same release")]
     JoinAnswer(&'static str),
     /// Faults in the network of pods, which were shown already.
     #[error("{0}")]
@@ -126,8 +128,8 @@ pub enum Error {
     Check(String),
     /// Too few masters are in contact, with their numbers.
     #[error(
-        "no quorum: {0}. Bring the missing masters back (`barque status` says how), then run the command again; a request that \
-         was already sent may take effect then"
+        "no quorum: {0}. Restart the missing masters (see `barque status`), then run the command again; a request that \
+         was already sent may still take effect"
     )]
     NoQuorum(String),
     /// A check or a step of `init`, `join`, `leave` or `doctor`.

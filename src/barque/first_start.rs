@@ -29,7 +29,7 @@ pub fn check_master(options: &master::Options) -> Result<(), Error> {
     // An IPv6 address with a zone works between masters, but not in a URL.
     let has_zone = peers.contains('%') && peers.parse::<SocketAddr>().is_ok();
     if !has_zone && advertised("peers.advertise", peers, true)? == api {
-        return Err(invalid("peers.advertise", peers, "it is the address of the API; use another port"));
+        return Err(invalid("peers.advertise", peers, "it is already used by the API; use another port"));
     }
     for name in &options.names {
         if name.contains(['[', ']']) || names::host_server_name(name.strip_prefix("*.").unwrap_or(name)).is_err() {
@@ -71,7 +71,7 @@ pub fn check_node(name: &str, address: IpAddr, share: u32, labels: &BTreeMap<Str
         return Err(invalid(
             "name",
             name,
-            format!("it becomes the label kubernetes.io/hostname ({problem}); set a shorter one"),
+            format!("it is not a valid value for the label kubernetes.io/hostname ({problem}); use a shorter name"),
         ));
     }
     if is_no_machine(address) {

@@ -69,7 +69,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
     let saving = base::task::spawn("epoch", saving);
     let gateway = Gateway::with_options(endpoints, probing, options);
     let serving = base::task::spawn("gateway", gateway.clone().serve(listener, shutdown.stopping()));
-    let looking = base::task::spawn("first look", report(gateway));
+    let looking = base::task::spawn("initial probe", report(gateway));
     let following = base::task::spawn("kubeconfig", follow(args.kubeconfig, trust, own));
     signals.next().await;
     process::announce_ending();
@@ -94,8 +94,8 @@ async fn follow(path: Option<PathBuf>, trust: Option<Arc<ReloadableTrust>>, own:
         }
         let certificate = own.as_ref().zip(file.credential.clone()).map_or(Ok(()), |(own, new)| own.replace(new));
         match trust.replace(&file.trust, &file.trust).and(certificate) {
-            Ok(()) => info!("using the new certificates of the kubeconfig"),
-            Err(error) => warn!(%error, "the new kubeconfig cannot be used"),
+            Ok(()) => info!("reloaded certificates from kubeconfig"),
+            Err(error) => warn!(%error, "failed to reload kubeconfig"),
         }
         known = Some(file);
     }
@@ -115,8 +115,8 @@ async fn report(gateway: Gateway) {
         })
         .collect();
     warn!(
-        "no master answers ({}): connections are refused until one does; check that the masters run and that --masters \
-         names them",
+        "no master is reachable ({}), refusing connections; check that the masters are running and that --masters \
+         lists them",
         found.join("; ")
     );
 }

@@ -24,7 +24,7 @@ pub fn load(kubeconfig: &Path, trust: &CaBundle) -> Epoch {
     let own = read(&path).into_iter().filter(|(authority, _)| trust.has(authority));
     let newest = own.filter_map(|(_, epoch)| epoch.parse().ok()).max_by_key(Epoch::number).unwrap_or_default();
     if let Some(began) = newest.began() {
-        info!(%began, file = %path.display(), "the cluster was rebuilt or restored: masters from before are refused");
+        info!(%began, file = %path.display(), "cluster was rebuilt or restored, rejecting masters of earlier epochs");
     }
     newest
 }
@@ -37,7 +37,8 @@ pub async fn keep(kubeconfig: Option<PathBuf>, newest: NewestEpoch, mut saved: E
         // Without an authority to check them against, anybody's answer could name an epoch.
         let Some(kubeconfig) = kubeconfig.clone() else {
             warn!(
-                "the cluster was rebuilt or restored: give --kubeconfig, or a restarted gateway may use masters from before"
+                "cluster was rebuilt or restored, but the new epoch cannot be saved without --kubeconfig; after a \
+                 restart the gateway may use stale masters"
             );
             return;
         };
@@ -48,7 +49,7 @@ pub async fn keep(kubeconfig: Option<PathBuf>, newest: NewestEpoch, mut saved: E
         match saving.await {
             Ok(Ok(epoch)) => saved = epoch,
             Ok(Err(error)) => {
-                warn!(%error, "the cluster's epoch is not saved: a restarted gateway may use masters that were given up");
+                warn!(%error, "failed to save cluster epoch; after a restart the gateway may use stale masters");
                 tokio::time::sleep(pause.next_delay()).await;
             }
             // The process ends.
@@ -71,7 +72,7 @@ fn read(path: &Path) -> Epochs {
         Err(error) => Err(error.to_string()),
     };
     epochs.unwrap_or_else(|error| {
-        warn!(error, file = %path.display(), "the saved epoch is ignored: it is learned again from the masters");
+        warn!(error, file = %path.display(), "failed to load saved cluster epoch, fetching it from the masters");
         Epochs::new()
     })
 }

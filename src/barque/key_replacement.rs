@@ -21,22 +21,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What is left to do between both steps.
-const BETWEEN: &str = "\
-The keys of the cluster are being replaced: the new ones are in use, and the former ones are still valid. Now
-
-  1. print new kubeconfigs, on a master: barque kubeconfig --servers HOST:PORT
-     (barque up does so for a local cluster)
-  2. restart pods that use the API, as operators: kubectl rollout restart
-  3. save the new keys in another file, and make a backup that they open:
-     barque backup keys --to FILE; barque backup create
-  4. refuse the former keys: barque keys replace --finish
-";
+const BETWEEN: &str = "Key replacement has started: the new keys are in use, and the old ones are still valid. Next steps:\n\n  \
+     1. Create new kubeconfigs on a master: barque kubeconfig --servers HOST:PORT\n     \
+     (barque up does this for a local cluster)\n  \
+     2. Restart pods that use the API, such as operators: kubectl rollout restart\n  \
+     3. Export the new keys to a new file and create a backup:\n     \
+     barque backup keys --to FILE; barque backup create\n  \
+     4. Revoke the old keys: barque keys replace --finish\n";
 
 /// What is left to do at the end.
-const FINISHED: &str = "\
-The former keys are refused from now on. Kubeconfigs that were printed before this, and pods that have run since
-then, still trust a server that has them: print new ones, and restart these pods once more, when it suits you.
-";
+const FINISHED: &str = "The old keys are revoked. Existing kubeconfigs and running pods still trust the old CA:\n\
+     create new kubeconfigs and restart those pods once more when convenient.\n";
 
 /// Begins or finishes the replacement.
 pub async fn run(args: KeysReplaceArgs) -> Result<(), Error> {
@@ -54,15 +49,15 @@ pub async fn run(args: KeysReplaceArgs) -> Result<(), Error> {
 /// Has new keys take over, and waits until all nodes use them.
 pub async fn begin(client: &Client) -> Result<Value, Error> {
     let mut progress = Progress::new();
-    progress.begin("giving new keys to all masters");
+    progress.begin("distributing new keys to all masters");
     leader::ask(client, PATH, &json!({"finish": false}), DEADLINE).await.map_err(|error| match error {
         Error::Client(error) if error.is_not_found() => Error::Upgrade(
-            "the leader runs a release that cannot replace keys: upgrade all masters first (barque upgrade check)"
+            "the leader's release does not support key replacement: upgrade all masters first (barque upgrade check)"
                 .into(),
         ),
         error => error,
     })?;
-    progress.begin("waiting until all nodes use them");
+    progress.begin("waiting for all nodes to use the new keys");
     let end = Instant::now() + PATIENCE;
     loop {
         match leader::ask(client, PATH, &json!({"finish": true, "dryRun": true}), DEADLINE).await {
@@ -87,14 +82,12 @@ pub fn next_steps() -> &'static str {
 async fn finish(client: &Client, trust: &CaBundle, dry_run: bool) -> Result<Value, Error> {
     let planned = leader::ask(client, PATH, &json!({"finish": true, "dryRun": true}), DEADLINE).await?;
     if planned["replacing"] != true {
-        return Err(Error::Usage(
-            "no keys are being replaced now: that is finished, or was not begun (barque keys replace)".into(),
-        ));
+        return Err(Error::Usage("no key replacement is in progress: start one with `barque keys replace`".into()));
     }
     if !planned["serving"].as_str().is_some_and(|newest| trust.has(newest)) {
         return Err(Error::Usage(
-            "this kubeconfig has the former keys only, and would be of no use afterwards: print a new one on a master \
-             (barque kubeconfig --servers HOST:PORT), and use that"
+            "this kubeconfig has only the old keys and would stop working: create a new one on a master (barque \
+             kubeconfig --servers HOST:PORT) and use that"
                 .into(),
         ));
     }
@@ -108,8 +101,8 @@ async fn finish(client: &Client, trust: &CaBundle, dry_run: bool) -> Result<Valu
         if Instant::now() > end {
             eprint!("{}", nodes_away(&answer));
             return Err(Error::Usage(format!(
-                "the replacement is finished, but master {master} still accepts the former keys: its log says why. Stop it \
-                 until that is mended"
+                "key replacement is finished, but master {master} still accepts the old keys: check its log, and stop \
+                 it until the cause is fixed"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -124,7 +117,7 @@ fn with_former_keys(views: &[status::View], newest: &Value) -> Option<String> {
 }
 
 fn finished(answer: &Value, dry_run: bool) -> String {
-    let text = if dry_run { "The former keys can be refused; nothing was changed.\n" } else { FINISHED };
+    let text = if dry_run { "The old keys can be revoked; nothing was changed.\n" } else { FINISHED };
     format!("{text}{}", nodes_away(answer))
 }
 
@@ -134,8 +127,8 @@ fn nodes_away(answer: &Value) -> String {
         return String::new();
     }
     format!(
-        "These nodes are away: {}. One that was away the whole time does not return by itself: put\na new token into its token file \
-         (`barque token create --role node`), and it joins again.\n",
+        "These nodes are unreachable: {}. A node that missed the whole replacement must rejoin: write\n\
+         a new token to its token file (`barque token create --role node`).\n",
         away.join(", ")
     )
 }
@@ -158,7 +151,10 @@ mod tests {
     #[test]
     fn nodes_that_are_away_are_named() {
         let text = finished(&json!({"missed": ["n1", "n2"]}), true);
-        assert!(text.contains("nothing was changed") && text.contains("These nodes are away: n1, n2."), "{text}");
+        assert!(
+            text.contains("nothing was changed") && text.contains("These nodes are unreachable: n1, n2."),
+            "{text}"
+        );
         assert_eq!(finished(&json!({"missed": []}), false), FINISHED);
     }
 }

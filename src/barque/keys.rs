@@ -70,8 +70,8 @@ pub async fn run(args: KeysArgs) -> Result<(), Error> {
             match options.output {
                 Output::Json => println!("{}", json!({"key": key.number, "secrets": key.secrets})),
                 Output::Text => println!(
-                    "{} Secrets lie under key {} now. The old key is dropped once history has forgotten what it opens, \
-                     in about five minutes.",
+                    "{} Secrets are now encrypted with key {}. The old key is deleted after the next history \
+                     compaction, in about five minutes.",
                     key.secrets, key.number
                 ),
             }
@@ -82,7 +82,7 @@ pub async fn run(args: KeysArgs) -> Result<(), Error> {
 
 async fn rotate(client: &Client) -> Result<Key, Error> {
     let mut progress = Progress::new();
-    progress.begin("asking for another key");
+    progress.begin("requesting a new key");
     let mut keys = ask(client, Call::get(PATH)).await?;
     // Without one a leader is about to make it, which is all that is wanted.
     let old = keys.newest().map_or(0, |key| key.number);
@@ -90,7 +90,7 @@ async fn rotate(client: &Client) -> Result<Key, Error> {
         let call = Call::new(Method::POST, PATH).json(&json!({"number": old}));
         keys = ask(client, call.repeatable()).await?;
     }
-    progress.begin("sealing every Secret anew");
+    progress.begin("re-encryption of all Secrets");
     let began = Instant::now();
     loop {
         if let Some(key) = keys.after(old) {
@@ -99,9 +99,9 @@ async fn rotate(client: &Client) -> Result<Key, Error> {
         }
         if began.elapsed() > TIMEOUT {
             return Err(Error::Slow {
-                phase: "sealing every Secret anew".into(),
+                phase: "re-encryption of all Secrets".into(),
                 seconds: TIMEOUT.as_secs(),
-                hint: "the leader goes on with it, and its log says what is in the way; see `barque keys show`".into(),
+                hint: "it continues in the background; check the leader's log and `barque keys show`".into(),
             });
         }
         progress.news(&format!("{} left", keys.left()));
@@ -113,7 +113,7 @@ async fn rotate(client: &Client) -> Result<Key, Error> {
 async fn ask(client: &Client, call: Call) -> Result<Keys, Error> {
     let answer = quorum::guard(client, client.json(call.deadline(quorum::DEADLINE))).await?;
     serde_json::from_value(answer)
-        .map_err(|error| Error::Parse { path: "the cluster's answer".into(), reason: error.to_string() })
+        .map_err(|error| Error::Parse { path: "the API response".into(), reason: error.to_string() })
 }
 
 fn render(keys: &Keys) -> String {
@@ -126,7 +126,8 @@ fn render(keys: &Keys) -> String {
         let _ = writeln!(out, "{:<6} {:<22} {:<8} {:>8}", key.number, key.made, seals, key.secrets);
     }
     if keys.unsealed > 0 {
-        let _ = writeln!(out, "\n! {} Secrets are not sealed yet; the leader is about to.", keys.unsealed);
+        let _ =
+            writeln!(out, "\n! {} Secrets are not encrypted yet; the leader will encrypt them shortly.", keys.unsealed);
     }
     out
 }
@@ -153,6 +154,6 @@ mod tests {
         ] {
             assert_eq!((keys.left(), keys.after(1).is_some()), (left, over), "{keys:?}");
         }
-        assert!(render(&keys(2, &[(1, true, 5)])).contains("2 Secrets are not sealed yet"));
+        assert!(render(&keys(2, &[(1, true, 5)])).contains("2 Secrets are not encrypted yet"));
     }
 }

@@ -96,7 +96,7 @@ fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(
     let mut names = (1..=u32::MAX).map(|number| path.with_added_extension(format!("before-{number}")));
     let copy = names.find(|name| !name.exists()).unwrap_or_else(|| path.with_added_extension("before"));
     identity::files::write_private(&copy, &content)?;
-    eprintln!("  ! {} had other credentials in it: it was saved as {}", path.display(), copy.display());
+    eprintln!("  ! {} contained other credentials and was saved as {}", path.display(), copy.display());
     Ok(())
 }
 
@@ -114,7 +114,7 @@ pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
     match found.as_slice() {
         [first, second, ..] if named.is_empty() && (first == Path::new(DEFAULT) || trust(first) != trust(second)) => {
             Err(Error::Usage(format!(
-                "there are {} and {}: say with --kubeconfig which cluster is meant",
+                "found both {} and {}: select a cluster with --kubeconfig",
                 first.display(),
                 second.display()
             )))
@@ -159,7 +159,7 @@ pub fn check_dates(file: &Kubeconfig, places: &[PathBuf]) -> Result<(), Error> {
     let places: Vec<String> = places.iter().map(|path| path.display().to_string()).collect();
     let remedy = match reason {
         identity::Error::NotYetValid { .. } => {
-            "correct the clock; if it is right, print a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`"
+            "check the clock; if it is correct, create a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`"
         }
         _ => {
             "`barque kubeconfig --servers HOST:PORT` on a master prints a new one, `barque kubeconfig --install` renews \

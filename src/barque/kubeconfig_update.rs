@@ -30,7 +30,7 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     if running.is_empty() {
         let reasons: Vec<String> = masters.into_iter().filter_map(|(.., view)| view.err()).collect();
         return Err(Error::Usage(format!(
-            "{} is unchanged, because no master answers ({}): name one that runs with --servers HOST:PORT",
+            "{} is unchanged: no master is reachable ({}); pass a running one with --servers HOST:PORT",
             path.display(),
             reasons.join("; ")
         )));
@@ -48,14 +48,14 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     entries.sort_by_key(|server| server.name != file.current);
     let changes = plan(&entries, &members, &running, &gone);
     if changes.is_empty() {
-        println!("{} is unchanged: each of its servers is a master of the cluster or leads to one.", path.display());
+        println!("{} is unchanged: all of its servers are current masters or proxies to them.", path.display());
         return Ok(());
     }
     rewrite(path, &changes)?;
     for (Server { cluster, address: from, .. }, to) in changes {
         let reason =
-            if gone.contains(from) { "is no master and does not answer" } else { "is in the file more than once" };
-        println!("{from} {reason}: replaced by {to} in the entry {cluster}.");
+            if gone.contains(from) { "is unreachable and no longer a master" } else { "is listed more than once" };
+        println!("{from} {reason}: replaced with {to} in cluster entry {cluster}.");
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
     for (Server { cluster, address, .. }, to) in changes {
         text = replace(&text, cluster, address, to).ok_or_else(|| {
             Error::Usage(format!(
-                "{} is unchanged, because {address} cannot be replaced in the entry {cluster} alone: change it with `kubectl config \
+                "{} is unchanged: failed to replace {address} in cluster entry {cluster} only; run `kubectl config \
                  set-cluster {cluster} --server={to}`",
                 path.display()
             ))
@@ -105,7 +105,7 @@ fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
     files::write_private(&path, text.as_bytes())?;
     chown(&path, Some(before.uid()), Some(before.gid()))
         .and_then(|()| std::fs::set_permissions(&path, before.permissions()))
-        .map_err(Error::file("keep the owner and the mode of", &path))
+        .map_err(Error::file("preserve the owner and mode of", &path))
 }
 
 /// The text with another URL in one cluster entry. Other entries and comments may have the same URL, so each occurrence is

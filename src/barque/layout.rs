@@ -100,7 +100,7 @@ impl Layout {
         let count = 2 * (usize::from(masters) + usize::from(nodes)) + 1;
         let mut ports =
             base::ports::for_folder(dir, count).map_err(Error::file("find free ports for", dir))?.into_iter();
-        let mut draw = || ports.next().ok_or_else(|| Error::Usage("too few ports were found".into()));
+        let mut draw = || ports.next().ok_or_else(|| Error::Usage("not enough free ports".into()));
         let masters = (1..=masters)
             .map(|number| Ok(LocalMaster { name: format!("master-{number}"), api: draw()?, peers: draw()? }))
             .collect::<Result<_, Error>>()?;

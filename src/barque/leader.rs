@@ -40,7 +40,7 @@ async fn retry(client: &Client, path: &'static str, body: &Value, deadline: Dura
                     Err(reason) => reason,
                 };
                 let reasons: Vec<String> = views.into_iter().map(reason).collect();
-                let reasons = format!("no master that can be reached from here leads: {}", reasons.join("; "));
+                let reasons = format!("the leader is not among the reachable masters: {}", reasons.join("; "));
                 Err(client::Error::Unreachable { after: deadline, reasons })
             }
         };

@@ -15,7 +15,7 @@ pub fn man(args: &ManArgs) -> Result<(), Error> {
     let grammar = Cli::command().version(version::RELEASE);
     if let Some(dir) = &args.dir {
         std::fs::create_dir_all(dir).map_err(Error::file("create", dir))?;
-        return clap_mangen::generate_to(grammar, dir).map_err(Error::file("write manual pages into", dir));
+        return clap_mangen::generate_to(grammar, dir).map_err(Error::file("write man pages to", dir));
     }
     let mut page = Vec::new();
     clap_mangen::Man::new(grammar).render(&mut page).map_err(Error::file("make", Path::new("the manual page")))?;

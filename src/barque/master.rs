@@ -10,7 +10,7 @@ use crate::{Error, config, logging, notify, process};
 /// Runs the master.
 pub async fn run(args: MasterArgs) -> Result<(), Error> {
     // The parser has seen to it.
-    let path = args.config.ok_or_else(|| Error::Usage("name the configuration: --config FILE".to_owned()))?;
+    let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
     let file: MasterFile = config::read(&path)?;
     logging::init(&args.log, file.log.as_ref())?;
     let options = file.options()?;
@@ -37,7 +37,7 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
         outcome = running => Ok(outcome?),
         // A second signal: everything acknowledged is on disk already.
         signal = signals.next() => {
-            info!(signal, "stopping at once");
+            info!(signal, "stopping immediately");
             Ok(())
         }
     }

@@ -241,7 +241,7 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
     let masters = if args.masters.is_empty() { file.masters } else { args.masters };
     if masters.is_empty() {
         return Err(Error::Usage(
-            "name the masters: --masters HOST:PORT,HOST:PORT,HOST:PORT, or `masters` in the file".into(),
+            "no masters configured: pass --masters HOST:PORT,HOST:PORT,HOST:PORT, or set `masters` in the configuration".into(),
         ));
     }
     let name = match args.name.or(file.name) {
@@ -286,15 +286,14 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
 fn size(text: &str) -> Result<u64, Error> {
     let amount: Option<Quantity> = text.trim().parse().ok();
     let bytes = amount.and_then(|amount| u64::try_from(amount.to_bytes()).ok()).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| Error::Usage(format!("volumesSize: {text:?} is no size: write it as 200Gi")))
+    bytes.ok_or_else(|| Error::Usage(format!("volumesSize: invalid size {text:?}: use a quantity such as 200Gi")))
 }
 
 /// Refuses an external address that nobody outside can reach.
 fn check_external(address: Option<IpAddr>) -> Result<(), Error> {
     match address.filter(|address| address.is_unspecified() || address.is_loopback() || address.is_multicast()) {
         Some(address) => Err(Error::Usage(format!(
-            "externalAddress: {address} is not the address of a machine: name the one by which others reach this node \
-             from outside, or leave it out"
+            "externalAddress: {address} is not a valid host address: use the node's public address, or leave it unset"
         ))),
         None => Ok(()),
     }
@@ -304,7 +303,7 @@ fn check_external(address: Option<IpAddr>) -> Result<(), Error> {
 fn check_labels<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), Error> {
     match keys.find(|key| !node_labels::agent_may_set(key)) {
         Some(key) => Err(Error::Usage(format!(
-            "labels: {key} says which workloads a node gets, and is for administrators: kubectl label node NAME {key}=…"
+            "labels: {key} is a restricted label that only administrators can set: kubectl label node NAME {key}=…"
         ))),
         None => Ok(()),
     }
@@ -314,8 +313,8 @@ fn check_labels<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), Er
 fn check_sysctls(allowed: &[String]) -> Result<(), Error> {
     match allowed.iter().find(|name| sysctls::shared_by(name.trim_end_matches('*')).is_none()) {
         Some(name) => Err(Error::Usage(format!(
-            "allowedUnsafeSysctls: {name} is no parameter that a pod has for itself: name some of kernel.shm*, \
-             kernel.msg*, kernel.sem, fs.mqueue.* and net.*"
+            "allowedUnsafeSysctls: {name} is not a namespaced sysctl: only kernel.shm*, kernel.msg*, kernel.sem, \
+             fs.mqueue.* and net.* are allowed"
         ))),
         None => Ok(()),
     }
@@ -338,7 +337,7 @@ async fn enrol(settings: &Settings) -> Result<Record, Error> {
     let Some(record) = known(&settings.dir)? else {
         check_ports(settings)?;
         let token = settings.token.as_ref().ok_or_else(|| {
-            let usage = "this node has not joined yet: give --token TOKEN (see `barque token create --role node`)";
+            let usage = "this node has not joined yet: pass --token TOKEN (see `barque token create --role node`)";
             Error::Usage(usage.into())
         })?;
         first_start::check_node(&settings.name, settings.address, settings.share, &settings.labels)?;
@@ -362,7 +361,7 @@ async fn enrol(settings: &Settings) -> Result<Record, Error> {
             Err(Error::OtherCluster { dir: settings.dir.clone(), cluster: record.cluster })
         }
         Err(error) => {
-            warn!(%error, "failed to join again with the new token, starting with the present certificates");
+            warn!(%error, "failed to rejoin with the new token, starting with the existing certificates");
             Ok(record)
         }
     }
@@ -399,7 +398,7 @@ fn default_address() -> Result<IpAddr, Error> {
     });
     found
         .map(|address| address.ip())
-        .map_err(|error| Error::Usage(format!("this machine's own address is not known ({error}): give --address")))
+        .map_err(|error| Error::Usage(format!("failed to detect this machine's address ({error}): pass --address")))
 }
 
 #[cfg(test)]

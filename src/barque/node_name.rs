@@ -39,7 +39,7 @@ pub async fn claim(client: &Client, name: &str, address: IpAddr, dir: &Path, pat
             // The name is free.
             Err(error) if error.is_not_found() => Value::Null,
             Err(error) => {
-                warn!(%error, "cannot check whether another machine has this node's name, continuing");
+                warn!(%error, "failed to check for a duplicate node name, continuing");
                 return Ok(());
             }
         };
@@ -48,14 +48,14 @@ pub async fn claim(client: &Client, name: &str, address: IpAddr, dir: &Path, pat
             return Err(Error::NameTaken { name: name.to_owned(), other, dir: dir.to_owned() });
         }
         if !told {
-            warn!(name, other, "a node of this name is alive on another machine, waiting for it to stop");
+            warn!(name, other, "a node with this name is running on another machine, waiting for it to stop");
             told = true;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     if let Err(error) = std::fs::write(&file, boot) {
         // A pod of this node may have filled its disk, and then the agent is needed all the more.
-        warn!(%error, file = %file.display(), "cannot save the checked node name, the next start checks it again");
+        warn!(%error, file = %file.display(), "failed to save the result of the node name check");
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ impl Rejoin<'_> {
                 Ok(token) => match self.join_again(&token).await {
                     Ok(record) => return record,
                     Err(Error::Client(error)) if error.is_conflict() => {
-                        "waiting until the cluster marks this node as not ready".to_owned()
+                        "waiting for the cluster to mark this node NotReady".to_owned()
                     }
                     Err(error) => {
                         if !matches!(&error, Error::Client(error) if error.is_transient()) {
@@ -101,8 +101,8 @@ impl Rejoin<'_> {
         Some(match dates {
             Err(error) => format!("{error} (check this machine's clock)"),
             Ok(()) => {
-                "masters answer, but TLS with this node's certificate fails (the cluster's keys were replaced, a \
-                       clock is wrong, or they are of another cluster)"
+                "masters are reachable, but the TLS handshake with this node's certificate fails (the cluster's keys \
+                 were replaced, a clock is wrong, or they belong to another cluster)"
                     .to_owned()
             }
         })
@@ -112,13 +112,13 @@ impl Rejoin<'_> {
     fn usable_token(&self) -> Result<JoinToken, String> {
         let token = match self.token_file {
             Some(path) => config::read_token(path).map_err(|error| error.to_string())?,
-            None => self.token.cloned().ok_or("it has no join token")?,
+            None => self.token.cloned().ok_or("no join token is configured")?,
         };
         match self.record.issuer_of(&token, self.dir).map_err(|error| error.to_string())? {
             // Whoever has the former keys could pose as the cluster.
             Issuer::Replaced => Err(format!(
-                "its join token is of keys that were replaced. If the cluster was restored from a backup with those keys, \
-                 stop the agent, remove {} and start it again",
+                "the join token was issued before the cluster's keys were replaced. If the cluster was restored from a \
+                 backup with the old keys, stop the agent, remove {} and start it again",
                 record_path(self.dir).display()
             )),
             Issuer::Trusted | Issuer::Unknown => Ok(token),
@@ -141,9 +141,9 @@ fn is_recent(last: Option<&(Instant, String)>, text: &str) -> bool {
 }
 
 fn remedy(token_file: Option<&Path>) -> String {
-    let create = "Run `barque token create --role node` where you have a kubeconfig";
+    let create = "Run `barque token create --role node` on a machine with a kubeconfig";
     match token_file {
-        Some(path) => format!("{create}, and put the token into {}; no restart is needed", path.display()),
+        Some(path) => format!("{create}, and write the token to {}; no restart is needed", path.display()),
         None => format!("{create}, and restart the agent with --token TOKEN"),
     }
 }

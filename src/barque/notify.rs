@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub fn ready() {
     let Some(socket) = std::env::var_os(SOCKET) else { return };
     if let Err(error) = send(&socket, b"READY=1") {
-        warn!(socket = %socket.display(), %error, "cannot notify systemd that this process is ready");
+        warn!(socket = %socket.display(), %error, "failed to send readiness notification to systemd");
     }
 }
 

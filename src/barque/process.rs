@@ -106,7 +106,7 @@ pub fn start(dir: &Path, name: &str, arguments: &[&str]) -> Result<Process, Erro
 /// An error that quotes the last line of the process's log.
 pub fn ended(dir: &Path, name: &str) -> Error {
     let log = log_path(dir, name);
-    let reason = last_line(&log).unwrap_or_else(|| "it left no message".to_owned());
+    let reason = last_line(&log).unwrap_or_else(|| "no error message was logged".to_owned());
     Error::Ended { name: name.to_owned(), reason, log }
 }
 

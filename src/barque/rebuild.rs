@@ -39,30 +39,30 @@ fn text(rebuilt: &Rebuilt, dry_run: bool) -> String {
         rebuilt;
     let newest =
         newest_change.map_or_else(|| "never".to_owned(), |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string());
-    let verb = if dry_run { "would go on" } else { "goes on" };
+    let verb = if dry_run { "would continue" } else { "continues" };
     let mut text = format!(
-        "The cluster {verb} with master {master} alone, with {objects} objects as of {newest} (entry {index} of term {term}).\n"
+        "The cluster {verb} with only master {master} and {objects} objects as of {newest} (entry {index} of term {term}).\n"
     );
     if !lost.is_empty() {
-        text.push_str(&format!("What only {} had is lost.\n", lost.join(" and ")));
+        text.push_str(&format!("Changes stored only on {} are lost.\n", lost.join(" and ")));
     }
     if *unconfirmed > 0 {
         text.push_str(&format!(
-            "{unconfirmed} changes at the end of its log are kept. Whoever made them may have been told that their outcome is \
-             unknown.\n"
+            "{unconfirmed} unconfirmed changes at the end of its log are kept. Clients may have been told that their \
+             outcome is unknown.\n"
         ));
     }
     let agents = match (asked, silent) {
         (0, 0) => "There are no nodes.".to_owned(),
-        (asked, 0) => format!("All {asked} agents hear no other master."),
-        (asked, silent) => format!("{asked} agents hear no other master; {silent} did not answer."),
+        (asked, 0) => format!("None of the {asked} agents is in contact with another master."),
+        (asked, silent) => format!("{asked} agents are not in contact with another master; {silent} did not respond."),
     };
     text.push_str(&agents);
     text.push('\n');
     text.push_str(if dry_run {
         "Nothing was changed.\n"
     } else {
-        "Start it: systemctl start barque-master. Then empty the folders of the others, and join them anew.\n"
+        "Start it: systemctl start barque-master. Then empty the data directories of the other masters and join them again.\n"
     });
     text
 }
@@ -84,16 +84,16 @@ mod tests {
         };
         let done = text(&rebuilt, false);
         for part in [
-            "goes on with master m1 alone, with 7 objects as of 2026-01-01 10:00:00 UTC (entry 90 of term 4)",
-            "What only m2 and m3 had is lost",
+            "continues with only master m1 and 7 objects as of 2026-01-01 10:00:00 UTC (entry 90 of term 4)",
+            "Changes stored only on m2 and m3 are lost",
             "2 changes at the end",
-            "2 agents hear no other master; 1 did not answer",
+            "2 agents are not in contact with another master; 1 did not respond",
             "systemctl start barque-master",
         ] {
             assert!(done.contains(part), "{part}: {done}");
         }
         let planned = text(&Rebuilt { unconfirmed: 0, ..rebuilt }, true);
-        assert!(planned.contains("would go on") && planned.ends_with("Nothing was changed.\n"), "{planned}");
+        assert!(planned.contains("would continue") && planned.ends_with("Nothing was changed.\n"), "{planned}");
         assert!(!planned.contains("at the end of its log"));
     }
 }

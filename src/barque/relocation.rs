@@ -21,7 +21,7 @@ pub async fn relocate_if_needed(dir: &Path, layout: Layout, progress: &mut Progr
     let layout = match origin {
         Origin::Here => layout,
         Origin::Moved(from) => {
-            progress.note(&format!("this cluster was moved, from {}", from.display()));
+            progress.note(&format!("this cluster was moved from {}", from.display()));
             // What still runs writes to where the folder was.
             down::stop(dir, &layout, progress).await?;
             for master in &layout.masters {
@@ -30,14 +30,16 @@ pub async fn relocate_if_needed(dir: &Path, layout: Layout, progress: &mut Progr
             layout
         }
         Origin::Copied(from) => {
-            progress.note(&format!("this is a copy of {}: it becomes a cluster of its own", from.display()));
+            progress.note(&format!("this is a copy of {}: it becomes a separate cluster", from.display()));
             make_independent(dir, &layout)?
         }
     };
     // Last: a relocation that was interrupted begins again.
     location::record_location(dir)?;
     if let Err(error) = base::ports::restore(dir, &layout.ports()) {
-        progress.note(&format!("another cluster may take this one's ports while it is stopped: {error}"));
+        progress.note(&format!(
+            "failed to reserve this cluster's ports, so another cluster may take them while it is stopped: {error}"
+        ));
     }
     Ok(layout)
 }

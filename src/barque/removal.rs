@@ -26,8 +26,8 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
     {
         let old = old.clone().unwrap_or_else(|| address.authority());
         return Err(Error::Upgrade(format!(
-            "master {old} runs a release that cannot remove masters: upgrade it first (barque upgrade check). A dead master is \
-             replaced by one that joins under its name"
+            "master {old} runs a release that cannot remove masters: upgrade it first (barque upgrade check). To \
+             replace a failed master, join a new one under its name"
         )));
     }
     // The name is looked up once: a repeated request must not reach a new master of this name.
@@ -46,7 +46,7 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
         let replaced = key_replacement::begin(&client).await;
         answer["keys"] = replaced.map_err(|error| {
             Error::Usage(format!(
-                "master {name} was removed, but the keys that it has are still valid: {error}. Then run `barque keys replace`"
+                "master {name} was removed, but replacing its keys failed: {error}. Fix that, then run `barque keys replace`"
             ))
         })?;
     }
@@ -59,7 +59,7 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
                 print!("\n{}", key_replacement::next_steps());
             }
             for obstacle in answer["keyObstacles"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                println!("! The keys could not be replaced yet: {obstacle}.");
+                println!("! The keys cannot be replaced yet: {obstacle}.");
             }
         }
     }
@@ -76,9 +76,9 @@ fn key_obstacles(views: &[status::View], removed: &str) -> Vec<String> {
     let silent =
         views.iter().filter_map(|(name, _, view)| name.as_deref().filter(|name| *name != removed && view.is_err()));
     let mut found: Vec<String> =
-        silent.map(|name| format!("master {name} does not answer; start it, or remove it")).collect();
+        silent.map(|name| format!("master {name} is unreachable; start it or remove it")).collect();
     if status::best(views).is_some_and(|view| view["replaces_keys"] == true) {
-        found.push("an earlier replacement is not finished (barque keys replace --finish)".to_owned());
+        found.push("an earlier key replacement is not finished (barque keys replace --finish)".to_owned());
     }
     found
 }
@@ -97,18 +97,19 @@ async fn ended(address: &Address) {
 
 fn text(name: &str, dry_run: bool, voters: u64, tolerates: u64) -> String {
     let left = match (voters, tolerates) {
-        (1, _) => "one master with a vote is left, and its failure stops all changes. Join two more.".to_owned(),
+        (1, _) => "one voting master is left, so the cluster tolerates no failure. Join two more.".to_owned(),
         (voters, 0) => {
-            format!("{voters} masters are left, and the failure of one stops all changes. Join another one.")
+            format!("{voters} masters are left, so the cluster tolerates no failure. Join another one.")
         }
         (voters, more) => format!("{voters} masters are left, of which {more} may fail."),
     };
     if dry_run {
-        return format!("Master {name} can be removed; nothing was changed. After that {left}\n");
+        return format!("Master {name} can be removed; nothing was changed. After removal, {left}\n");
     }
     format!(
-        "Master {name} was removed: {left}\nDisable barque-master on its machine, and empty the folder there. Where a \
-         kubeconfig names it: barque kubeconfig --update FILE\n"
+        "Master {name} was removed: {left}\n\
+         Disable barque-master on its machine and empty its data directory. Update kubeconfigs that list it: barque \
+         kubeconfig --update FILE\n"
     )
 }
 
@@ -119,9 +120,10 @@ mod tests {
     #[test]
     fn the_text_says_how_many_may_fail() {
         assert!(text("m", false, 4, 1).contains("m was removed: 4 masters are left, of which 1 may fail"));
-        assert!(text("m", false, 2, 0).contains("the failure of one stops all changes"));
+        assert!(text("m", false, 2, 0).contains("2 masters are left, so the cluster tolerates no failure"));
         assert!(
-            text("m", true, 1, 0).starts_with("Master m can be removed; nothing was changed. After that one master")
+            text("m", true, 1, 0)
+                .starts_with("Master m can be removed; nothing was changed. After removal, one voting master")
         );
     }
 }

@@ -29,12 +29,13 @@ fn text(master: &str, head: &Head, dry_run: bool) -> String {
     let Head { objects, made, .. } = head;
     if dry_run {
         return format!(
-            "The cluster would go on with master {master} alone, with {objects} objects as of {made}. Nothing was changed.\n"
+            "The cluster would continue with only master {master} and {objects} objects as of {made}. Nothing was changed.\n"
         );
     }
     format!(
-        "The cluster goes on with master {master} alone, with {objects} objects as of {made}.\n\
-         Start it: systemctl start barque-master. Agents return by themselves if they know its address; pods that are younger than \
-         the backup run on until you have them stopped (barque status).\nThen join two more masters.\n"
+        "The cluster continues with only master {master} and {objects} objects as of {made}.\n\
+         Start it: systemctl start barque-master. Agents that know its address reconnect automatically; pods created \
+         after the backup keep running until you stop them (see barque status).\n\
+         Then join two more masters.\n"
     )
 }

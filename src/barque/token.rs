@@ -29,7 +29,7 @@ pub async fn run(args: TokenArgs) -> Result<(), Error> {
     }
     let machines = if args.uses == 1 { "one machine".to_owned() } else { format!("{} machines", args.uses) };
     eprintln!(
-        "A token for {machines} to join as {role}, valid for {} h. Whoever has it can join: keep it secret.",
+        "Token for {machines} to join as {role}, valid for {} h. Keep it secret: anyone who has it can join.",
         args.hours
     );
     Ok(())

@@ -37,17 +37,14 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
         Some(known) => {
             if known.masters.len() != usize::from(args.masters) || known.nodes.len() != usize::from(args.nodes) {
                 progress.note(&format!(
-                    "{} has {} masters and {} nodes already; they are kept",
+                    "{} already has {} masters and {} nodes; keeping them",
                     dir.display(),
                     known.masters.len(),
                     known.nodes.len()
                 ));
             }
             if args.ipv6 && known.ranges.ipv6.is_none() {
-                progress.note(&format!(
-                    "{} is an IPv4 cluster already, and stays one: --ipv6 is for new clusters",
-                    dir.display()
-                ));
+                progress.note(&format!("{} stays an IPv4 cluster: --ipv6 only applies to new clusters", dir.display()));
             }
             relocation::relocate_if_needed(&dir, known, &mut progress).await?
         }
@@ -67,9 +64,8 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
         layout.seccomp_default = args.seccomp_default;
         layout.save(&dir)?;
         if again {
-            progress.note(
-                "--seccomp-default applies to agents that start from now on; `barque down` stops the running ones",
-            );
+            progress
+                .note("--seccomp-default only applies to newly started agents; `barque down` stops the running ones");
         }
     }
     let layout = without_removed(&dir, layout, &mut progress);
@@ -87,12 +83,12 @@ pub async fn run(args: UpArgs) -> Result<(), Error> {
         if up.supervisor.all_running() {
             break;
         }
-        progress.note("a process was told to end meanwhile; it is started again");
+        progress.note("a process was shutting down; restarting it");
     }
     let kubeconfig = layout::kubeconfig_path(&up.dir);
     eprintln!(
         "  {} in {:.1} s\n\n  kubectl --kubeconfig {} get nodes\n",
-        if again { "The cluster runs" } else { "A new cluster runs" },
+        if again { "Cluster started" } else { "New cluster started" },
         progress.seconds(),
         kubeconfig.display()
     );
@@ -107,7 +103,7 @@ fn without_removed(dir: &Path, mut layout: Layout, progress: &mut Progress) -> L
     for master in &removed {
         let name = &master.name;
         progress.note(&format!(
-            "{name} was removed from the cluster; empty {} to have it join again",
+            "{name} was removed from the cluster; empty {} to let it join again",
             folder(master).display()
         ));
     }
@@ -129,7 +125,7 @@ async fn choose_runtime(wanted: RuntimeChoice, progress: &mut Progress) -> Resul
         RuntimeChoice::Auto => match probe().await {
             Ok(()) => Ok(RuntimeChoice::Docker),
             Err(error) => {
-                progress.note(&format!("{error}; going on with simulated containers: nothing really runs"));
+                progress.note(&format!("{error}; falling back to simulated containers: nothing really runs"));
                 Ok(RuntimeChoice::Sim)
             }
         },
@@ -237,7 +233,7 @@ impl Up {
                 let view = if vote { ask("/barque/v1/status").await } else { return Ok(true) };
                 Ok(view.is_some_and(|answer| answer.json("the status").is_ok_and(votes)))
             };
-            self.wait(&format!("{} ready", master.name), &master.name, progress, probe).await?;
+            self.wait(&format!("{} to become ready", master.name), &master.name, progress, probe).await?;
         }
         Ok(())
     }
@@ -247,7 +243,7 @@ impl Up {
         // Where tokens are kept: the founder makes it as the first thing that it does as a leader.
         let founder = self.layout.masters[0].name.clone();
         let probe = async || Ok(admin.client.get("/api/v1/namespaces/kube-system").await.is_ok());
-        self.wait("the system's namespace", &founder, progress, probe).await?;
+        self.wait("the kube-system namespace", &founder, progress, probe).await?;
         let addresses = self.layout.api_addresses();
         for master in self.layout.masters.clone().iter().skip(1) {
             let token_file = self.token_file(admin, JoinRole::Master, &master.name).await?;
@@ -312,7 +308,7 @@ impl Up {
                 // A Node stays Ready for a while after its agent has ended.
                 Ok(accepts(agent).await && admin.client.json(call).await.is_ok_and(|node| is_ready(&node)))
             };
-            self.wait(&format!("{} ready", node.name), &node.name, progress, probe).await?;
+            self.wait(&format!("{} to become ready", node.name), &node.name, progress, probe).await?;
         }
         if self.layout.runtime == RuntimeChoice::Docker {
             self.wait_network(admin).await;
@@ -355,7 +351,7 @@ impl Up {
                 return Err(Error::Slow {
                     phase: what.to_owned(),
                     seconds: TIMEOUT.as_secs(),
-                    hint: format!("its log may say why: {}", layout::log_path(&self.dir, name).display()),
+                    hint: format!("see {}", layout::log_path(&self.dir, name).display()),
                 });
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -37,7 +37,7 @@ impl Query {
             None => Ok(None),
             Some("" | "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(Some(true)),
             Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(Some(false)),
-            Some(other) => Err(format!("the query parameter {key}={other:?} is no boolean")),
+            Some(other) => Err(format!("query parameter {key}={other:?} is not a boolean")),
         }
     }
 
@@ -47,7 +47,7 @@ impl Query {
     /// Names the parameter when its value is none, or does not fit into a `T`.
     pub fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, String> {
         self.get(key)
-            .map(|text| text.parse().map_err(|_| format!("the query parameter {key}={text:?} is no whole number")))
+            .map(|text| text.parse().map_err(|_| format!("query parameter {key}={text:?} is not an integer")))
             .transpose()
     }
 }

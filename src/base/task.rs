@@ -147,7 +147,7 @@ impl TaskGroup {
             };
             // A task may end because another one just did, before it is dropped itself.
             if !scope.is_stopping() {
-                error!(task = %name, ?ending, "a critical task ended");
+                error!(task = %name, ?ending, "critical task exited");
                 if let Some(hook) = fatal {
                     hook(&name, &ending);
                 }
@@ -251,7 +251,7 @@ fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     } else if let Some(text) = panic.downcast_ref::<String>() {
         text.clone()
     } else {
-        "a value that is not text".to_owned()
+        "non-string panic payload".to_owned()
     }
 }
 

@@ -82,7 +82,9 @@ fn selector(spec: &PersistentVolumeClaimSpec) -> Labels {
 
 /// What a volume lacks for a claim, apart from whose it is.
 fn disagreement(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<&'static str> {
-    let (Some(wanted), Some(offered)) = (&claim.spec, &volume.spec) else { return Some("one of them has no spec") };
+    let (Some(wanted), Some(offered)) = (&claim.spec, &volume.spec) else {
+        return Some("the volume or claim has no spec");
+    };
     let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
     let offers = |mode: &String| offered.access_modes.as_ref().is_some_and(|modes| modes.contains(mode));
     if class_of(claim).unwrap_or_default() != offered.storage_class_name.as_deref().unwrap_or_default() {

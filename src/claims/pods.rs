@@ -41,8 +41,8 @@ pub fn data_on_silent_node(claim: &str, node: &Node) -> Option<String> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     ready.is_none_or(|ready| ready.status != "True").then(|| {
         format!(
-            "The data of claim {claim:?} are on {name} only, which has not answered{since}: bring it back. To begin without \
-             them, delete the node {name}, the claim and the pod."
+            "The data of claim {claim:?} is only on {name}, which has been unreachable{since}: bring it back. To start \
+             without the data, delete the node {name}, the claim and the pod."
         )
     })
 }

@@ -124,7 +124,7 @@ impl Response {
             return Err(self.refusal());
         }
         objects::json::view(&self.body)
-            .map_err(|error| Error::Answer { what: what.to_owned(), reason: format!("it is not JSON: {error}") })
+            .map_err(|error| Error::Answer { what: what.to_owned(), reason: format!("invalid JSON: {error}") })
     }
 
     /// The response as an error: decodes the Status of Kubernetes APIs, and quotes any other body.
@@ -135,7 +135,7 @@ impl Response {
         let quote = || {
             let body = String::from_utf8_lossy(&self.body);
             let quoted: String = body.trim().chars().take(QUOTE_CHARS_MAX).collect();
-            if quoted.is_empty() { "the server gave no explanation".to_owned() } else { quoted }
+            if quoted.is_empty() { "the server returned no error message".to_owned() } else { quoted }
         };
         Error::Api {
             code: self.status.as_u16(),
@@ -217,7 +217,7 @@ mod tests {
         let Error::Api { reason, message, retry_after, .. } = error else { panic!("{error}") };
         assert_eq!((reason.as_str(), message.as_str()), ("ServiceUnavailable", "upstream is away"));
         assert_eq!(retry_after, Some(Duration::from_secs(3)));
-        assert!(response(500, "").refusal().to_string().contains("no explanation"));
+        assert!(response(500, "").refusal().to_string().contains("no error message"));
         assert!(matches!(response(200, "<html>").json("GET /x"), Err(Error::Answer { .. })));
     }
 

@@ -170,7 +170,7 @@ impl Client {
             Ok(outcome) => outcome,
             Err(_) => {
                 if let Some(master) = progress.asking() {
-                    self.endpoints().suspected(&master, &format!("{} had no answer in time", call.what()));
+                    self.endpoints().suspected(&master, &format!("{} timed out", call.what()));
                 }
                 Err(self.out_of_time(&call, progress.sent()))
             }
@@ -196,7 +196,7 @@ impl Client {
             Ok(Attempt::Answered(response)) => Ok(response),
             Ok(Attempt::Failed(failure)) => Err(failed(failure.sent, failure.reason)),
             Ok(Attempt::TooLarge) => Err(self.too_large(&call)),
-            Err(_) => Err(failed(progress.sent(), "no answer in time".to_owned())),
+            Err(_) => Err(failed(progress.sent(), "timed out".to_owned())),
         }
     }
 
@@ -344,7 +344,7 @@ impl Client {
         }
         let body = self.collect(body).await.map_err(|_| SendFailure {
             sent: true,
-            reason: format!("it answered {} and then closed the connection", head.status),
+            reason: format!("it returned {} and then closed the connection", head.status),
         })?;
         let response = Response { status: head.status, headers: head.headers, body, master: master.clone() };
         Ok(Err(response.refusal()))
@@ -434,7 +434,7 @@ impl Client {
             Ok(body) => body,
             Err(CollectFailure::TooLarge) => return Ok(None),
             Err(CollectFailure::Broken(cause)) => {
-                let reason = format!("it answered {} and then the connection failed: {cause}", head.status);
+                let reason = format!("it returned {} and then the connection failed: {cause}", head.status);
                 return Err(SendFailure { sent: true, reason });
             }
         };
@@ -512,7 +512,7 @@ impl Client {
             (false, _) => Error::Unreachable { after, reasons },
             (true, true) => Error::Timeout { what: call.what(), after, reasons },
             (true, false) => {
-                let cause = format!("no answer within {after:?}");
+                let cause = format!("no response within {after:?}");
                 Error::Unknown { what: call.what(), cause }
             }
         }

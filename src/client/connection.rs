@@ -53,7 +53,7 @@ impl Connection {
         let stream = match tokio::time::timeout_at(end, connecting).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(ConnectFailure::refused(&error)),
-            Err(_) => return Err(ConnectFailure::silent("it does not accept connections", deadline)),
+            Err(_) => return Err(ConnectFailure::silent("no connection", deadline)),
         };
         // Small messages matter more than full packets here; failing to say so only slows them.
         let _ = stream.set_nodelay(true);
@@ -62,7 +62,7 @@ impl Connection {
         let stream = match identity::handshake::connect(tls, name, stream, left).await {
             Ok(stream) => stream,
             Err(identity::Error::HandshakeTimeout(_)) => {
-                return Err(ConnectFailure::silent("it accepts connections but does not answer", deadline));
+                return Err(ConnectFailure::silent("connected, but no response", deadline));
             }
             Err(error) => return Err(ConnectFailure::other(error)),
         };
@@ -72,7 +72,7 @@ impl Connection {
         match tokio::time::timeout_at(end, opening).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => Err(ConnectFailure::other(error)),
-            Err(_) => Err(ConnectFailure::silent("it does not speak HTTP", deadline)),
+            Err(_) => Err(ConnectFailure::silent("no HTTP handshake", deadline)),
         }
     }
 
@@ -167,7 +167,7 @@ where
 /// Moves the connection's bytes until it ends. Its users see the error on their own requests.
 async fn drive(driver: impl Future<Output = Result<(), hyper::Error>>) {
     if let Err(error) = driver.await {
-        tracing::debug!(error = %explain(&error), "connection to master ended");
+        tracing::debug!(error = %explain(&error), "connection to master closed");
     }
 }
 

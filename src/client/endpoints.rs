@@ -285,7 +285,7 @@ impl Endpoints {
             .iter()
             .map(|master| match &master.last_error {
                 Some((_, reason)) if master.failed.is_some() => format!("{}: {reason}", master.address),
-                _ => format!("{}: no answer in time", master.address),
+                _ => format!("{}: timed out", master.address),
             })
             .collect();
         reasons.join("; ")

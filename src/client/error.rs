@@ -19,7 +19,7 @@ pub enum Error {
     },
     /// No master could be reached within the deadline; nothing was done. May be repeated.
     #[error(
-        "no master could be reached within {after:?}: {reasons}; check that the masters run and the addresses are right"
+        "no master could be reached within {after:?}: {reasons}; check that the masters are running and the addresses are correct"
     )]
     Unreachable {
         /// How long it was tried.
@@ -28,7 +28,7 @@ pub enum Error {
         reasons: String,
     },
     /// A call that changes nothing had no answer within its deadline. May be repeated.
-    #[error("{what} had no answer within {after:?} ({reasons})")]
+    #[error("{what} timed out after {after:?} ({reasons})")]
     Timeout {
         /// Method and path.
         what: String,
@@ -38,7 +38,7 @@ pub enum Error {
         reasons: String,
     },
     /// A change was sent, and whether it happened is not known. Read before repeating it.
-    #[error("whether {what} took effect is unknown ({cause}); read the object before trying again")]
+    #[error("the outcome of {what} is unknown ({cause}); read the object before retrying")]
     Unknown {
         /// Method and path.
         what: String,
@@ -46,7 +46,7 @@ pub enum Error {
         cause: String,
     },
     /// An answer is not what the API promises. Repeating it on another master may help.
-    #[error("the answer to {what} is not usable: {reason}")]
+    #[error("invalid response to {what}: {reason}")]
     Answer {
         /// Method and path.
         what: String,
@@ -58,7 +58,7 @@ pub enum Error {
     WatchBroken(String),
     /// A master answered with an older revision than was seen before; nothing of it was used.
     #[error(
-        "a master answered with revision {found}, older than the known {floor}: it is stale, or of another cluster"
+        "a master returned revision {found}, older than the known {floor}: it is stale or belongs to another cluster"
     )]
     Stale {
         /// The revision of the answer.
@@ -67,7 +67,7 @@ pub enum Error {
         floor: u64,
     },
     /// An address does not parse.
-    #[error("{0:?} is not a master's address; write https://HOST:PORT")]
+    #[error("invalid master address {0:?}; use https://HOST:PORT")]
     Address(String),
     /// A list of masters is empty or far too long.
     #[error("a list of masters must have 1 to 64 addresses, not {0}")]
@@ -76,7 +76,7 @@ pub enum Error {
     #[error("the request is malformed: {0}")]
     Request(String),
     /// A kubeconfig does not hold what is needed.
-    #[error("the kubeconfig is not usable: {0}")]
+    #[error("invalid kubeconfig: {0}")]
     Kubeconfig(String),
     /// A master refused to let this machine join.
     #[error("joining was refused: {message}")]

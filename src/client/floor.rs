@@ -244,7 +244,7 @@ impl RevisionFloor {
             let number = now.max(seen.rollback.map_or(0, |last| last.number + 1));
             let highest = std::mem::take(&mut seen.revision).max(floor);
             seen.rollback = Some(Rollback { number, seen: highest, acknowledged: false });
-            tracing::warn!(seen = highest, %master, "the cluster went back to an older state, listing everything again");
+            tracing::warn!(seen = highest, %master, "cluster was rolled back to an older state, relisting");
         });
         Ok(())
     }

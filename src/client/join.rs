@@ -22,7 +22,8 @@ const JOIN_PATH: &str = "/barque/v1/join";
 /// it counts once.
 pub async fn join(masters: &Endpoints, token: &JoinToken, request: &Value, deadline: Duration) -> Result<Value, Error> {
     let mut request = request.clone();
-    let object = request.as_object_mut().ok_or_else(|| Error::Request("a join request is a JSON object".to_owned()))?;
+    let object =
+        request.as_object_mut().ok_or_else(|| Error::Request("the join request must be a JSON object".to_owned()))?;
     object.insert("token".to_owned(), Value::String(token.expose()));
     let client = Client::new(masters.clone(), tls::pinned_client(token.authority_hash())?);
     // The cluster knows a joiner that asks again by its key, so nothing is done or counted twice.

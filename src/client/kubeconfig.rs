@@ -96,8 +96,7 @@ impl Kubeconfig {
         let cluster = |name: &str| file.clusters.iter().find(|cluster| cluster.name == name);
         let current = cluster(&context.context.cluster)
             .ok_or_else(|| unusable(&format!("its cluster {:?} does not exist", context.context.cluster)))?;
-        let authority =
-            current.cluster.authority()?.ok_or_else(|| unusable("it names no certificate-authority to trust"))?;
+        let authority = current.cluster.authority()?.ok_or_else(|| unusable("it has no certificate-authority"))?;
         let mut servers = Vec::new();
         for entry in file.contexts.iter().filter(|entry| entry.context.user == context.context.user) {
             let Some(named) = cluster(&entry.context.cluster) else { continue };
@@ -139,7 +138,7 @@ impl Kubeconfig {
         let found = paths.iter().filter_map(|path| File::read(path).transpose()).collect::<Result<Vec<_>, _>>()?;
         if found.is_empty() {
             let places: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-            return Err(unusable(&format!("there is none at {}", places.join(", "))));
+            return Err(unusable(&format!("not found at {}", places.join(", "))));
         }
         Self::of(File::merge(found))
     }
@@ -204,7 +203,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kubeconfig");
-        assert!(Kubeconfig::load(&path).unwrap_err().to_string().contains("there is none at"));
+        assert!(Kubeconfig::load(&path).unwrap_err().to_string().contains("not found at"));
         let sample = sample();
         sample.save(&path).unwrap();
         assert_eq!(Kubeconfig::load(&path).unwrap(), sample);
@@ -278,7 +277,7 @@ mod tests {
         );
         assert_eq!(chosen.servers.iter().map(|server| server.name.as_str()).collect::<Vec<_>>(), ["theirs"]);
         let error = load(&["gone", "lost"]).unwrap_err().to_string();
-        assert!(error.contains("there is none at") && error.contains("lost"), "{error}");
+        assert!(error.contains("not found at") && error.contains("lost"), "{error}");
         assert!(load(&["empty"]).unwrap_err().to_string().contains("no current context"));
     }
 }

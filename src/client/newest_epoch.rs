@@ -56,7 +56,7 @@ impl NewestEpoch {
         }
         let began = newest.began().map(|at| format!(" at {at}")).unwrap_or_default();
         Err(format!(
-            "it belongs to the cluster as it was before it was rebuilt or restored{began}: empty its folder, and join it anew"
+            "it belongs to the cluster from before it was rebuilt or restored{began}: empty its data directory and join it again"
         ))
     }
 }

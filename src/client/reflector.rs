@@ -252,7 +252,7 @@ where
                     objects.insert(key, Arc::new(object));
                 }
                 Err(reason) => {
-                    tracing::warn!(path = %self.source.path, key, reason, "cannot decode object, keeping last state");
+                    tracing::warn!(path = %self.source.path, key, reason, "failed to decode object, keeping last state");
                     if let Some(last) = before.get(&key) {
                         objects.insert(key, last.clone());
                     }
@@ -320,7 +320,7 @@ where
                 Arc::make_mut(&mut state.objects).insert(key, Arc::new(object));
             }),
             Err(reason) => {
-                tracing::warn!(path = %self.source.path, key, reason, "cannot decode object, keeping last state");
+                tracing::warn!(path = %self.source.path, key, reason, "failed to decode object, keeping last state");
                 self.cache.write().revision = revision;
             }
         }

@@ -105,9 +105,11 @@ impl Watch {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(Some(Err(error))) => return Some(Err(Error::WatchBroken(explain(&error)))),
                 Ok(None) if self.lines.is_empty() => return None,
-                Ok(None) => return Some(Err(Error::WatchBroken("it ended within an event".to_owned()))),
+                Ok(None) => {
+                    return Some(Err(Error::WatchBroken("the stream ended in the middle of an event".to_owned())));
+                }
                 Err(_) => {
-                    let reason = format!("it brought nothing for {:?}", self.idle_max);
+                    let reason = format!("no data received for {:?}", self.idle_max);
                     return Some(Err(Error::WatchBroken(reason)));
                 }
             };

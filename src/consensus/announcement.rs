@@ -22,7 +22,7 @@ impl Consensus {
         let _turn = inner.membership_change.lock().await;
         if !membership::left_over(inner).is_empty() {
             // It would hear it, too.
-            return Err(Error::Refused("a master is being removed: wait until it is gone".into()));
+            return Err(Error::Refused("a master is being removed: wait until that has finished".into()));
         }
         let members = inner.raft.metrics().borrow().membership_config.clone();
         let mut obstacles = Vec::new();
@@ -31,7 +31,7 @@ impl Consensus {
             let obstacle = match peer.call(&Request::Announcement(message.to_vec()), deadline).await {
                 Ok(Response::Done) => continue,
                 Ok(Response::Refused(reason) | Response::Unavailable(reason)) => reason,
-                Ok(other) => format!("an unexpected response: {other:?}"),
+                Ok(other) => format!("unexpected response: {other:?}"),
                 Err(error) => format!("{error}; start it, upgrade it, or remove it"),
             };
             obstacles.push(format!("master {}: {obstacle}", member.name));

@@ -55,9 +55,9 @@ pub struct Head {
 /// [`Error::Storage`] when it cannot be written.
 pub fn write<W: Write>(out: W, path: &Path, head: &Head, state: &State) -> Result<W, Error> {
     let mut writer = Writer::begin(GzEncoder::new(out, Compression::fast()), path)?;
-    writer.write(&serde_json::to_vec(head).map_err(|error| record("the head of a backup", &error))?)?;
+    writer.write(&serde_json::to_vec(head).map_err(|error| record("the backup header", &error))?)?;
     for row in state.rows() {
-        writer.write(&codec::encode("a row of a backup", &row?)?)?;
+        writer.write(&codec::encode("a backup row", &row?)?)?;
     }
     writer.end()?.finish().map_err(|error| failed(path, &error))
 }
@@ -79,7 +79,7 @@ pub fn read(input: impl Read, path: &Path, sealer: Option<Arc<dyn Sealer>>) -> R
     let head = head_of(&mut reader, path)?;
     let mut broken = None;
     let rows = reader.by_ref().map_while(|found| {
-        match found.map_err(Error::from).and_then(|bytes| codec::decode("a row of a backup", &bytes)) {
+        match found.map_err(Error::from).and_then(|bytes| codec::decode("a backup row", &bytes)) {
             Ok(row) => Some(row),
             Err(error) => {
                 broken = Some(error);
@@ -99,7 +99,7 @@ pub fn read(input: impl Read, path: &Path, sealer: Option<Arc<dyn Sealer>>) -> R
         return Err(storage::Error::Damaged { place: path.to_owned(), reason }.into());
     }
     if (state.len(), state.revision().0) != (head.objects, head.revision) {
-        let reason = format!("it holds {} objects, and its head says {}", state.len(), head.objects);
+        let reason = format!("it contains {} objects, but its header says {}", state.len(), head.objects);
         return Err(storage::Error::Damaged { place: path.to_owned(), reason }.into());
     }
     let (members, voters) = (head.members.clone(), head.voters.clone());
@@ -116,14 +116,14 @@ fn head_of<R: Read>(reader: &mut Reader<R>, path: &Path) -> Result<Head, Error> 
     }
     let empty = || Err(storage::Error::Damaged { place: path.to_owned(), reason: "it is empty".into() });
     let bytes = reader.next().unwrap_or_else(empty)?;
-    let any: Any = serde_json::from_slice(&bytes).map_err(|error| record("the head of a backup", &error))?;
+    let any: Any = serde_json::from_slice(&bytes).map_err(|error| record("the backup header", &error))?;
     if any.format > FORMAT {
         return Err(Error::Refused(format!(
-            "it was made by release {}, whose format this one does not know: use that release",
+            "it was created by release {} in an unsupported format: use that release",
             any.release
         )));
     }
-    serde_json::from_slice(&bytes).map_err(|error| record("the head of a backup", &error))
+    serde_json::from_slice(&bytes).map_err(|error| record("the backup header", &error))
 }
 
 fn record(what: &'static str, error: &serde_json::Error) -> Error {
@@ -131,7 +131,7 @@ fn record(what: &'static str, error: &serde_json::Error) -> Error {
 }
 
 fn failed(path: &Path, error: &std::io::Error) -> Error {
-    storage::Error::Disk { place: path.to_owned(), reason: format!("writing: {error}") }.into()
+    storage::Error::Disk { place: path.to_owned(), reason: format!("write failed: {error}") }.into()
 }
 
 #[cfg(test)]

@@ -27,7 +27,9 @@ pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T
                 .map(|(value, _)| value)
                 .map_err(|error| Error::Record { what, reason: error.to_string() })
         }
-        Some((other, _)) => Err(Error::Record { what, reason: format!("format {other}, known up to {FORMAT}") }),
+        Some((other, _)) => {
+            Err(Error::Record { what, reason: format!("format {other}, but only up to {FORMAT} is supported") })
+        }
         None => Err(Error::Record { what, reason: "it is empty".into() }),
     }
 }

@@ -137,7 +137,7 @@ impl Consensus {
         })
         .await;
         let (machine, replica, applied) =
-            loaded.map_err(|error| Error::Stopped(format!("loading the state: {error}")))??;
+            loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
         let time_ms = machine.time_ms();
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
         let log = LogStore::new(options.id, storage, writer.clone(), Arc::clone(&durability));
@@ -353,7 +353,7 @@ impl Consensus {
         match timeout(store::DEADLINE, written).await {
             Ok(Ok(Ok(_))) => Ok(()),
             Ok(Ok(Err(error))) => Err(store::Error::Unknown(error.to_string())),
-            Ok(Err(_)) | Err(_) => Err(store::Error::Unknown("no answer in time".into())),
+            Ok(Err(_)) | Err(_) => Err(store::Error::Unknown("timed out".into())),
         }
     }
 
@@ -409,7 +409,7 @@ impl Consensus {
         }
         self.inner.end_tenure();
         if timeout(STOP_DEADLINE, self.inner.raft.shutdown()).await.is_err() {
-            warn!("openraft did not stop in time");
+            warn!("timed out waiting for openraft to stop");
         }
         released(self.closed.clone()).await;
     }
@@ -423,7 +423,7 @@ impl Consensus {
 async fn released(closed: Closed) {
     let waited = tokio::task::spawn_blocking(move || closed.wait(STOP_DEADLINE)).await;
     if !waited.unwrap_or(false) {
-        warn!("the data folder was not released in time");
+        warn!("timed out waiting for the data directory to be released");
     }
 }
 
@@ -526,7 +526,7 @@ async fn watchdog(raft: Raft, fatal: Arc<dyn Fn(String) + Send + Sync>) {
     let mut metrics = raft.metrics();
     let reason = match metrics.wait_for(|seen| seen.running_state.is_err()).await {
         Ok(seen) => seen.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
-        Err(_) => "its core has ended".into(),
+        Err(_) => "its core task exited".into(),
     };
     fatal(format!("openraft has stopped: {reason}"));
 }

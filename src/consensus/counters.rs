@@ -87,13 +87,17 @@ impl Counters {
         let counters = [
             ("barque_raft_entries", "Entries written to the log.", read(&self.entries)),
             ("barque_raft_proposals", "Transactions proposed as the leader.", read(&self.proposals)),
-            ("barque_raft_forwarded", "Transactions handed to another leader.", read(&self.forwarded)),
-            ("barque_raft_elections", "Candidacies of this master.", read(&self.elections)),
-            ("barque_raft_elections_declined", "Candidacies not begun.", read(&self.elections_declined)),
-            ("barque_raft_tenures", "Tenures of this master.", read(&self.tenures)),
+            ("barque_raft_forwarded", "Transactions forwarded to the leader.", read(&self.forwarded)),
+            ("barque_raft_elections", "Elections started by this master.", read(&self.elections)),
+            (
+                "barque_raft_elections_declined",
+                "Elections that this master declined to start.",
+                read(&self.elections_declined),
+            ),
+            ("barque_raft_tenures", "Times this master became the leader.", read(&self.tenures)),
             ("barque_raft_snapshots_built", "Snapshots built.", read(&self.snapshots_built)),
             ("barque_raft_snapshots_installed", "Snapshots installed.", read(&self.snapshots_installed)),
-            ("barque_raft_read_questions", "Questions for the read index.", read(&self.read_questions)),
+            ("barque_raft_read_questions", "Read index requests.", read(&self.read_questions)),
         ];
         for (name, help, value) in counters {
             // Writing to a string cannot fail. Strict parsers want a counter's family to be named without the ending of

@@ -11,8 +11,8 @@ pub enum Error {
     State(#[from] state::Error),
     /// A record of this crate on disk or from a peer.
     #[error(
-        "{what} cannot be read ({reason}): it is damaged or from a newer release; \
-         rejoin this master with an empty folder"
+        "failed to decode {what} ({reason}): it is corrupted or from a newer release; rejoin this master with an empty \
+         data directory"
     )]
     Record {
         /// What was read.
@@ -21,7 +21,7 @@ pub enum Error {
         reason: String,
     },
     /// Settings that contradict each other.
-    #[error("the timers contradict each other: {0}")]
+    #[error("invalid timers: {0}")]
     Timers(String),
     /// openraft has stopped or did not start; the process must end.
     #[error("openraft has stopped: {0}")]
@@ -35,21 +35,21 @@ pub enum Error {
     /// The others were rolled back while this master was away, and went on. With the names of all other masters.
     #[error(
         "the other masters have lost committed entries that this master has. To keep them, stop the others and run \
-         `barque master rebuild --config FILE{}` here; that discards what the others have written since. To give them \
-         up instead, empty this master's folder and join it again. Its data are unchanged",
+         `barque master rebuild --config FILE{}` here, which discards what the others have written since. To discard \
+         them instead, empty this master's data directory and join it again. Its data is unchanged",
         lost_flags(.0)
     )]
     Diverged(Vec<String>),
     /// This master was rolled back, and wrote entries before it learned of that.
     #[error(
-        "this master was rolled back, and has since written entries that contradict the log of the others: empty its folder \
-         and join it again. Its data are unchanged; `barque master rebuild` would keep them and give up those of the others"
+        "this master was rolled back, and its log has since diverged from the others: empty its data directory and \
+         join it again. Its data is unchanged; `barque master rebuild` would keep it and discard that of the others"
     )]
     Forked,
     /// Another process runs under the id of this master.
     #[error(
-        "{0}. To add a master, empty this folder and join with a token and a name of its own; to move that master here, \
-         stop it first"
+        "{0}. To add a master, empty this data directory and join with a token and a different name; to move that \
+         master here, stop it first"
     )]
     Cloned(String),
 }

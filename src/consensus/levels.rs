@@ -7,8 +7,8 @@ use crate::{Consensus, Error, membership};
 fn obstacles(masters: &[(String, Option<u32>)], level: u32) -> Vec<String> {
     let reason = |(name, known): &(String, Option<u32>)| match known {
         Some(known) if *known >= level => None,
-        Some(known) => Some(format!("{name} runs a release that knows levels up to {known}: upgrade it first")),
-        None => Some(format!("{name} does not answer: start it with the same release as the others, or remove it")),
+        Some(known) => Some(format!("{name} runs a release that supports levels up to {known}: upgrade it first")),
+        None => Some(format!("{name} is unreachable: start it with the same release as the others, or remove it")),
     };
     masters.iter().filter_map(reason).collect()
 }
@@ -43,6 +43,6 @@ mod tests {
         assert_eq!(obstacles(&masters([Some(2), Some(3), Some(2)]), 2), Vec::<String>::new());
         let reasons = obstacles(&masters([Some(1), Some(2), None]), 2);
         assert!(reasons[0].starts_with("m1 runs a release") && reasons[0].contains("up to 1"), "{reasons:?}");
-        assert!(reasons[1].starts_with("m3 does not answer") && reasons.len() == 2, "{reasons:?}");
+        assert!(reasons[1].starts_with("m3 is unreachable") && reasons.len() == 2, "{reasons:?}");
     }
 }

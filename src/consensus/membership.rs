@@ -90,7 +90,7 @@ fn spare(view: &View, voters: &BTreeSet<u64>) -> i64 {
 fn may_remove(view: &View, id: u64) -> Result<(), Error> {
     removal::check(&view.configs, &view.alive, id)?;
     removal::check(&view.configs, &view.caught_up, id)
-        .map_err(|_| Error::Unavailable("the masters that would be left have not caught up with the leader yet".into()))
+        .map_err(|_| Error::Unavailable("the remaining masters have not caught up with the leader yet".into()))
 }
 
 /// As the leader: whether a master may be removed, if those that are left answer now: one that has died a moment ago still
@@ -142,7 +142,7 @@ where
     }
     if id == inner.id {
         transfer::step_aside(inner).await?;
-        return Err(Error::Unavailable("the leader has transferred its leadership, to be removed".into()));
+        return Err(Error::Unavailable("the leader has transferred its leadership before being removed".into()));
     }
     // `run` takes it out.
     let mut metrics = inner.raft.metrics();
@@ -154,9 +154,12 @@ where
         Ok(Ok(_)) => Ok(()),
         _ => Err(Error::Unavailable(match check_removal(inner, id) {
             Err(reason) => {
-                format!("the removal is recorded, but this master still has its vote: {reason}. Let it run until then")
+                format!(
+                    "the removal is recorded, but this master is still a voter: {reason}. Keep it running until \
+                     the removal completes"
+                )
             }
-            Ok(()) => "the removal is recorded, and the leader goes on with it".into(),
+            Ok(()) => "the removal is recorded and continues in the background".into(),
         })),
     }
 }
@@ -212,7 +215,7 @@ pub async fn run(inner: Arc<Inner>) {
             // Such as that another master has died since the removal was recorded.
             let reason = error.to_string();
             if reason != logged {
-                warn!(id, reason, "a removed master is still a member");
+                warn!(id, reason, "failed to drop removed master from Raft membership");
                 logged = reason;
             }
         }
@@ -222,18 +225,18 @@ pub async fn run(inner: Arc<Inner>) {
         if let Some(id) = replaced_learner(&view).filter(|id| !left_over(&inner).contains(id))
             && let Err(error) = record_replaced(&inner, &view, &[id]).await
         {
-            warn!(%error, "a dead learner is not replaced yet, retrying");
+            warn!(%error, "failed to replace dead learner, retrying");
         }
         if let Some(voters) = next_voters(&view) {
             let replaced: Vec<u64> = view.configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect();
             if let Err(error) = record_replaced(&inner, &view, &replaced).await {
-                warn!(%error, "a dead master is not replaced yet, retrying");
+                warn!(%error, "failed to replace dead master, retrying");
                 continue;
             }
             info!(?voters, "changing the set of voters");
             let _turn = inner.membership_change.lock().await;
             if let Err(error) = change(&inner, ChangeMembers::ReplaceAllVoters(voters)).await {
-                warn!(%error, "changing the set of voters failed, retrying");
+                warn!(%error, "failed to change the set of voters, retrying");
             }
         }
     }
@@ -277,17 +280,17 @@ pub async fn add_member_as_leader(inner: &Inner, id: u64, member: Member) -> Res
     match member_in_log(inner, id) {
         Some(known) if known == member => return Ok(()),
         Some(known) => {
-            return Err(Error::Refused(format!("the id {id} belongs to master {}: draw another", known.name)));
+            return Err(Error::Refused(format!("ID {id} is already used by master {}: generate another", known.name)));
         }
         None if removal::is_removed(&inner.replica.current(), id) => {
             return Err(Error::Refused(removal::REMOVED.into()));
         }
-        None if id == 0 => return Err(Error::Refused("a master's id is not zero".into())),
+        None if id == 0 => return Err(Error::Refused("a master's ID must not be zero".into())),
         None => {}
     }
     if let Some(other) = running_namesake(inner, id, &member.name) {
         return Err(Error::Unavailable(format!(
-            "another master named {} runs, at {}: give this one a name of its own, or stop that one if this is to take its place",
+            "another master named {} is running at {}: give this one a different name, or stop that one to replace it",
             other.name, other.peer
         )));
     }
@@ -317,7 +320,7 @@ async fn verify_address(inner: &Inner, id: u64, place: &str) -> Result<(), Error
     if inner.peers.moved_to(id).is_none_or(|known| known != place) {
         let reached = inner.peers.reach(id, place).await;
         let process =
-            reached.map_err(|error| Error::Refused(format!("master {id} is not reached at {place}: {error}")))?;
+            reached.map_err(|error| Error::Refused(format!("master {id} is unreachable at {place}: {error}")))?;
         // Two processes of an older release cannot be told apart.
         if let Some(known) = member_in_log(inner, id).filter(|known| known.peer != place)
             && inner.peers.reach(id, &known.peer).await.is_ok_and(|original| original.is_none() || original != process)
@@ -353,7 +356,7 @@ pub async fn announce_address(inner: Arc<Inner>) {
             member_in_log(&inner, inner.id).filter(|log| log.peer != inner.member.peer || log.api != inner.member.api);
         let Some(log) = outdated else {
             if outdated_address(&inner).take().is_some() {
-                info!(peer = %inner.member.peer, "this master's new address is in the log");
+                info!(peer = %inner.member.peer, "recorded this master's new address");
                 logged.clear();
             }
             continue;
@@ -365,7 +368,7 @@ pub async fn announce_address(inner: Arc<Inner>) {
         };
         let Err(error) = outcome else { continue };
         let reason = format!(
-            "the other masters connect to {} ({}), its address is {} ({}): {error}",
+            "the other masters connect to {} ({}), but its address is {} ({}): {error}",
             log.peer, log.api, inner.member.peer, inner.member.api
         );
         if reason != logged {
@@ -411,7 +414,7 @@ async fn announce_to_others(inner: &Inner, own: Member) -> Result<(), Error> {
         // An older release takes it for a request to add another master.
         (Some(reason), _) => Err(Error::Refused(format!("the leader refused the address: {reason}"))),
         (None, Some(reason)) => Err(Error::Unavailable(reason)),
-        (None, None) => Err(Error::Unavailable(format!("no other master answers ({})", silent.join("; ")))),
+        (None, None) => Err(Error::Unavailable(format!("no other master is reachable ({})", silent.join("; ")))),
     }
 }
 
@@ -430,7 +433,7 @@ async fn change(inner: &Inner, step: ChangeMembers<u64, Member>) -> Result<(), E
             Err(Error::Unavailable(error.to_string()))
         }
         Ok(Err(error)) => Err(Error::Unavailable(error.to_string())),
-        Err(_) => Err(Error::Unavailable("the membership change did not end in time".into())),
+        Err(_) => Err(Error::Unavailable("the membership change timed out".into())),
     }
 }
 
@@ -448,7 +451,7 @@ fn other_leader(inner: &Inner) -> Result<Option<u64>, Error> {
 }
 
 async fn send_to_leader(inner: &Inner, leader: u64, request: Request) -> Result<(), Error> {
-    let peer = inner.peer(leader).ok_or_else(|| Error::Unavailable("the leader's address is not known here".into()))?;
+    let peer = inner.peer(leader).ok_or_else(|| Error::Unavailable("the leader's address is unknown".into()))?;
     let deadline = Instant::now() + CHANGE_DEADLINE;
     loop {
         return match peer.call(&request, deadline).await {
@@ -461,7 +464,7 @@ async fn send_to_leader(inner: &Inner, leader: u64, request: Request) -> Result<
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
             }
-            Err(error) => Err(Error::Unavailable(format!("the leader did not answer: {error}"))),
+            Err(error) => Err(Error::Unavailable(format!("no response from the leader: {error}"))),
         };
     }
 }

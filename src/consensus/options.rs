@@ -42,10 +42,12 @@ impl Timers {
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.heartbeat.as_millis() == 0 || self.heartbeat >= self.election_min {
-            return Err(Error::Timers("the heartbeat must be shorter than the shortest election timeout".into()));
+            return Err(Error::Timers(
+                "the heartbeat interval must be shorter than the minimum election timeout".into(),
+            ));
         }
         if self.election_min >= self.election_max {
-            return Err(Error::Timers("the shortest election timeout must be below the longest".into()));
+            return Err(Error::Timers("the minimum election timeout must be less than the maximum".into()));
         }
         Ok(())
     }

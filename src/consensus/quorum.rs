@@ -4,7 +4,7 @@
 pub fn why_no_leader(missing: Option<String>) -> String {
     match missing {
         Some(reason) => format!("there is no leader, because there is {reason}"),
-        None => "there is no leader: an election is under way".to_owned(),
+        None => "there is no leader: an election is in progress".to_owned(),
     }
 }
 
@@ -12,7 +12,7 @@ pub fn why_no_leader(missing: Option<String>) -> String {
 /// A master that has just joined knows no voters yet.
 pub fn missing(answering: usize, voters: usize) -> Option<String> {
     let needed = voters / 2 + 1;
-    let verb = if answering == 1 { "answers" } else { "answer" };
+    let verb = if answering == 1 { "is reachable" } else { "are reachable" };
     (voters > 0 && answering < needed)
         .then(|| format!("no quorum: {answering} of {voters} masters {verb}, {needed} are needed"))
 }
@@ -23,8 +23,8 @@ pub fn missing_after_rollback(answering: usize, abstaining: usize, voters: usize
     let needed = voters / 2 + 1;
     (abstaining > 0 && answering < voters && answering.saturating_sub(abstaining) < needed).then(|| {
         format!(
-            "no quorum: {answering} of {voters} masters answer, {abstaining} of them rolled back and without a vote until \
-             all answer; {needed} votes are needed"
+            "no quorum: {answering} of {voters} masters are reachable, but {abstaining} of them were rolled back and \
+             cannot vote until all are reachable; {needed} votes are needed"
         )
     })
 }
@@ -35,15 +35,15 @@ mod tests {
 
     #[test]
     fn a_lost_quorum_is_told_from_an_election() {
-        assert_eq!(missing(1, 3).as_deref(), Some("no quorum: 1 of 3 masters answers, 2 are needed"));
-        assert_eq!(missing(2, 5).as_deref(), Some("no quorum: 2 of 5 masters answer, 3 are needed"));
+        assert_eq!(missing(1, 3).as_deref(), Some("no quorum: 1 of 3 masters is reachable, 2 are needed"));
+        assert_eq!(missing(2, 5).as_deref(), Some("no quorum: 2 of 5 masters are reachable, 3 are needed"));
         assert_eq!([missing(2, 3), missing(1, 1), missing(0, 0)], [None, None, None]);
         assert!(why_no_leader(missing(1, 3)).starts_with("there is no leader, because there is no quorum"));
-        assert!(missing_after_rollback(2, 1, 3).is_some_and(|reason| reason.contains("1 of them rolled back")));
+        assert!(missing_after_rollback(2, 1, 3).is_some_and(|reason| reason.contains("1 of them were rolled back")));
         assert_eq!(
             [(3, 2, 3), (4, 1, 5), (2, 0, 3)].map(|(a, b, c)| missing_after_rollback(a, b, c)),
             [None, None, None]
         );
-        assert!(why_no_leader(missing(2, 3)).contains("an election is under way"));
+        assert!(why_no_leader(missing(2, 3)).contains("an election is in progress"));
     }
 }

@@ -12,10 +12,10 @@ use crate::{Error, Member};
 
 /// What a removed master is told.
 pub const REMOVED: &str =
-    "this master was removed from the cluster: stop it, empty its folder, and join anew if it is wanted";
+    "this master was removed from the cluster: stop it. To add it back, empty its data directory and join it again";
 /// What a master is told that was given up for lost: the cluster was rebuilt or restored without it.
-pub const GIVEN_UP: &str = "this master was removed: the cluster was rebuilt or restored without it. Stop it, empty its folder, and \
-                            join anew if it is wanted";
+pub const GIVEN_UP: &str = "this master was removed: the cluster was rebuilt or restored without it. Stop it. To add it back, empty its \
+     data directory and join it again";
 /// How both begin in every release: a master recognizes it by these words.
 pub const REMOVED_MARK: &str = "this master was removed";
 
@@ -23,7 +23,7 @@ pub const REMOVED_MARK: &str = "this master was removed";
 /// is one set of voters, or the old and the new one during a change.
 pub fn check(configs: &[BTreeSet<u64>], usable: &BTreeSet<u64>, id: u64) -> Result<(), Error> {
     let [current] = configs else {
-        return Err(Error::Unavailable("another membership change is under way".into()));
+        return Err(Error::Unavailable("another membership change is in progress".into()));
     };
     if !current.contains(&id) {
         return Ok(());
@@ -31,10 +31,10 @@ pub fn check(configs: &[BTreeSet<u64>], usable: &BTreeSet<u64>, id: u64) -> Resu
     let left: BTreeSet<u64> = current.iter().filter(|voter| **voter != id).copied().collect();
     let ready = left.intersection(usable).count();
     let reason = match left.len() {
-        0 => "it is the only master with a vote, so the cluster would be gone".to_owned(),
+        0 => "it is the only voting master".to_owned(),
         voters if 2 * ready <= voters => format!(
-            "of the {voters} masters that would be left only {ready} answer, so that nothing could be changed: \
-             start the others first"
+            "only {ready} of the {voters} remaining masters are reachable, so the quorum would be lost: start the \
+             others first"
         ),
         _ => return Ok(()),
     };
@@ -70,9 +70,9 @@ mod tests {
         let all = [1, 2, 3];
         assert_eq!([1, 3, 4].map(|id| refused(&all, &all, id)), ["", "", ""], "a learner may go, too");
         assert_eq!(refused(&all, &[1, 3], 2), "", "the dead one may go");
-        assert!(refused(&all, &[1, 3], 3).contains("of the 2 masters that would be left only 1 answer,"));
-        assert!(refused(&[1], &[1, 2], 1).contains("the cluster would be gone"));
+        assert!(refused(&all, &[1, 3], 3).contains("only 1 of the 2 remaining masters"));
+        assert!(refused(&[1], &[1, 2], 1).contains("the only voting master"));
         let changing = check(&[set(&[1]), set(&all)], &set(&all), 3).unwrap_err().to_string();
-        assert!(changing.contains("under way"), "{changing}");
+        assert!(changing.contains("in progress"), "{changing}");
     }
 }

@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// As the leader in the tenure `token`: writes the record of the master with this id and name, at the time `at_ms` of the log.
 pub async fn record(raft: &Raft, token: Token, at_ms: u64, (id, name): (u64, &str)) -> Result<(), Error> {
     let unavailable =
-        |reason: &dyn std::fmt::Display| Error::Unavailable(format!("its removal was not recorded: {reason}"));
+        |reason: &dyn std::fmt::Display| Error::Unavailable(format!("failed to record its removal: {reason}"));
     let object = removed_masters::record(id, name, &base::random::uid(), base::clock::now());
     let object = Arc::new(object.map_err(|error| Error::Refused(error.to_string()))?);
     let key = removed_masters::record_key(id);
@@ -30,5 +30,5 @@ pub async fn record(raft: &Raft, token: Token, at_ms: u64, (id, name): (u64, &st
         changes: vec![Change::Put { key, object }],
     };
     let written = timeout(DEADLINE, raft.client_write(Payload::new(Command::Transact(vec![transaction]))?)).await;
-    written.map_err(|_| unavailable(&"no answer in time"))?.map(drop).map_err(|error| unavailable(&error))
+    written.map_err(|_| unavailable(&"timed out"))?.map(drop).map_err(|error| unavailable(&error))
 }

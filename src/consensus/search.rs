@@ -25,7 +25,7 @@ pub async fn run(own: u64, raft: Raft, peers: Arc<Peers>, addresses: Vec<String>
             let tried = peers.moved_to(*id).unwrap_or_else(|| member.peer.clone());
             for address in addresses.iter().filter(|address| **address != tried) {
                 if peers.reach(*id, address).await.is_ok() {
-                    info!(master = %member.name, %address, "found a master that has moved");
+                    info!(master = %member.name, %address, "found master at a new address");
                     peers.moved(*id, address);
                     break;
                 }

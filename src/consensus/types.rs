@@ -112,5 +112,5 @@ pub fn disk_error(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -
 
 /// The error for a thread or task that has ended.
 pub fn gone(what: &str) -> DiskError {
-    disk_error(ErrorVerb::Write, &io::Error::other(format!("{what} has ended")))
+    disk_error(ErrorVerb::Write, &io::Error::other(format!("{what} has stopped")))
 }

@@ -31,7 +31,7 @@ pub(crate) struct BootstrapPolicy {
 impl BootstrapPolicy {
     pub fn new(context: Context) -> Self {
         let objects = rbac::bootstrap::objects().unwrap_or_else(|error| {
-            tracing::error!(%error, "default roles and bindings cannot be read, none is created");
+            tracing::error!(%error, "failed to load default RBAC roles and bindings, none are created");
             Vec::new()
         });
         let named = |(kind, object): (RbacKind, Value)| {

@@ -147,7 +147,7 @@ fn approval(state: &State, value: &Value) -> Option<&'static str> {
     let user = value["spec"]["username"].as_str().unwrap_or("");
     let groups: Vec<&str> = value["spec"]["groups"].as_array()?.iter().filter_map(Value::as_str).collect();
     if signers::is_self_request(signer, &request, &usages, user, &groups) {
-        return Some("Auto approving the certificate of a node's agent for itself.");
+        return Some("Auto approving a node agent's certificate for its own node.");
     }
     if signer != signers::KUBELET_CLIENT || signers::check_request(signer, &request, &usages).is_err() {
         return None;
@@ -171,7 +171,7 @@ fn roles(state: &State) -> Index {
         if let Ok(value) = value_of(stored)
             && let Err(error) = index.insert(&stored.key, &value)
         {
-            tracing::debug!(object = %stored.key, %error, "role or binding cannot be read, ignoring it");
+            tracing::debug!(object = %stored.key, %error, "failed to decode role or binding, ignoring it");
         }
     }
     index

@@ -66,7 +66,7 @@ impl DataKeyRotation {
             let mut draft = Draft::new();
             draft.forget(record);
             draft.commit(&self.context.store).await?;
-            tracing::info!(number = other, "unused data key deleted");
+            tracing::info!(number = other, "deleted unused encryption key");
         }
         Ok(Requeue::After(if used.is_empty() { INTERVAL } else { OLD_KEYS_INTERVAL }))
     }
@@ -75,7 +75,7 @@ impl DataKeyRotation {
         let mut draft = Draft::new();
         draft.record(sealing::record_key(number), keys.make(number, now)?);
         draft.commit(&self.context.store).await?;
-        tracing::info!(number, "data key created, Secrets are sealed with it from now on");
+        tracing::info!(number, "created new encryption key for Secrets");
         Ok(())
     }
 
@@ -93,13 +93,13 @@ impl DataKeyRotation {
                 Err(error) if error.is_conflict() => {}
                 // The others are sealed all the same, and the old key is kept.
                 Err(Error::Object(error)) => {
-                    tracing::error!(%error, "Secret cannot be sealed with the newest data key");
+                    tracing::error!(%error, "failed to re-encrypt Secret");
                     failed += 1;
                 }
                 Err(error) => return Err(error),
             }
         }
-        tracing::info!(sealed, failed, "Secrets sealed with the newest data key");
+        tracing::info!(sealed, failed, "re-encrypted Secrets with the newest key");
         Ok(if failed > 0 { Requeue::After(OLD_KEYS_INTERVAL) } else { Requeue::Now })
     }
 

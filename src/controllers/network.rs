@@ -22,7 +22,7 @@ pub(crate) async fn settle(store: &FencedStore, options: Options, stopping: &Sto
         match recorded(store, options.network).await {
             Ok(network) => return Some(Options { network, ..options }),
             Err(error) if error.is_fenced() => return None,
-            Err(error) => tracing::warn!(%error, "the cluster's address ranges cannot be recorded, retrying"),
+            Err(error) => tracing::warn!(%error, "failed to record cluster CIDRs, retrying"),
         }
         if !stopping.sleep(pauses.next_delay()).await {
             return None;
@@ -48,8 +48,7 @@ async fn recorded(store: &FencedStore, founding: Network) -> Result<Network, Err
         Err(registry::Error::Store(error @ (store::Error::Full { .. } | store::Error::DisksFull))) if is_older => {
             tracing::warn!(
                 %error,
-                "the cluster's address ranges are not recorded, and new nodes get none: make room, then restart this \
-                 master"
+                "failed to record cluster CIDRs, so new nodes get no pod CIDR; free up space, then restart this master"
             );
             return Ok(Network { ipv6: None, ..network });
         }
@@ -64,12 +63,12 @@ async fn extend(store: &FencedStore, record: &Stored, known: Network, extended: 
     draft.replace(record, extended.amended(value_of(record)?)?);
     match draft.commit(store).await {
         Ok(_) => {
-            tracing::info!(network = %extended.to_value(), "the cluster has IPv6 addresses from now on");
+            tracing::info!(network = %extended.to_value(), "enabled IPv6 for the cluster");
             Ok(extended)
         }
         // Controllers have to run to make room.
         Err(registry::Error::Store(error @ (store::Error::Full { .. } | store::Error::DisksFull))) => {
-            tracing::warn!(%error, "the cluster gets no IPv6 addresses: make room, then restart this master");
+            tracing::warn!(%error, "failed to record IPv6 CIDRs; free up space, then restart this master");
             Ok(known)
         }
         Err(error) => Err(error.into()),

@@ -47,7 +47,7 @@ async fn run(context: &Context) {
         if Instant::now() >= events_at {
             match delete_old_events(context).await {
                 Err(error) if error.is_fenced() => return,
-                Err(error) => tracing::debug!(%error, "deletion of old events failed, retrying"),
+                Err(error) => tracing::debug!(%error, "failed to delete old events, retrying"),
                 Ok(()) => {}
             }
             events_at = Instant::now() + EVENTS_EVERY;

@@ -209,7 +209,7 @@ fn requeue(name: &str, queue: &mut Queue, key: Key, outcome: Outcome) -> Control
             queue.add_at(key, now + delay.min(DELAY_MAX));
         }
         Outcome::Failed(error) if error.is_fenced() => {
-            tracing::info!(controller = name, %error, "tenure is over, controller stops");
+            tracing::info!(controller = name, %error, "lost leadership, stopping controller");
             return ControlFlow::Break(());
         }
         Outcome::Failed(error) => {
@@ -238,5 +238,5 @@ async fn next_events(watches: &mut [Watch]) -> Result<Vec<Arc<Event>>, store::Er
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&'static str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a value that is not text".into())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "non-string panic payload".into())
 }

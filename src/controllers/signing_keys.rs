@@ -37,7 +37,7 @@ impl SigningKeys {
         {
             Some(Ok(ring)) => ring,
             Some(Err(error)) => {
-                tracing::error!(secret = %key, %error, "signing keys cannot be read and are replaced, all tokens become invalid");
+                tracing::error!(secret = %key, %error, "failed to read token signing keys, replacing them; all existing tokens become invalid");
                 KeyRing::default()
             }
             None => KeyRing::default(),

@@ -48,7 +48,7 @@ impl Recorder {
     /// Queues a note. When the queue is full, or the tenure is over, the note is dropped.
     pub fn record(&self, note: Note) {
         if let Err(mpsc::error::TrySendError::Full(note)) = self.sender.try_send(note) {
-            tracing::debug!(reason = %note.reason, "event dropped: the queue is full");
+            tracing::debug!(reason = %note.reason, "event queue is full, dropping event");
         }
     }
 }
@@ -89,7 +89,7 @@ async fn write(store: &FencedStore, namespace: &str, notes: &HashMap<Note, i64>)
             // No events are written in a namespace that is being deleted or does not exist.
             Err(store::Error::Refused(Refusal::Terminating(_) | Refusal::NotFound(_))) => return Outcome::Done,
             Err(error) => {
-                tracing::debug!(%error, namespace, "writing events failed");
+                tracing::debug!(%error, namespace, "failed to write events");
                 backoff.wait().await;
             }
         }

@@ -132,7 +132,7 @@ impl Authority {
             Ok(bundle) => Ok(Some(Self::import(bundle))),
             // The parser's own message may quote the file; only its place is told.
             Err(error) => Err(Error::Damaged {
-                reason: format!("line {}, column {} does not parse", error.line(), error.column()),
+                reason: format!("syntax error at line {}, column {}", error.line(), error.column()),
                 path: path.to_owned(),
             }),
         }
@@ -228,7 +228,7 @@ impl Authority {
         if let Some(name) = advertised.iter().find(|name| names::is_reserved(name)) {
             return Err(Error::Name {
                 name: name.clone(),
-                purpose: "an address of the API",
+                purpose: "an API address",
                 reason: "it is reserved for agents and peers",
             });
         }
@@ -336,7 +336,7 @@ impl Authority {
             // The API accepts such a certificate as its bearer's identity.
             signers::API_CLIENT | signers::KUBELET_CLIENT => &bundle.current.clients,
             signers::KUBELET_SERVING | signers::LEGACY_UNKNOWN => &bundle.current.serving,
-            _ => return Err(Error::Request(format!("there is no signer {signer:?} here"))),
+            _ => return Err(Error::Request(format!("unknown signer {signer:?}"))),
         };
         signers::check_request(signer, request, usages).map_err(Error::Request)?;
         let life =

@@ -45,25 +45,25 @@ impl BootstrapToken {
     /// [`Error::Bearer`] when the Secret is not this token's, or the token may not or no longer authenticate.
     pub fn verify(&self, secret: &Value, now: Timestamp) -> Result<Caller, Error> {
         if secret["type"] != TYPE || !secret["metadata"]["deletionTimestamp"].is_null() {
-            return Err(Error::Bearer("its Secret keeps no bootstrap token"));
+            return Err(Error::Bearer("its Secret is not a bootstrap token"));
         }
         let id = entry(secret, "token-id").unwrap_or_default();
         let kept = entry(secret, "token-secret").unwrap_or_default();
         if id != self.id || !same(kept.as_bytes(), self.secret.as_bytes()) {
-            return Err(Error::Bearer("no bootstrap token has this id and secret"));
+            return Err(Error::Bearer("unknown bootstrap token ID or secret"));
         }
         match (entry(secret, "expiration"), expires(secret)) {
-            (Some(text), None) if !text.is_empty() => return Err(Error::Bearer("its expiration is no time")),
+            (Some(text), None) if !text.is_empty() => return Err(Error::Bearer("its expiration is not a valid time")),
             (_, Some(end)) if now >= end => return Err(Error::Bearer("it has expired")),
             _ => {}
         }
         if entry(secret, "usage-bootstrap-authentication").as_deref() != Some("true") {
-            return Err(Error::Bearer("it is not meant for authentication"));
+            return Err(Error::Bearer("it is not enabled for authentication"));
         }
         let mut groups = vec![names::GROUP_BOOTSTRAPPERS.to_owned()];
         for group in entry(secret, "auth-extra-groups").unwrap_or_default().split(',').filter(|one| !one.is_empty()) {
             if !is_extra_group(group) {
-                return Err(Error::Bearer("it names a group that bootstrap tokens may not be in"));
+                return Err(Error::Bearer("it has a group that is not allowed for bootstrap tokens"));
             }
             groups.push(group.to_owned());
         }

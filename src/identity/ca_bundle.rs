@@ -39,7 +39,7 @@ impl CaBundle {
     /// [`Error::Certificate`] as [`from_pem`](Self::from_pem).
     pub fn hash(&self) -> Result<String, Error> {
         let certificates = parse_chain(&self.pem)?;
-        let first = certificates.first().ok_or_else(|| Error::certificate("there is none"))?;
+        let first = certificates.first().ok_or_else(|| Error::certificate("no certificate found"))?;
         Ok(hex(&fingerprint(first)))
     }
 
@@ -81,7 +81,7 @@ impl CaBundle {
     /// # Errors
     /// [`Error::Certificate`] as [`from_pem`](Self::from_pem).
     pub fn newest_validity(&self) -> Result<(Timestamp, Timestamp), Error> {
-        validity_of(self.certificates()?.last().ok_or_else(|| Error::certificate("there is none"))?)
+        validity_of(self.certificates()?.last().ok_or_else(|| Error::certificate("no certificate found"))?)
     }
 
     /// The certificates themselves.
@@ -110,7 +110,7 @@ pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, Err
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Error::Certificate(format!("{error:?}")))?;
     if certificates.is_empty() {
-        return Err(Error::certificate("it holds no PEM section CERTIFICATE"));
+        return Err(Error::certificate("no CERTIFICATE PEM block found"));
     }
     Ok(certificates)
 }

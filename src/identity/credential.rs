@@ -104,7 +104,7 @@ impl Credential {
     pub fn load(path: &Path) -> Result<Option<Self>, Error> {
         let Some(pem) = files::read_private(path)? else { return Ok(None) };
         let damaged = |reason: String| Error::Damaged { path: path.to_owned(), reason };
-        let (certificate, key) = split_key(&pem).ok_or_else(|| damaged("it holds no private key".to_owned()))?;
+        let (certificate, key) = split_key(&pem).ok_or_else(|| damaged("no private key found".to_owned()))?;
         Self::new(certificate, key).map(Some).map_err(|error| damaged(error.to_string()))
     }
 
@@ -234,5 +234,5 @@ fn split_key(pem: &str) -> Option<(&str, &str)> {
 /// The first and the last moment at which the leaf of a chain is valid.
 fn validity(certificate: &str) -> Result<(Timestamp, Timestamp), Error> {
     let chain = parse_chain(certificate)?;
-    validity_of(chain.first().ok_or_else(|| Error::certificate("there is none"))?)
+    validity_of(chain.first().ok_or_else(|| Error::certificate("no certificate found"))?)
 }

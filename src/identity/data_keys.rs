@@ -51,7 +51,7 @@ impl DataKeys {
     pub fn make(&self, number: u32, now: Timestamp) -> Result<Object, Error> {
         let sealed = self.seal.seal(&record_context(number), &base::random::bytes::<KEY_BYTES>())?;
         sealing::record(number, &STANDARD.encode(sealed), &base::random::uid(), now)
-            .map_err(|_| Error::Seal("the record of a data key cannot be written"))
+            .map_err(|_| Error::Seal("failed to encode the data key record"))
     }
 
     /// Seals and opens the records of data keys with the keys of another seal from now on.
@@ -66,12 +66,12 @@ impl DataKeys {
     pub fn sealed_anew(&self, number: u32, record: &Object, others: &Self) -> Result<Object, Error> {
         let text = others.seal.seal(&record_context(number), &self.open_bytes(number, record)?)?;
         sealing::sealed_anew(record, &STANDARD.encode(text))
-            .map_err(|_| Error::Seal("the record of a data key is damaged"))
+            .map_err(|_| Error::Seal("the data key record is corrupted"))
     }
 
     fn open_bytes(&self, number: u32, record: &Object) -> Result<Vec<u8>, Error> {
-        let (text, _) = sealing::read_record(record).map_err(|_| Error::Seal("the record of a data key is damaged"))?;
-        let sealed = STANDARD.decode(text).map_err(|_| Error::Seal("the record of a data key holds no base64"))?;
+        let (text, _) = sealing::read_record(record).map_err(|_| Error::Seal("the data key record is corrupted"))?;
+        let sealed = STANDARD.decode(text).map_err(|_| Error::Seal("the data key record is not valid base64"))?;
         self.seal.open(&record_context(number), &sealed)
     }
 
@@ -107,8 +107,8 @@ impl Sealer for DataKeys {
 
     fn open(&self, key: &Key, object: &Object) -> Result<Object, objects::Error> {
         let refused = |reason: String| objects::Error::Sealed { key: key.to_string(), reason };
-        let (number, text) = object.sealed().ok_or_else(|| refused("it is not sealed".into()))?;
-        let data_key = self.key(number).ok_or_else(|| refused(format!("data key {number} is not there")))?;
+        let (number, text) = object.sealed().ok_or_else(|| refused("it is not encrypted".into()))?;
+        let data_key = self.key(number).ok_or_else(|| refused(format!("data key {number} not found")))?;
         let seal = data_key.seal.as_ref().ok_or_else(|| refused(unusable(number)))?;
         let content = seal.open(&context(key), text).map_err(|error| refused(error.to_string()))?;
         object.opened(content).map_err(|error| refused(error.to_string()))
@@ -128,7 +128,7 @@ pub fn is_due(made: Timestamp, changes: u64, now: Timestamp) -> bool {
 }
 
 fn unusable(number: u32) -> String {
-    format!("data key {number} does not open: it is of another cluster, or this master's `pki` folder is")
+    format!("failed to decrypt data key {number}: the key or this master's `pki` directory belongs to another cluster")
 }
 
 /// Where a sealed object lies, so that it opens nowhere else. Never to be changed: what is sealed would not open any
@@ -176,7 +176,7 @@ mod tests {
         let swapped = refused(&one, &secret("t").0, &sealed.object);
         assert!(swapped.starts_with("unable to transform key \"/registry/secrets/d/t\": "), "{swapped}");
         let keyless = refused(&authority.data_keys().unwrap(), &key, &sealed.object);
-        assert!(keyless.ends_with("data key 1 is not there"), "{keyless}");
+        assert!(keyless.ends_with("data key 1 not found"), "{keyless}");
         let stranger = Authority::generate("c1").unwrap().data_keys().unwrap();
         stranger.learn(1, &record);
         assert!(refused(&stranger, &key, &sealed.object).contains("another cluster"));

@@ -20,7 +20,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A file of keys or certificates is there but does not hold what it should.
-    #[error("{} is damaged ({reason}); restore it from a backup or let the member join again", path.display())]
+    #[error("{} is damaged ({reason}); restore it from a backup or join this member again", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -28,13 +28,13 @@ pub enum Error {
         reason: String,
     },
     /// A certificate (or chain) does not parse.
-    #[error("the certificate is not usable: {0}")]
+    #[error("invalid certificate: {0}")]
     Certificate(String),
     /// A certificate has expired.
-    #[error("the certificate has expired, at {0}")]
+    #[error("the certificate expired at {0}")]
     Expired(Timestamp),
     /// A certificate is not valid yet: most often a clock is behind.
-    #[error("the certificate is not valid before {from}, and by this machine's clock it is {now}")]
+    #[error("the certificate is not valid before {from}, but this machine's clock reads {now}")]
     NotYetValid {
         /// From when on it is valid.
         from: Timestamp,
@@ -42,13 +42,13 @@ pub enum Error {
         now: Timestamp,
     },
     /// A private key does not parse or does not belong to its certificate.
-    #[error("the private key is not usable: {0}")]
+    #[error("invalid private key: {0}")]
     Key(String),
     /// A certificate could not be made.
     #[error("cannot issue a certificate: {0}")]
     Issue(String),
     /// A certificate signing request does not parse or its signature is not that of its key.
-    #[error("the certificate signing request is refused: {0}")]
+    #[error("the certificate signing request was rejected: {0}")]
     Request(String),
     /// A name cannot stand in a certificate or in a request.
     #[error("{name:?} cannot be used as {purpose}: {reason}")]
@@ -71,13 +71,13 @@ pub enum Error {
     #[error("{0}; the peer may be frozen")]
     HandshakeTimeout(#[from] base::Elapsed),
     /// A join token's text is malformed.
-    #[error("this is not a join token ({0}); make one with `barque token create`")]
+    #[error("invalid join token ({0}); create one with `barque token create`")]
     TokenMalformed(&'static str),
     /// No such join token exists, or its secret is wrong; which of the two is not revealed.
-    #[error("the join token is not known to this cluster; make a new one with `barque token create`")]
+    #[error("the join token is not known to this cluster; create a new one with `barque token create`")]
     TokenUnknown,
     /// The join token is meant for another role.
-    #[error("the join token lets a {of} join, not a {wanted}; make one with `barque token create --role {wanted}`")]
+    #[error("the join token is for a {of}, not a {wanted}; create one with `barque token create --role {wanted}`")]
     TokenRole {
         /// The role that the token is for.
         of: JoinRole,
@@ -85,16 +85,16 @@ pub enum Error {
         wanted: JoinRole,
     },
     /// The join token has expired.
-    #[error("the join token expired at {0}; make a new one with `barque token create`")]
+    #[error("the join token expired at {0}; create a new one with `barque token create`")]
     TokenExpired(Timestamp),
     /// A bearer token does not say who its bearer is. The reason quotes nothing of the token.
-    #[error("the bearer token is refused: {0}")]
+    #[error("invalid bearer token: {0}")]
     Bearer(&'static str),
     /// Sealed data cannot be decrypted, or nothing can be sealed.
-    #[error("cannot seal, or open what is sealed: {0}")]
+    #[error("encryption or decryption failed: {0}")]
     Seal(&'static str),
     /// The join token was used as often as it may be.
-    #[error("the join token is used up; make a new one with `barque token create`")]
+    #[error("the join token is used up; create a new one with `barque token create`")]
     TokenUsedUp,
 }
 

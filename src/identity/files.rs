@@ -49,7 +49,7 @@ pub fn read_private(path: &Path) -> Result<Option<String>, Error> {
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut contents).map_err(unreadable)?;
     let damaged = |reason: &str| Error::Damaged { path: path.to_owned(), reason: reason.to_owned() };
     if contents.len() as u64 > FILE_BYTES_MAX {
-        return Err(damaged("it is far too large"));
+        return Err(damaged("it is too large"));
     }
     String::from_utf8(contents).map(Some).map_err(|_| damaged("it is not text"))
 }

@@ -33,7 +33,7 @@ pub(crate) fn authority(peers: &Credential, cluster_id: &str) -> Result<Credenti
     let (mut der, mut key) = (PKCS8_HEAD.to_vec(), [0; KEY_BYTES]);
     let derived = Salt::new(HKDF_SHA256, cluster_id.as_bytes()).extract(peers.key_pem().as_bytes());
     let filled = derived.expand(&[PURPOSE], Key).and_then(|material| material.fill(&mut key));
-    filled.map_err(|_| Error::Seal("no key can be derived"))?;
+    filled.map_err(|_| Error::Seal("key derivation failed"))?;
     der.extend(key);
     let key = KeyPair::try_from(der).map_err(Error::key)?;
     let mut params = CertificateParams::default();

@@ -59,7 +59,7 @@ where
 {
     let trusted = config.trust.current();
     let handshake = TlsAcceptor::from(Arc::clone(&config.config)).accept(stream);
-    let stream = within(deadline, "the TLS handshake of a caller", handshake).await?.map_err(failure)?;
+    let stream = within(deadline, "the client's TLS handshake", handshake).await?.map_err(failure)?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let caller = certificate.map_or_else(|| Ok(Caller::anonymous()), |own| Caller::from_certificate(own))?;
     let revocation = config.trust.revocation(certificate, trusted);
@@ -72,15 +72,16 @@ fn failure(error: std::io::Error) -> Error {
     let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(Other(refusal))) => refusal.0.to_string(),
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
-            "the certificate was issued by another authority: wrong cluster, an impostor, or from before the keys of the \
-             cluster were replaced".to_owned()
+            "the certificate was issued by another authority: it belongs to another cluster or an impostor, or \
+             predates a key replacement"
+                .to_owned()
         }
         Some(rustls::Error::InvalidCertificate(
             Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
-        )) => format!("{error}; check the clocks of both machines, and renew the certificate if they are right"),
-        Some(rustls::Error::NoCertificatesPresented) => "no certificate was shown, and one is needed here".to_owned(),
-        Some(rustls::Error::InvalidMessage(_)) => "what was sent is not TLS".to_owned(),
-        Some(rustls::Error::AlertReceived(alert)) => format!("the other side refused ({alert:?})"),
+        )) => format!("{error}; check the clocks of both machines, and renew the certificate if they are correct"),
+        Some(rustls::Error::NoCertificatesPresented) => "a client certificate is required".to_owned(),
+        Some(rustls::Error::InvalidMessage(_)) => "the peer did not speak TLS".to_owned(),
+        Some(rustls::Error::AlertReceived(alert)) => format!("the peer rejected the handshake ({alert:?})"),
         _ => return Error::Handshake(error),
     };
     Error::Handshake(std::io::Error::new(error.kind(), reason))

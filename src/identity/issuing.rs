@@ -77,7 +77,7 @@ pub(crate) fn issue(
     life: Duration,
 ) -> Result<String, Error> {
     let chain = parse_chain(authority.certificate_pem())?;
-    let own = chain.first().ok_or_else(|| Error::certificate("there is none"))?;
+    let own = chain.first().ok_or_else(|| Error::certificate("no certificate found"))?;
     let (_, own) = x509_parser::parse_x509_certificate(own).map_err(Error::certificate)?;
     let end = (now + life).min(authority.not_after());
     let body = yasna::construct_der(|writer| {
@@ -99,11 +99,11 @@ pub(crate) fn issue(
         });
     });
     let key = PrivatePkcs8KeyDer::from_pem_slice(authority.key_pem().as_bytes())
-        .map_err(|_| Error::key("the authority's does not parse"))?;
+        .map_err(|_| Error::key("failed to parse the CA's key"))?;
     let random = SystemRandom::new();
     let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, key.secret_pkcs8_der(), &random)
-        .map_err(|_| Error::key("the authority's is of another kind"))?;
-    let signature = key.sign(&random, &body).map_err(|_| Error::issue("the authority cannot sign"))?;
+        .map_err(|_| Error::key("the CA's key has an unsupported type"))?;
+    let signature = key.sign(&random, &body).map_err(|_| Error::issue("failed to sign with the CA's key"))?;
     let certificate = yasna::construct_der(|writer| {
         writer.write_sequence(|certificate| {
             certificate.next().write_der(&body);

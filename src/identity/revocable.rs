@@ -29,7 +29,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
             }
             *revocation = None;
         }
-        Poll::Ready(Err(Error::other("the keys of the cluster were replaced: connect anew")))
+        Poll::Ready(Err(Error::other("the cluster's keys were replaced: reconnect")))
     }
 }
 

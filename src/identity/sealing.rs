@@ -25,7 +25,7 @@ impl Seal {
         let (salt, info) = (Salt::new(HKDF_SHA256, cluster_id.as_bytes()), [purpose.as_bytes()]);
         let key = |secret: &[u8]| {
             let derived = salt.extract(secret);
-            let okm = derived.expand(&info, &AES_256_GCM).map_err(|_| Error::Seal("no key can be derived"))?;
+            let okm = derived.expand(&info, &AES_256_GCM).map_err(|_| Error::Seal("key derivation failed"))?;
             Ok::<_, Error>(LessSafeKey::new(UnboundKey::from(okm)))
         };
         Ok(Self::of(secrets.into_iter().map(key).collect::<Result<_, _>>()?))
@@ -49,7 +49,7 @@ impl Seal {
     /// # Errors
     /// [`Error::Seal`] when these are not the bytes of a key.
     pub(crate) fn of_key(key: &[u8]) -> Result<Self, Error> {
-        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| Error::Seal("a sealed key is malformed"))?;
+        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| Error::Seal("malformed encrypted key"))?;
         Ok(Self::of([LessSafeKey::new(key)].into()))
     }
 
@@ -64,9 +64,9 @@ impl Seal {
         let mut text = plain.to_vec();
         let aad = Aad::from(context.as_bytes());
         let keys = self.keys();
-        let key = keys.first().ok_or(Error::Seal("there is no key"))?;
+        let key = keys.first().ok_or(Error::Seal("no key is available"))?;
         key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut text)
-            .map_err(|_| Error::Seal("the text is too long"))?;
+            .map_err(|_| Error::Seal("the plaintext is too long"))?;
         Ok([nonce.as_slice(), &text].concat())
     }
 
@@ -75,7 +75,7 @@ impl Seal {
     /// # Errors
     /// [`Error::Seal`] when it was altered, or sealed by another cluster or for another place.
     pub fn open(&self, context: &str, sealed: &[u8]) -> Result<Vec<u8>, Error> {
-        let refused = || Error::Seal("it was altered, or sealed for another place or by another cluster");
+        let refused = || Error::Seal("it was modified, or encrypted for another object or cluster");
         let (nonce, text) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(refused)?;
         let open = |key: &LessSafeKey| {
             let (mut text, aad) = (text.to_vec(), Aad::from(context.as_bytes()));

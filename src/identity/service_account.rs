@@ -79,7 +79,7 @@ impl Claims {
     /// [`Error::Bearer`] with what is wrong.
     pub fn read(json: &[u8], wanted: &[&str], now: Timestamp) -> Result<(Self, Vec<String>), Error> {
         let claims: Self =
-            serde_json::from_slice(json).map_err(|_| Error::Bearer("its claims are not those of a service account"))?;
+            serde_json::from_slice(json).map_err(|_| Error::Bearer("its claims do not identify a service account"))?;
         let second = now.as_second();
         if claims.iss != ISSUER {
             return Err(Error::Bearer("its issuer is not this cluster"));
@@ -91,11 +91,11 @@ impl Claims {
             return Err(Error::Bearer("it is not valid yet; compare the clocks of the masters"));
         }
         if claims.sub != user(&claims.bound.namespace, &claims.bound.account.name) {
-            return Err(Error::Bearer("its subject is not its service account"));
+            return Err(Error::Bearer("its subject does not match its service account"));
         }
         let audiences: Vec<String> = claims.aud.iter().filter(|one| wanted.contains(&one.as_str())).cloned().collect();
         if audiences.is_empty() {
-            return Err(Error::Bearer("it is meant for another audience"));
+            return Err(Error::Bearer("its audience does not match"));
         }
         Ok((claims, audiences))
     }
@@ -189,8 +189,8 @@ mod tests {
         for (second, wanted, words) in [
             (1600, ISSUER, "expired"),
             (939, ISSUER, "not valid yet"),
-            (1000, "y", "another audience"),
-            (1000, "", "another audience"),
+            (1000, "y", "audience does not match"),
+            (1000, "", "audience does not match"),
         ] {
             let refused = read(second, &[wanted]).unwrap_err().to_string();
             assert!(refused.contains(words), "{second} {wanted}: {refused}");

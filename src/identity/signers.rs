@@ -37,7 +37,7 @@ pub fn check_request(signer: &str, request: &SigningRequest, usages: &[&str]) ->
         _ => {}
     }
     if !request.is_legible || request.common_names.len() > 1 {
-        return Err("the subject has several common names, or text in an encoding that is not read".into());
+        return Err("the subject has several common names or an unsupported encoding".into());
     }
     check_groups(signer, request)?;
     if request.has_other_names {
@@ -50,7 +50,7 @@ pub fn check_request(signer: &str, request: &SigningRequest, usages: &[&str]) ->
         names::is_reserved(name) && own.as_ref() != Some(*name) || signer == KUBELET_SERVING && names::is_of_api(name)
     };
     match request.dns_names.iter().find(taken) {
-        Some(name) => Err(format!("the DNS subjectAltName {name:?} is another's")),
+        Some(name) => Err(format!("the DNS subjectAltName {name:?} is reserved for another component")),
         None => Ok(()),
     }
 }
@@ -65,7 +65,7 @@ pub fn check_addresses(request: &SigningRequest, api: IpAddr) -> Result<(), Stri
         IpAddr::V6(address) => address.octets().to_vec(),
     };
     if request.addresses.contains(&bytes) {
-        return Err(format!("the IP subjectAltName {api} is that of the API"));
+        return Err(format!("the IP subjectAltName {api} is reserved for the API"));
     }
     Ok(())
 }
@@ -224,10 +224,17 @@ mod tests {
             (KUBELET_SERVING, "system:node:n1", nodes, &["n1.node.barque"], &SERVER, ""),
             (KUBELET_SERVING, "system:node:n1", nodes, &["n1", "10.0.0.1"], &SERVER, ""),
             (KUBELET_SERVING, "system:node:n1", nodes, &[], &SERVER, "DNS or IP subjectAltName is required"),
-            (KUBELET_SERVING, "system:node:n1", nodes, &["n2.node.barque"], &SERVER, "\"n2.node.barque\" is another's"),
-            (KUBELET_SERVING, "system:node:n1", nodes, &["kubernetes.default.svc"], &SERVER, "is another's"),
+            (
+                KUBELET_SERVING,
+                "system:node:n1",
+                nodes,
+                &["n2.node.barque"],
+                &SERVER,
+                "\"n2.node.barque\" is reserved for another",
+            ),
+            (KUBELET_SERVING, "system:node:n1", nodes, &["kubernetes.default.svc"], &SERVER, "is reserved for another"),
             (LEGACY_UNKNOWN, "any", Some("thing"), &["x.example"], &["code signing"], ""),
-            (LEGACY_UNKNOWN, "any", None, &["master-1.peer.barque"], &SERVER, "is another's"),
+            (LEGACY_UNKNOWN, "any", None, &["master-1.peer.barque"], &SERVER, "is reserved for another"),
         ];
         for (signer, user, group, names, usages, wanted) in rows {
             let found = check_request(signer, &request(user, group, names).1, usages);

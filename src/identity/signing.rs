@@ -82,15 +82,15 @@ impl KeyRing {
     /// # Errors
     /// [`Error::Seal`] when it does not open or does not hold keys.
     pub fn of_secret(secret: &Value, seal: &Seal) -> Result<Self, Error> {
-        let text = secret["data"][ENTRY].as_str().ok_or(Error::Seal("the Secret holds no sealed keys"))?;
-        let sealed = STANDARD.decode(text).map_err(|_| Error::Seal("the Secret holds no base64"))?;
+        let text = secret["data"][ENTRY].as_str().ok_or(Error::Seal("the Secret contains no encrypted keys"))?;
+        let sealed = STANDARD.decode(text).map_err(|_| Error::Seal("the Secret's data is not valid base64"))?;
         let plain = seal.open(PURPOSE, &sealed)?;
         let kept: Vec<Kept> =
-            serde_json::from_slice(&plain).map_err(|_| Error::Seal("the sealed text is no list of keys"))?;
+            serde_json::from_slice(&plain).map_err(|_| Error::Seal("the decrypted data is not a list of keys"))?;
         let keys = kept
             .into_iter()
             .map(|kept| {
-                let private = STANDARD.decode(kept.private).map_err(|_| Error::Seal("a sealed key is malformed"))?;
+                let private = STANDARD.decode(kept.private).map_err(|_| Error::Seal("malformed encrypted key"))?;
                 Key::new(private, kept.created)
             })
             .collect::<Result<_, _>>()?;
@@ -104,7 +104,7 @@ impl KeyRing {
     pub fn secret(&self, seal: &Seal) -> Result<Value, Error> {
         let kept: Vec<Kept> =
             self.keys.iter().map(|key| Kept { private: STANDARD.encode(&key.private), created: key.created }).collect();
-        let plain = serde_json::to_vec(&kept).map_err(|_| Error::Seal("the keys cannot be written"))?;
+        let plain = serde_json::to_vec(&kept).map_err(|_| Error::Seal("failed to encode the keys"))?;
         Ok(json!({
             "apiVersion": "v1", "kind": "Secret", "type": "barque.io/signing-keys",
             "metadata": {"name": SECRET_NAME, "namespace": token::NAMESPACE, "annotations": {
@@ -174,7 +174,7 @@ impl KeyRing {
         let signature = key
             .pair
             .sign(&SystemRandom::new(), signed.as_bytes())
-            .map_err(|_| Error::issue("the token cannot be signed"))?;
+            .map_err(|_| Error::issue("failed to sign the token"))?;
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref())))
     }
 
@@ -186,22 +186,22 @@ impl KeyRing {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::Bearer("it is too long"));
         }
-        let malformed = Error::Bearer("it is not three parts of base64url");
+        let malformed = Error::Bearer("it does not consist of three base64url parts");
         let (Some((signed, signature)), 2) = (token.rsplit_once('.'), token.matches('.').count()) else {
             return Err(malformed);
         };
         let Some((header, claims)) = signed.split_once('.') else { return Err(malformed) };
         let decoded = |text: &str| URL_SAFE_NO_PAD.decode(text).map_err(|_| Error::Bearer("it is not base64url"));
         let header: Header = serde_json::from_slice(&decoded(header)?)
-            .map_err(|_| Error::Bearer("its header does not name an algorithm and a key"))?;
+            .map_err(|_| Error::Bearer("its header has no algorithm or key ID"))?;
         if header.alg != ALGORITHM {
             return Err(Error::Bearer("its algorithm is not ES256"));
         }
         if header.crit.is_some() {
-            return Err(Error::Bearer("it has extensions that are not known"));
+            return Err(Error::Bearer("it has unknown extensions"));
         }
         let key = self.keys.iter().find(|key| key.id == header.kid);
-        let key = key.ok_or(Error::Bearer("no key of this cluster has its key id"))?;
+        let key = key.ok_or(Error::Bearer("its key ID is unknown to this cluster"))?;
         let signature = decoded(signature)?;
         if signature.len() != SIGNATURE_BYTES {
             return Err(Error::Bearer("its signature has the wrong length"));
@@ -210,7 +210,7 @@ impl KeyRing {
         if !self.verified.holds(&fingerprint) {
             UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.pair.public_key().as_ref())
                 .verify(signed.as_bytes(), &signature)
-                .map_err(|_| Error::Bearer("its signature is not that of its key"))?;
+                .map_err(|_| Error::Bearer("its signature is invalid"))?;
             self.verified.add(fingerprint);
         }
         decoded(claims)
@@ -238,13 +238,13 @@ impl fmt::Debug for KeyRing {
 impl Key {
     fn generate(now: Timestamp) -> Result<Self, Error> {
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
-            .map_err(|_| Error::issue("the system has no randomness to give"))?;
+            .map_err(|_| Error::issue("failed to get random bytes from the system"))?;
         Self::new(document.as_ref().to_vec(), now)
     }
 
     fn new(private: Vec<u8>, created: Timestamp) -> Result<Self, Error> {
         let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &private, &SystemRandom::new())
-            .map_err(|_| Error::Seal("a sealed key is malformed"))?;
+            .map_err(|_| Error::Seal("malformed encrypted key"))?;
         let id = URL_SAFE_NO_PAD.encode(Sha256::digest(pair.public_key().as_ref()));
         Ok(Self { id, private, pair, created })
     }

@@ -52,11 +52,11 @@ impl SigningRequest {
         let der = CertificateSigningRequestDer::from_pem_slice(pem)
             .map_err(|_| refused("PEM block type must be CERTIFICATE REQUEST"))?;
         let (rest, parsed) =
-            X509CertificationRequest::from_der(&der).map_err(|_| refused("its content is no certificate request"))?;
+            X509CertificationRequest::from_der(&der).map_err(|_| refused("it is not a certificate request"))?;
         if !rest.is_empty() {
-            return Err(refused("something follows the request"));
+            return Err(refused("trailing data after the request"));
         }
-        parsed.verify_signature().map_err(|_| refused("its signature is not that of its key"))?;
+        parsed.verify_signature().map_err(|_| refused("its signature is invalid"))?;
         let info = &parsed.certification_request_info;
         let mut request = Self {
             common_names: Vec::new(),
@@ -102,7 +102,7 @@ impl SigningRequest {
     fn add(&mut self, extension: &X509Extension<'_>) -> Result<(), Error> {
         let ParsedExtension::SubjectAlternativeName(names) = extension.parsed_extension() else { return Ok(()) };
         if !self.alternative_names.is_empty() {
-            return Err(Error::Request("it has alternative names twice".to_owned()));
+            return Err(Error::Request("duplicate subjectAltName extension".to_owned()));
         }
         self.alternative_names = extension.value.to_vec();
         for name in &names.general_names {

@@ -169,7 +169,7 @@ async fn a_pin_of_another_cluster_is_refused_with_a_reason() {
     let other = super::tests::authority().serving().unwrap().hash().unwrap();
     let outcome = meet(&server, &tls::pinned_client(&other).unwrap(), anywhere()).await;
     let message = outcome.unwrap_err().to_string();
-    assert!(message.contains("not the one that the token names"), "{message}");
+    assert!(message.contains("does not match the join token"), "{message}");
     assert!(matches!(tls::pinned_client("abc"), Err(Error::TokenMalformed(_))));
 }
 
@@ -370,9 +370,9 @@ async fn a_failed_handshake_is_told_in_plain_words() {
         serving.await.unwrap()
     };
     let nobody = told(None, Some(tls::insecure_client().unwrap())).await;
-    assert!(nobody.to_string().contains("no certificate was shown") && !nobody.is_hangup(), "{nobody}");
+    assert!(nobody.to_string().contains("a client certificate is required") && !nobody.is_hangup(), "{nobody}");
     let plain = told(Some(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n"), None).await;
-    assert!(plain.to_string().contains("is not TLS") && !plain.is_hangup(), "{plain}");
+    assert!(plain.to_string().contains("did not speak TLS") && !plain.is_hangup(), "{plain}");
     let gone = told(None, None).await;
     assert!(gone.is_hangup(), "{gone}");
 }

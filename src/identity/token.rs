@@ -248,7 +248,7 @@ impl FromStr for JoinToken {
             return Err(Error::TokenMalformed("its id is not six lower-case letters or digits"));
         }
         if !(SECRET_LENGTH_MIN..=SECRET_LENGTH_MAX).contains(&secret.len()) || !plain(secret) {
-            return Err(Error::TokenMalformed("its secret is cut off or altered"));
+            return Err(Error::TokenMalformed("its secret is truncated or altered"));
         }
         let lower_hex = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         if authority_hash.len() != 64 || !authority_hash.bytes().all(lower_hex) {

@@ -185,8 +185,8 @@ enum Refusal {
     #[error("the certificate belongs neither to a master nor to a node")]
     NotOfTheCluster,
     #[error(
-        "the server's authority is not the one that the token names: wrong cluster, an impostor, or a token from before the \
-         keys of the cluster were replaced"
+        "the server's CA does not match the join token: it is another cluster or an impostor, or the token predates a \
+         key replacement"
     )]
     OtherAuthority,
 }

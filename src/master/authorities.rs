@@ -139,17 +139,17 @@ impl Authorities {
             Ok(Message::Prepare { in_use, next }) => self.prepare(&in_use, *next).map_err(|error| error.to_string()),
             Ok(Message::IsPrepared(fingerprint)) => match self.authority.bundle().next().map(Generation::fingerprint) {
                 Some(Ok(next)) if next == fingerprint => Ok(()),
-                _ => Err("it has not taken the new keys: try again".into()),
+                _ => Err("it has not received the new keys: try again".into()),
             },
             Ok(Message::HasTakenOver(fingerprint)) => match self.authority.fingerprint() {
                 Ok(own) if own == fingerprint => Ok(()),
                 Ok(_) => {
-                    Err("it has not taken over the new keys yet; if that stays so, remove it and join it anew".into())
+                    Err("it has not activated the new keys yet; if this persists, remove it and join it again".into())
                 }
                 Err(error) => Err(error.to_string()),
             },
             // The parser's own message may quote a key.
-            Err(_) => Err("its release does not know this message: upgrade it first".into()),
+            Err(_) => Err("its release does not support this request: upgrade it first".into()),
         }
     }
 
@@ -168,11 +168,11 @@ impl Authorities {
                     Ok(Ok(())) => followed = Some(revision),
                     Ok(Err(error @ Error::Refused(_))) => {
                         // In the log of a master that has just joined, an older record may come first.
-                        warn!(%error, "the cluster's keys are not in use here");
+                        warn!(%error, "failed to activate the cluster's keys");
                         followed = Some(revision);
                     }
                     outcome => {
-                        error!(?outcome, "the cluster's new keys are not in use here, retrying");
+                        error!(?outcome, "failed to activate the cluster's new keys, retrying");
                         failed = true;
                     }
                 }
@@ -199,7 +199,7 @@ impl Authorities {
         if next.as_deref() == Some(record.fingerprint.as_str()) {
             self.save_replaced()?;
             self.change(AuthorityBundle::take_over)?;
-            info!("the cluster's new keys are in use, the former ones are still accepted");
+            info!("activated the cluster's new keys; the old ones are still accepted");
         }
         let bundle = self.authority.bundle();
         if bundle.current().fingerprint()? != record.fingerprint {
@@ -209,7 +209,7 @@ impl Authorities {
         }
         if !record.replacing && self.authority.bundle().is_replacing() {
             self.change(AuthorityBundle::forget_former)?;
-            info!("the cluster's former keys are refused from now on");
+            info!("revoked the cluster's old keys");
         }
         Ok(())
     }
@@ -217,7 +217,8 @@ impl Authorities {
 
 fn other_keys() -> Error {
     Error::Refused(
-        "this master has other keys than the cluster: if that stays so, empty its folder, and join it anew".into(),
+        "this master's keys differ from the cluster's: if this persists, empty its data directory and join it again"
+            .into(),
     )
 }
 

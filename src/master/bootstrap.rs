@@ -41,7 +41,7 @@ pub async fn found_or_join(options: &Options, secret: Option<&str>) -> Result<(R
     let (record, authority) = match &options.join {
         None => {
             let cluster = base::random::uid();
-            info!(%cluster, "founding a new cluster");
+            info!(%cluster, "creating a new cluster");
             let authority = Authority::generate(cluster.clone())?;
             (
                 Record {
@@ -73,9 +73,9 @@ pub async fn found_or_join(options: &Options, secret: Option<&str>) -> Result<(R
             }
             let answer = answer?;
             let bundle: AuthorityBundle =
-                serde_json::from_value(answer["authority"].clone()).map_err(|_| Error::JoinAnswer("the authority"))?;
-            let cluster = answer["cluster"].as_str().ok_or(Error::JoinAnswer("the cluster's id"))?.to_owned();
-            let id = answer["id"].as_u64().ok_or(Error::JoinAnswer("this master's id"))?;
+                serde_json::from_value(answer["authority"].clone()).map_err(|_| Error::JoinAnswer("the CA bundle"))?;
+            let cluster = answer["cluster"].as_str().ok_or(Error::JoinAnswer("the cluster ID"))?.to_owned();
+            let id = answer["id"].as_u64().ok_or(Error::JoinAnswer("this master's ID"))?;
             info!(%cluster, id, "joined the cluster");
             (
                 Record { version: 1, cluster, id, founder: false, begun: false, replaced: false, removed: false },

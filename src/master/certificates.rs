@@ -108,7 +108,7 @@ impl Certificates {
         let _ = self.service.set(network.api());
         let renewed = authority.api_serving(self.id, &self.api_names()).and_then(|own| self.api.replace(own));
         if let Err(error) = renewed {
-            error!(%error, "the certificate of the API lacks the address of its Service until the next start");
+            error!(%error, "failed to add the kubernetes Service IP to the API certificate; restart this master to retry");
         }
     }
 

@@ -109,15 +109,15 @@ impl Cluster for Serving {
             reasons.push(match self.consensus.status().outdated_address {
                 Some(reason) => format!("this master has moved: {reason}"),
                 None => match self.consensus.missing_quorum() {
-                    Some(reason) => format!("no leader is known here: there is {reason}"),
-                    None => "no leader is known here: an election is under way".to_owned(),
+                    Some(reason) => format!("no known leader: there is {reason}"),
+                    None => "no known leader: an election is in progress".to_owned(),
                 },
             });
         }
         // Clients write as soon as a master is ready: most of them to `default`, `barque token create` to `kube-system`.
         for name in ["default", "kube-system"] {
             if self.store.current().get(&Key::new("namespaces", "", name)).is_none() {
-                reasons.push(format!("the namespace {name} is not here yet: the first leader creates it"));
+                reasons.push(format!("namespace {name} does not exist yet: the first leader creates it"));
             }
         }
         let leads = matches!(*self.consensus.leadership().borrow(), Leadership::Leader { .. });

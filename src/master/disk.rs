@@ -103,10 +103,12 @@ impl Disk {
     pub fn metrics(&self) -> String {
         let (free, size) = self.seen();
         format!(
-            "# HELP barque_disk_free_bytes Free space on the disk of the data folder.\n\
-             # TYPE barque_disk_free_bytes gauge\nbarque_disk_free_bytes {free}\n\
+            "# HELP barque_disk_free_bytes Free space on the disk of the data directory.\n\
+             # TYPE barque_disk_free_bytes gauge\n\
+             barque_disk_free_bytes {free}\n\
              # HELP barque_disk_size_bytes Size of that disk.\n\
-             # TYPE barque_disk_size_bytes gauge\nbarque_disk_size_bytes {size}\n",
+             # TYPE barque_disk_size_bytes gauge\n\
+             barque_disk_size_bytes {size}\n",
         )
     }
 }
@@ -146,10 +148,9 @@ fn report(disk: &Disk, level: Level) {
     match level {
         Level::Pressure => warn!(
             %dir, free_mib, reserve_mib,
-            "the disk is nearly full: what is left is kept for the log. Once that is so on most masters, writes that \
-             make the state grow are refused"
+            "disk is nearly full; free up space. If most masters are affected, writes that grow the state are rejected"
         ),
-        _ => warn!(%dir, free_mib, reserve_mib, "the disk is filling up: give this master more room"),
+        _ => warn!(%dir, free_mib, reserve_mib, "disk is filling up; free up space or enlarge it"),
     }
 }
 
@@ -157,13 +158,10 @@ fn limit_growth(disk: &Disk, pressure: bool, store: &Store) {
     if pressure && !store.has_disk_pressure() {
         let at = store.current().bytes().max(disk.reserve() / STATE_PART);
         store.limit_for_disk_pressure(Some(at));
-        warn!(
-            "the disks of most masters are nearly full: writes that make the state grow are refused until they have \
-             room"
-        );
+        warn!("disks of most masters are nearly full, rejecting writes that grow the state");
     } else if !pressure && store.has_disk_pressure() {
         store.limit_for_disk_pressure(None);
-        info!("the disks have room again: the state may grow");
+        info!("disk space recovered, accepting all writes again");
     }
 }
 

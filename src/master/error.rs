@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A port cannot be bound.
-    #[error("cannot listen for {what} on {address}: {source}; choose another address in the configuration")]
+    #[error("failed to listen on {address} for {what}: {source}; choose another address in the configuration")]
     Bind {
         /// What would be served there.
         what: &'static str,
@@ -18,8 +18,8 @@ pub enum Error {
     },
     /// The folder's record does not parse.
     #[error(
-        "{path} does not parse ({reason}): restore it; or, if other masters run, empty the folder and join the \
-         cluster anew; or delete this file and continue from the data alone (barque master rebuild)"
+        "failed to parse {path} ({reason}): restore it; or, if other masters are running, empty the data directory and \
+         join again; or delete this file and run `barque master rebuild`"
     )]
     Record {
         /// The file.
@@ -39,12 +39,12 @@ pub enum Error {
     },
     /// The keys of a master are gone.
     #[error(
-        "{0} is missing: it holds the keys without which Secrets and backups cannot be read. Copy it from another master of \
-         this cluster, or put the file of `barque backup keys` in its place"
+        "{0} is missing: it contains the keys needed to read Secrets and backups. Copy it from another master of this \
+         cluster, or replace it with the file from `barque backup keys`"
     )]
     NoKeys(PathBuf),
     /// The data folder cannot be replaced.
-    #[error("{place} cannot take the place of the data beside it: {reason}. Nothing is lost; try again")]
+    #[error("failed to replace the existing data with {place}: {reason}. No data was lost; try again")]
     Replacement {
         /// The new folder.
         place: PathBuf,
@@ -63,13 +63,13 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// There is no master in this folder.
-    #[error("{0} holds no master: name the data folder of one")]
+    #[error("{0} is not the data directory of a master: check the path")]
     NoMaster(PathBuf),
     /// The cluster refused to add this master.
     #[error("cannot join the cluster: {0}")]
     Join(#[from] client::Error),
     /// The cluster's answer to the join request is not understood.
-    #[error("the cluster's answer to the join request lacks {0}: is it of the same release?")]
+    #[error("the join response is missing {0}: check that the cluster runs the same release")]
     JoinAnswer(&'static str),
     /// Certificates or tokens.
     #[error(transparent)]
@@ -88,12 +88,11 @@ pub enum Error {
     Log(String),
     /// The others have removed this master.
     #[error(
-        "this master was removed from the cluster: disable its service and empty {0}. If it is wanted again, let it join \
-         anew"
+        "this master was removed from the cluster: disable its service and empty {0}. To add it back, join it again"
     )]
     Removed(PathBuf),
     /// The API server ended while the master ran.
-    #[error("the API server has ended: {0}")]
+    #[error("the API server stopped: {0}")]
     Api(String),
 }
 

@@ -18,7 +18,9 @@ pub fn lock(dir: &Path) -> Result<File, Error> {
     let folder = created.and_then(|()| File::open(dir)).map_err(Error::file("open", dir))?;
     match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(folder),
-        Err(_) => Err(Error::Refused(format!("another command works on {}: wait until it has ended", dir.display()))),
+        Err(_) => {
+            Err(Error::Refused(format!("another command is using {}: wait until it has finished", dir.display())))
+        }
     }
 }
 
@@ -31,14 +33,15 @@ pub fn check_unused(dir: &Path) -> Result<(), Error> {
     let shown = dir.display();
     if has_data(&dir.join(NEW_DATA))? {
         return Err(Error::Refused(format!(
-            "{shown} has {NEW_DATA} from an interrupted restore: repeat `barque master restore`, or move the folder away to found \
-             or join a cluster"
+            "{shown} contains {NEW_DATA} from an interrupted restore: repeat `barque master restore`, or move the \
+             directory aside to create or join a cluster"
         )));
     }
     if has_keys(dir)? && !dir.join(PENDING).exists() {
         return Err(Error::Refused(format!(
-            "{shown} has the keys of a cluster ({KEYS}), but no {FILE} and no data. Nothing was changed. If other masters run, \
-             move the folder away and join again; otherwise restore a backup with these keys (barque master restore)"
+            "{shown} contains cluster keys ({KEYS}), but no {FILE} and no data. Nothing was changed. If other masters \
+             are running, move the directory aside and join again; otherwise restore a backup with these keys (barque \
+             master restore)"
         )));
     }
     Ok(())
@@ -49,15 +52,15 @@ pub fn check_unused(dir: &Path) -> Result<(), Error> {
 pub fn check_restorable(dir: &Path, keys: &Authority) -> Result<(), Error> {
     if dir.join(FILE).exists() {
         return Err(Error::Refused(format!(
-            "{} holds a master already. If its data are good, start it, or rebuild the cluster from it (barque master rebuild); \
-             else move the folder away and restore into an empty one",
+            "{} already contains a master. If its data is intact, start it or rebuild the cluster from it (barque \
+             master rebuild); otherwise move the directory aside and restore into an empty one",
             dir.display()
         )));
     }
     check_no_data(dir)?;
     if Authority::load(&dir.join(AUTHORITY))?.is_some_and(|present| present.bundle() != keys.bundle()) {
         return Err(Error::Refused(format!(
-            "{} has other keys than those given, and a restore would overwrite them: move the folder away and restore into an \
+            "{} contains different keys, which a restore would overwrite: move the directory aside and restore into an \
              empty one",
             dir.join(KEYS).display()
         )));
@@ -71,8 +74,9 @@ fn check_no_data(dir: &Path) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "{} is missing, but the data of a master are beside it. Nothing was changed. Put the file back; or, if other masters run, \
-         move the folder away and join again; or continue from these data alone (barque master rebuild)",
+        "{} is missing, but the directory contains a master's data. Nothing was changed. Restore the file; or, if \
+         other masters are running, move the directory aside and join again; or rebuild the cluster from this data \
+         (barque master rebuild)",
         dir.join(FILE).display()
     )))
 }
@@ -139,7 +143,7 @@ mod tests {
         let interrupted = folder_with(&["data.new/FORMAT"]);
         own.save(&interrupted.path().join(AUTHORITY)).unwrap();
         check_restorable(interrupted.path(), &own).unwrap();
-        assert!(check_restorable(interrupted.path(), &other).unwrap_err().to_string().contains("other keys"));
+        assert!(check_restorable(interrupted.path(), &other).unwrap_err().to_string().contains("different keys"));
         for file in [FILE, KEYS, "data/FORMAT"] {
             assert!(check_restorable(folder_with(&[file]).path(), &own).is_err(), "{file}");
         }

@@ -60,9 +60,9 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
         return precheck::answer(serving, request).await;
     }
     let request: Request = serde_json::from_value(request)
-        .map_err(|error| Status::bad_request(format!("the join request is not understood: {error}")))?;
+        .map_err(|error| Status::bad_request(format!("invalid join request: {error}")))?;
     let role: JoinRole = request.role.parse().map_err(|_| {
-        Status::bad_request(format!("the role \"{}\" is unknown: join as \"node\" or \"master\"", request.role))
+        Status::bad_request(format!("unknown role \"{}\": join as \"node\" or \"master\"", request.role))
     })?;
     let token: JoinToken = request.token.parse().map_err(unauthorized)?;
     let counted_as = request.counted_as(role, &token);
@@ -85,7 +85,7 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
         let member = consensus::Member { name: request.name.clone(), peer: request.peer, api: request.api };
         serving.consensus.add_member(request.id, member).await.map_err(|error| match error {
             consensus::Error::Refused(reason) => Status::new(409, "Conflict", reason),
-            error => Status::unavailable(format!("the master cannot be added: {error}")),
+            error => Status::unavailable(format!("failed to add the master: {error}")),
         })?;
     }
     if role == JoinRole::Master {
@@ -119,7 +119,7 @@ impl Request {
         let refused = |error: identity::Error| Status::bad_request(error.to_string());
         match role {
             JoinRole::Node if self.cluster.as_ref().is_some_and(|cluster| cluster != founded_as(&serving.id)) => {
-                Err(Status::new(412, "PreconditionFailed", "the node's folder belongs to another cluster"))
+                Err(Status::new(412, "PreconditionFailed", "the node's directory belongs to another cluster"))
             }
             JoinRole::Node => {
                 identity::names::check_node_name(&self.name).map_err(refused)?;
@@ -132,17 +132,17 @@ impl Request {
                 }))
             }
             JoinRole::Master if self.id == 0 || self.peer.is_empty() || self.api.is_empty() => {
-                Err(Status::bad_request("a master joins with its id, peer address and API URL"))
+                Err(Status::bad_request("a master's join request must include its ID, peer address and API URL"))
             }
             // It receives the keys of the cluster: knowing its id must not be enough.
-            JoinRole::Master if self.secret.len() < SECRET_LENGTH_MIN => {
-                Err(Status::bad_request("a master joins with a secret of its own: is it of the same release?"))
-            }
+            JoinRole::Master if self.secret.len() < SECRET_LENGTH_MIN => Err(Status::bad_request(
+                "a master's join request must include its own secret: check that it runs the same release",
+            )),
             // Agents and gateways would take it for one of before.
             JoinRole::Master if self.level == 0 && !Epoch::of_cluster(&serving.id).is_first() => {
                 Err(Status::bad_request(
-                    "the cluster was rebuilt or restored, which the release of the joining master does not know: install the \
-                 release of the other masters there",
+                    "the cluster was rebuilt or restored, which the joining master's release does not support: install \
+                     the same release as on the other masters",
                 ))
             }
             JoinRole::Master => {

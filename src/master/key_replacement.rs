@@ -50,7 +50,7 @@ impl Replacement {
         let fenced = self.leading()?;
         // An earlier attempt may still be on its way to the log: it comes before this, or never.
         let barrier = fenced.transact(Vec::new(), Vec::new()).await;
-        barrier.map_err(|error| Status::unavailable(format!("the keys were not replaced: {error}")))?;
+        barrier.map_err(|error| Status::unavailable(format!("failed to replace the keys: {error}")))?;
         let state = self.fresh().await?;
         if read(&state).is_some_and(|record| record.replacing) {
             check_removals(&state)?;
@@ -68,7 +68,7 @@ impl Replacement {
         // Asked again, as a late message of an earlier attempt may have come last. This master takes it over like all others:
         // when the record is in the state.
         self.consensus.announce(&prepared, self.seal_anew(&fenced, &successor, None)).await.map_err(refused)??;
-        info!("the keys of the cluster are being replaced");
+        info!("started key replacement");
         Ok(json!({"replacing": true}))
     }
 
@@ -80,7 +80,7 @@ impl Replacement {
         };
         let newest = self.authorities.authority().newest();
         if newest.fingerprint().map_err(Status::internal)? != record.fingerprint {
-            return Err(Status::unavailable("this master has not taken over the new keys yet"));
+            return Err(Status::unavailable("this master has not activated the new keys yet"));
         }
         let finishing = async {
             // Once all masters have taken over: one that had not could tell a node of the former generation.
@@ -119,8 +119,8 @@ impl Replacement {
         let (ready, mut away): (Vec<_>, Vec<_>) = behind.into_iter().partition(|(_, ready)| *ready);
         if let Some((name, _)) = ready.first() {
             let reason = format!(
-                "{} nodes that are Ready do not use the new keys yet, as {name}: agents of this release do so within seconds, \
-                 others have to be upgraded first",
+                "{} Ready nodes, such as {name}, do not use the new keys yet: agents of this release switch within \
+                 seconds, older ones must be upgraded first",
                 ready.len()
             );
             return Err(Status::new(409, "Conflict", reason));
@@ -141,7 +141,7 @@ impl Replacement {
             }
             match fenced.transact(writes.preconditions, writes.changes).await {
                 Ok(_) | Err(store::Error::Refused(Refusal::Changed { .. } | Refusal::NotFound(_))) => {}
-                Err(error) => return Err(Status::unavailable(format!("the join tokens were not deleted: {error}"))),
+                Err(error) => return Err(Status::unavailable(format!("failed to delete the join tokens: {error}"))),
             }
         }
     }
@@ -162,10 +162,10 @@ impl Replacement {
                 Err(store::Error::Refused(
                     Refusal::Changed { .. } | Refusal::AlreadyExists(_) | Refusal::NotFound(_),
                 )) => {}
-                Err(error) => return Err(Status::unavailable(format!("the keys were not replaced: {error}"))),
+                Err(error) => return Err(Status::unavailable(format!("failed to replace the keys: {error}"))),
             }
         }
-        Err(Status::unavailable("the keys were not replaced, as they changed meanwhile: try again"))
+        Err(Status::unavailable("failed to replace the keys because they were changed concurrently: try again"))
     }
 
     fn keys<'a>(
@@ -196,7 +196,7 @@ impl Replacement {
             join_tokens(state).for_each(|stored| writes.delete(stored));
         }
         let key = Key::new("secrets", token::NAMESPACE, SECRET_NAME);
-        let stored = state.get(&key).ok_or_else(|| Status::unavailable("the cluster has no keys for tokens yet"))?;
+        let stored = state.get(&key).ok_or_else(|| Status::unavailable("the cluster has no token signing keys yet"))?;
         let mut secret = stored.to_value().map_err(Status::internal)?;
         let ring = KeyRing::of_secret(&secret, self.authorities.seal()).map_err(Status::internal)?;
         let (ring, record) = match finished {
@@ -220,7 +220,9 @@ impl Replacement {
     fn leading(&self) -> Result<FencedStore, Status> {
         match *self.consensus.leadership().borrow() {
             Leadership::Leader { token } => Ok(FencedStore::new(self.store.clone(), token)),
-            Leadership::Follower { .. } => Err(Status::unavailable("this master is not the leader: ask the leader")),
+            Leadership::Follower { .. } => {
+                Err(Status::unavailable("this master is not the leader: send the request to the leader"))
+            }
         }
     }
 

@@ -15,9 +15,9 @@ use tracing::info;
 /// error.
 pub async fn raise(consensus: &Consensus, store: &Store, wanted: u32) -> Result<Value, Status> {
     let Leadership::Leader { token } = *consensus.leadership().borrow() else {
-        return Err(Status::unavailable("this master is not the leader: ask the leader"));
+        return Err(Status::unavailable("this master is not the leader: send the request to the leader"));
     };
-    let unavailable = |error: store::Error| Status::unavailable(format!("the level was not raised: {error}"));
+    let unavailable = |error: store::Error| Status::unavailable(format!("failed to raise the cluster level: {error}"));
     let deadline = Instant::now() + store::DEADLINE;
     let state = store.fresh(deadline).await.map_err(unavailable)?;
     let before = state.level();
@@ -35,7 +35,7 @@ pub async fn raise(consensus: &Consensus, store: &Store, wanted: u32) -> Result<
             error => Status::unavailable(error.to_string()),
         })?;
         raised.map_err(unavailable)?;
-        info!(from = before, to = wanted, "the level of the cluster was raised");
+        info!(from = before, to = wanted, "raised cluster level");
     }
     Ok(json!({"level": before.max(wanted), "before": before}))
 }
@@ -50,8 +50,8 @@ fn check_known(level: u32, known: u32) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::bad_request(format!(
-        "the cluster is at level {level}, and the release of the joining master knows up to {known}: install the release \
-         of the other masters there"
+        "the cluster is at level {level}, but the joining master's release only supports up to {known}: install the \
+         same release as on the other masters"
     )))
 }
 
@@ -64,6 +64,6 @@ mod tests {
         check_joining(&State::default(), 0).expect("at the first level every release may");
         check_known(2, 3).expect("it knows more");
         let refused = check_known(2, 1).unwrap_err().message;
-        assert!(refused.contains("is at level 2") && refused.contains("knows up to 1"), "{refused}");
+        assert!(refused.contains("is at level 2") && refused.contains("supports up to 1"), "{refused}");
     }
 }

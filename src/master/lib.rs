@@ -304,7 +304,7 @@ pub async fn run_with(
 
     let outcome = tokio::select! {
         () = stopping.stopped() => Ok(()),
-        reason = failed.recv() => Err(Error::Log(reason.unwrap_or_else(|| "the log ended".into()))),
+        reason = failed.recv() => Err(Error::Log(reason.unwrap_or_else(|| "the Raft log stopped".into()))),
         ending = &mut served => Err(Error::Api(format!("{ending:?}"))),
         error = consensus.halted() => Err(error.into()),
         // Its clients wait for answers that it can no longer give; others can.
@@ -316,12 +316,12 @@ pub async fn run_with(
     if outcome.is_ok()
         && let Err(error) = consensus.transfer_leadership(tokio::time::Instant::now() + TRANSFER_DEADLINE).await
     {
-        warn!(%error, "leadership not transferred: the other masters will hold an election");
+        warn!(%error, "failed to transfer leadership; the other masters will hold an election");
     }
     api.trigger();
     let drain = if outcome.is_ok() { DRAIN_DEADLINE } else { DRAIN_DEADLINE_FAILED };
     if tokio::time::timeout(drain, served).await.is_err() {
-        warn!("requests in flight did not end in time and are aborted");
+        warn!("timed out draining requests, aborting them");
     }
     renewal.abort_and_join().await;
     naming.abort_and_join().await;

@@ -28,7 +28,7 @@ fn difference(configured: Ipv6Ranges, recorded: Ipv6Ranges) -> Option<String> {
     (configured != recorded).then(|| {
         format!(
             "podRangeIPv6 and serviceRangeIPv6 are {} and {} in this master's configuration, but {} and {} in the \
-             cluster, which keeps them: write these into the configuration",
+             cluster, and cannot be changed: use the cluster's values",
             configured.pods, configured.services, recorded.pods, recorded.services
         )
     })

@@ -120,7 +120,7 @@ impl Folder {
         let path = dir.join(NEW_DATA);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Error::Replacement { place: path, reason: format!("it cannot be removed: {error}") })
+                Err(Error::Replacement { place: path, reason: format!("failed to remove it: {error}") })
             }
             _ => Ok(Self { path, kept: false }),
         }

@@ -20,10 +20,10 @@ pub async fn watch(consensus: Arc<Consensus>, stopping: Stopping) {
         }
         match &missing {
             Some(reason) => warn!(
-                "{reason}. Nothing can be changed until another master is back; running containers go on, and reads with \
-                 resourceVersion=0 are answered"
+                "{reason}. The cluster is read-only until another master is back; containers keep running, and only \
+                 reads with resourceVersion=0 are served"
             ),
-            None => info!("there is a quorum again"),
+            None => info!("quorum restored"),
         }
         logged = missing;
     }

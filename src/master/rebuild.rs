@@ -75,23 +75,24 @@ pub async fn rebuild(
     if !(is_record_lost && known.is_some() && remains.members.len() == 1 && request.lost.is_empty()) {
         check_lost(&remains.members, record.id, &request.lost)?;
     }
-    progress("asking the other masters");
+    progress("checking the other masters");
     let answering = survivors::masters(&authority, record.id, &remains.members, &options.other_masters).await?;
     check_silence(&answering, remains.voters.len())?;
-    progress("asking the agents");
+    progress("checking the agents");
     let own = known.as_ref().map_or_else(String::new, |member| member.api.clone());
     let hearsay = survivors::agents(&authority, record.id, &own, &remains.state).await?;
     if let Some((node, master)) = &hearsay.heard {
         return Err(Error::Refused(format!(
-            "the node {node} is in contact with the master {master}: a part of the cluster lives on there. Start this master as \
-             usual, and see that the masters reach each other"
+            "node {node} is in contact with master {master}, so part of the cluster is still running. Start this \
+             master normally, and check that the masters can reach each other"
         )));
     }
     let is_older = hearsay.epoch.is_after(&Epoch::of_cluster(&record.cluster));
     if let Some(began) = hearsay.epoch.began().filter(|_| is_older && !request.accepts_older) {
         return Err(Error::Refused(format!(
-            "the cluster was rebuilt or restored without this master at {began}, and all changes since would be lost: start a master \
-             of that time or later, or restore one of their backups. If none is left, add --accept-older-data"
+            "the cluster was rebuilt or restored without this master at {began}, and all later changes would be lost: \
+             start a master from that time or later, or restore one of their backups. If none is left, add \
+             --accept-older-data"
         )));
     }
     let rebuilt = Rebuilt {
@@ -123,10 +124,10 @@ fn check_lost(members: &BTreeMap<u64, Member>, own: u64, lost: &[String]) -> Res
     let others = names_of_others(members, own);
     let refused = |reason: String| Err(Error::Refused(reason));
     if !members.contains_key(&own) {
-        return refused("this master was removed from the cluster: use the folder of another one".into());
+        return refused("this master was removed from the cluster: rebuild from another master".into());
     }
     if others.is_empty() {
-        return refused("this is the only master of the cluster already: start it".into());
+        return refused("this is already the only master of the cluster: start it".into());
     }
     if let Some(unknown) = lost.iter().find(|name| !others.contains(name)) {
         return refused(format!("no other master is named {unknown:?}: the others are {}", others.join(", ")));
@@ -135,8 +136,8 @@ fn check_lost(members: &BTreeMap<u64, Member>, own: u64, lost: &[String]) -> Res
     if !unnamed.is_empty() {
         let flags: Vec<String> = others.iter().map(|name| format!("--lost {name}")).collect();
         return refused(format!(
-            "the cluster goes on without all other masters, so name each of them as lost: {}. If a majority of them can be \
-             started, do that instead, and nothing is lost",
+            "a rebuild drops all other masters, so list each of them as lost: {}. If a majority can be started, do \
+             that instead to avoid data loss",
             flags.join(" ")
         ));
     }
@@ -149,12 +150,12 @@ fn check_silence(answering: &[String], voters: usize) -> Result<(), Error> {
     match answering.len() {
         0 => Ok(()),
         others if 2 * (others + 1) > voters => Err(Error::Refused(format!(
-            "{names} can be reached: with this master that is a majority of {voters}. Start this one as usual, and nothing is lost. \
-             If it has stopped because they lack its entries, stop them first"
+            "{names} can be reached, which with this master is a majority of {voters}. Start this master normally to \
+             avoid data loss. If it stopped because they have lost its entries, stop them first"
         ))),
         _ => Err(Error::Refused(format!(
-            "{names} can be reached, and may have changes that this master lacks: stop it, compare the term and then the entry that \
-             `--dry-run` names there and here, and rebuild from the later one"
+            "{names} can be reached and may have newer changes: stop it, compare the term and then the entry that \
+             `--dry-run` shows on each master, and rebuild from the most recent one"
         ))),
     }
 }
@@ -196,7 +197,7 @@ mod tests {
         };
         assert_eq!(check(&[], 3), "");
         assert!(check(&["b"], 3).contains("majority of 3"));
-        assert!(check(&["b"], 5).contains("rebuild from the later one"));
+        assert!(check(&["b"], 5).contains("rebuild from the most recent one"));
         assert!(check(&["b", "c"], 5).contains("majority of 5"));
     }
 }

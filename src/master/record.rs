@@ -219,6 +219,6 @@ mod tests {
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         let Err(error) = load(folder.path()) else { panic!("half a record is no record") };
         let error = error.to_string();
-        assert!(error.contains("master.json") && error.contains("join the cluster anew"), "{error}");
+        assert!(error.contains("master.json") && error.contains("join again"), "{error}");
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// Removes the master of this name or id for good, or only says whether that is possible. A request by id may be repeated.
 pub async fn remove(consensus: &Consensus, store: &Store, name: &str, dry_run: bool) -> Result<Value, Status> {
     let Leadership::Leader { token } = *consensus.leadership().borrow() else {
-        return Err(Status::unavailable("this master is not the leader: ask the leader"));
+        return Err(Status::unavailable("this master is not the leader: send the request to the leader"));
     };
     let members = consensus.status().members;
     // The answer to an earlier request was lost.
@@ -27,7 +27,7 @@ pub async fn remove(consensus: &Consensus, store: &Store, name: &str, dry_run: b
     let store = FencedStore::new(store.clone(), token);
     let record = async {
         let failed =
-            |error: store::Error| consensus::Error::Unavailable(format!("the removal was not recorded: {error}"));
+            |error: store::Error| consensus::Error::Unavailable(format!("failed to record the removal: {error}"));
         let record = removed_masters::record(*id, name, &base::random::uid(), base::clock::now());
         let record = Arc::new(record.map_err(|error| consensus::Error::Refused(error.to_string()))?);
         let key = removed_masters::record_key(*id);
@@ -69,15 +69,11 @@ fn find<'a>(members: &'a [MemberStatus], name: &str) -> Result<&'a MemberStatus,
             let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
             names.sort_unstable();
             let known = names.join(", ");
-            Err(Status::new(404, "NotFound", format!("no master is called {name:?}: there are {known}")))
+            Err(Status::new(404, "NotFound", format!("no master is named {name:?}: the masters are {known}")))
         }
         several => {
             let ids = several.iter().map(|member| member.id.to_string()).collect::<Vec<_>>().join(", ");
-            Err(Status::new(
-                409,
-                "Conflict",
-                format!("several masters are called {name:?}: name one by its id ({ids})"),
-            ))
+            Err(Status::new(409, "Conflict", format!("several masters are named {name:?}: select one by ID ({ids})")))
         }
     }
 }
@@ -94,7 +90,7 @@ mod tests {
         assert_eq!(find(&members, "a").unwrap().id, 11);
         assert_eq!(find(&members, "13").unwrap().id, 13);
         let unknown = find(&members, "c").unwrap_err();
-        assert!(unknown.code == 404 && unknown.message.contains("there are a, b, b"), "{}", unknown.message);
-        assert!(find(&members, "b").unwrap_err().message.contains("by its id (12, 13)"));
+        assert!(unknown.code == 404 && unknown.message.contains("the masters are a, b, b"), "{}", unknown.message);
+        assert!(find(&members, "b").unwrap_err().message.contains("by ID (12, 13)"));
     }
 }

@@ -25,21 +25,21 @@ pub async fn restore(
     let authority = backups::read_keys(keys)?;
     folder::check_restorable(dir, &authority)?;
     let (head, remains) = backups::read(from, Some(&authority))?;
-    progress("asking the masters of then");
+    progress("checking the masters in the backup");
     let id = bootstrap::draw_id();
     let answering = survivors::masters(&authority, id, &remains.members, &options.other_masters).await?;
     if !answering.is_empty() {
         return Err(Error::Refused(format!(
-            "the cluster lives: {} can be reached. Stop all its masters first if it is to go back to this backup",
+            "the cluster is still running: {} can be reached. Stop all its masters before restoring this backup",
             answering.join(", ")
         )));
     }
-    progress("asking the agents");
+    progress("checking the agents");
     let hearsay = survivors::agents(&authority, id, "", &remains.state).await?;
     if let Some((node, master)) = &hearsay.heard {
         return Err(Error::Refused(format!(
-            "the cluster lives: the node {node} is in contact with the master {master}. Stop all its masters first if it is to go \
-             back to this backup"
+            "the cluster is still running: node {node} is in contact with master {master}. Stop all its masters before \
+             restoring this backup"
         )));
     }
     if !dry_run {

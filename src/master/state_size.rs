@@ -40,8 +40,8 @@ fn check(store: &Store, warned: &mut u64) {
             mib,
             mib_max,
             most,
-            "the cluster is filling up: at 100 percent, writes that make its state grow are refused. Delete what \
-             is not needed, or raise stateMibMax in the configuration of every master"
+            "cluster state is nearing its size limit, at which writes that grow it are rejected. Delete unused \
+             objects, or raise stateMibMax on every master"
         );
     }
 }

@@ -120,7 +120,7 @@ where
         if stopping.is_stopping() {
             return;
         }
-        warn!(task = name, ?ending, "task ended unexpectedly, restarting it");
+        warn!(task = name, ?ending, "task exited unexpectedly, restarting it");
         if !stopping.sleep(backoff.next_delay()).await {
             return;
         }

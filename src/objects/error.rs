@@ -10,7 +10,7 @@ pub enum Error {
     #[error("the object has no {0}")]
     Missing(&'static str),
     /// The stored bytes do not decode into the typed view of their kind.
-    #[error("the stored {resource} {name} does not decode as {view}: {reason}")]
+    #[error("failed to decode the stored {resource} {name} as {view}: {reason}")]
     Untyped {
         /// Resource of the object, as `deployments.apps`.
         resource: String,

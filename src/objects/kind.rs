@@ -118,7 +118,7 @@ impl Kind {
 
     /// The warning that writers get, where objects of the kind are stored without any effect.
     pub fn stored_only_warning(&self) -> Option<String> {
-        let told = || format!("this version of Barque stores {} and nothing acts upon them yet", self.resource());
+        let told = || format!("this version of Barque stores {} but does not act on them", self.resource());
         self.declared.stored_only.then(told)
     }
 

@@ -218,7 +218,7 @@ impl Object {
         let splice = content.first_chunk().map_or(0, |chunk| u32::from_be_bytes(*chunk));
         let length = content.len().saturating_sub(size_of::<u32>());
         if splice == 0 || usize::try_from(splice).is_ok_and(|splice| splice >= length) {
-            return Err(Error::Malformed("the sealed content is not an object".into()));
+            return Err(Error::Malformed("the decrypted content is not an object".into()));
         }
         Ok(Self { meta: self.meta.clone(), bytes: Bytes::from(content).slice(size_of::<u32>()..), splice })
     }

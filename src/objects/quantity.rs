@@ -63,7 +63,7 @@ impl Quantity {
         match value {
             serde_json::Value::String(text) => text.trim().parse(),
             serde_json::Value::Number(number) => number.to_string().parse(),
-            other => Err(fault(&other.to_string(), "write it as text, as \"500m\" or \"1Gi\"")),
+            other => Err(fault(&other.to_string(), "use a string such as \"500m\" or \"1Gi\"")),
         }
     }
 

@@ -42,7 +42,7 @@ mod tests {
         let pod = kind::by_kind("v1", "Pod").unwrap();
         let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "namespace": "b", "uid": "u"}, "spec": 7});
         let error = typed::<Pod>(&Object::new(pod, &value).unwrap()).unwrap_err();
-        assert!(error.to_string().contains("Pod b/a does not decode as"), "{error}");
+        assert!(error.to_string().contains("failed to decode the stored Pod b/a as"), "{error}");
     }
 
     #[test]

@@ -12,17 +12,17 @@ pub fn status(error: Error, key: &Key) -> Status {
     match error {
         Error::Refused(refusal) => refused(refusal, key),
         Error::Unavailable(reason) | Error::NoQuorum(reason) => {
-            Status::unavailable(format!("the cluster cannot answer now: {reason}"))
+            Status::unavailable(format!("the cluster is unavailable: {reason}"))
         }
-        Error::Unknown(reason) => Status::timeout(format!(
-            "the write was sent, and no answer came in time; it may or may not have taken place: {reason}"
-        )),
+        Error::Unknown(reason) => {
+            Status::timeout(format!("the write timed out and may or may not have been applied: {reason}"))
+        }
         Error::Compacted { asked, compacted } => too_old(asked.0, compacted.0),
         Error::Future { asked, have } => too_large(asked.0, have.0),
         Error::TooLarge { size, max } => Status::new(
             413,
             "RequestEntityTooLarge",
-            format!("Request entity too large: the write has {size} bytes, at most {max} are taken"),
+            format!("Request entity too large: the write has {size} bytes, limit is {max}"),
         ),
         // Upstream's code where etcd has reached its quota.
         full @ (Error::Full { .. } | Error::DisksFull) => Status::new(500, "", full.to_string()),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 /// Why no extension server is reached before an API server has set up the connections.
-const UNREACHABLE: &str = "no connection to extension servers is set up";
+const UNREACHABLE: &str = "no client for extension servers is configured";
 
 /// Sends requests to extension servers. The API server implements it.
 pub trait ExtensionServers: Send + Sync {

@@ -13,7 +13,7 @@ pub fn now() -> String {
 /// # Errors
 /// 400 when it is no number.
 pub fn parse_revision(text: &str) -> Result<u64, Status> {
-    text.parse().map_err(|_| Status::bad_request(format!("invalid resource version {text:?}: it is no whole number")))
+    text.parse().map_err(|_| Status::bad_request(format!("invalid resource version {text:?}: must be an integer")))
 }
 
 /// The resource version in a body; `None` when there is none, or `0`.

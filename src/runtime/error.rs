@@ -25,7 +25,7 @@ pub enum Error {
     },
     /// A container of that name exists, usually from an earlier call whose answer was lost: find it in the list.
     #[error(
-        "the container name {name} is taken by container {id}: adopt that one or remove it",
+        "container name {name} is already used by container {id}: adopt or remove that container",
         id = id.as_deref().unwrap_or("of unknown id")
     )]
     NameConflict {
@@ -105,7 +105,7 @@ pub enum Error {
         message: String,
     },
     /// The simulated runtime cannot keep its state on disk.
-    #[error("cannot keep simulated containers in {}: {source}", path.display())]
+    #[error("cannot store simulated containers in {}: {source}", path.display())]
     State {
         /// The file or folder.
         path: PathBuf,

@@ -180,7 +180,7 @@ fn header(kind: tar::EntryType, mode: u32, size: u64) -> tar::Header {
 
 /// Writing to memory fails only for paths that the format refuses.
 fn refused(error: std::io::Error) -> Error {
-    Error::invalid(format!("the image archive cannot hold this entry: {error}"))
+    Error::invalid(format!("failed to add an entry to the image archive: {error}"))
 }
 
 #[cfg(test)]

@@ -135,9 +135,7 @@ impl Identity {
     /// [`Error::Invalid`] when a label of the caller is a reserved one.
     pub fn write(&self, scope: &Scope, extra: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
         if let Some(key) = extra.keys().find(|key| key.starts_with(RESERVED_PREFIX)) {
-            return Err(Error::invalid(format!(
-                "label {key} is reserved: choose another prefix than {RESERVED_PREFIX}"
-            )));
+            return Err(Error::invalid(format!("label {key} is reserved: use a prefix other than {RESERVED_PREFIX}")));
         }
         let mut labels = extra.clone();
         let role = if self.container.is_some() { ROLE_CONTAINER } else { ROLE_SANDBOX };

@@ -220,11 +220,11 @@ impl SandboxSpec {
     pub(crate) fn check(&self) -> crate::Result<()> {
         let reason = match self {
             SandboxSpec { host_network: false, .. } => return Ok(()),
-            SandboxSpec { address: Some(_), .. } => "cannot have an address of its own",
-            SandboxSpec { ports, .. } if !ports.is_empty() => "cannot map ports: its ports are the node's",
+            SandboxSpec { address: Some(_), .. } => "cannot have its own IP address",
+            SandboxSpec { ports, .. } if !ports.is_empty() => "cannot map ports",
             _ => return Ok(()),
         };
-        Err(crate::Error::invalid(format!("a pod on the node's own network {reason}")))
+        Err(crate::Error::invalid(format!("a hostNetwork pod {reason}")))
     }
 }
 

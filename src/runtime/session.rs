@@ -171,7 +171,7 @@ pub(crate) trait Control: Send + Sync + 'static {
     }
 
     fn kill(&self) -> Answer<'_, bool> {
-        Box::pin(async { Err(Error::invalid("only the program of an exec can be killed")) })
+        Box::pin(async { Err(Error::invalid("only exec processes can be killed")) })
     }
 }
 

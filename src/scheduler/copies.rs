@@ -19,14 +19,14 @@ pub(crate) fn source(claim: &PersistentVolumeClaim, storage: &Storage) -> Result
         None => return Ok(None),
         Some(DataSource::Other(kind, source)) => {
             return Err(format!(
-                "persistentvolumeclaim {name:?} asks for the data of {kind} {source:?}, and local volumes are copies of \
-                 VolumeSnapshots and claims of their own namespace only"
+                "persistentvolumeclaim {name:?} has data source {kind} {source:?}, but local volumes can only be \
+                 populated from VolumeSnapshots and claims in the same namespace"
             ));
         }
         Some(DataSource::Snapshot(source)) => {
             let what = format!("volumesnapshot {source:?}");
             let Some(data) = storage.snapshots.get(&(namespace, source.to_owned())) else {
-                return Err(format!("{what} not found, or it is not one of a local volume"));
+                return Err(format!("{what} not found, or not a snapshot of a local volume"));
             };
             if !data.is_ready {
                 return Err(format!("{what} is not ready yet: kubectl describe volumesnapshot {source}"));
@@ -46,7 +46,7 @@ pub(crate) fn source(claim: &PersistentVolumeClaim, storage: &Storage) -> Result
             let volume = claims::bound_volume(other).and_then(|volume| storage.volumes.get(volume));
             let place = volume.and_then(|volume| Some((volume, claims::local_node(volume)?)));
             let Some((volume, node)) = place else {
-                return Err(format!("{what}, which is to be copied, has no local volume yet"));
+                return Err(format!("clone source {what} has no local volume yet"));
             };
             let spec = volume.spec.as_ref();
             let csi = spec.and_then(|spec| spec.csi.as_ref());
@@ -61,10 +61,10 @@ pub(crate) fn source(claim: &PersistentVolumeClaim, storage: &Storage) -> Result
         }
     };
     if claims::requested_bytes(claim) < size {
-        return Err(format!("persistentvolumeclaim {name:?} asks for less than the {size} bytes of {what}"));
+        return Err(format!("persistentvolumeclaim {name:?} requests less than the {size} bytes of {what}"));
     }
     if wants_block != has_block {
-        return Err(format!("persistentvolumeclaim {name:?} has another volumeMode than {what}"));
+        return Err(format!("persistentvolumeclaim {name:?} has a different volumeMode than {what}"));
     }
     Ok(Some(copied))
 }

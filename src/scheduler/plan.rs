@@ -61,10 +61,10 @@ pub fn plan(mut snapshot: Snapshot, pending: &[Arc<PodInfo>], placed: &[Arc<PodI
                 let node = &snapshot.nodes[index].name;
                 let awaited = claims.iter().find_map(|one| match (&one.volume, &one.claim.1) {
                     (VolumeChoice::Requested { provisioner }, claim) => {
-                        Some(format!("waiting for {provisioner} to make a volume for claim {claim:?} on {node}"))
+                        Some(format!("waiting for {provisioner} to provision a volume for claim {claim:?} on {node}"))
                     }
                     (VolumeChoice::Moved { .. }, claim) => {
-                        Some(format!("the data of claim {claim:?} are being moved to {node}"))
+                        Some(format!("the volume of claim {claim:?} is being moved to {node}"))
                     }
                     _ => None,
                 });
@@ -110,11 +110,11 @@ impl Plan {
 fn claims_there(pod: &PodInfo, snapshot: &Snapshot) -> Result<(usize, Vec<ClaimBinding>), String> {
     let chosen = pod.pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
     let index = snapshot.nodes.iter().position(|node| node.name == chosen);
-    let index = index.ok_or_else(|| format!("node {chosen:?}, which the pod names, does not exist"))?;
+    let index = index.ok_or_else(|| format!("node {chosen:?} in the pod's nodeName does not exist"))?;
     let demand = Demand::of(pod, snapshot)?;
     match demand.on(&snapshot.nodes[index], &snapshot.storage) {
         Ok(claims) => Ok((index, claims)),
-        Err(reason) => Err(format!("{chosen}, which the pod names: {reason}.{}", demand.explain(snapshot))),
+        Err(reason) => Err(format!("{chosen} (the pod's nodeName): {reason}.{}", demand.explain(snapshot))),
     }
 }
 

@@ -104,7 +104,7 @@ impl Scheduler {
                     }
                     Ok(Ok(relevant)) => due = relevant,
                     Ok(Err(error)) => {
-                        tracing::debug!(%error, "a watch failed, reading the state again");
+                        tracing::debug!(%error, "watch failed, relisting");
                         backoff.wait().await;
                         break;
                     }
@@ -183,7 +183,7 @@ impl Scheduler {
                     by_name.insert(stored.key.name.to_string(), nodes.len());
                     nodes.push(NodeInfo::of(node));
                 }
-                Err(error) => tracing::warn!(%error, "ignoring a node that does not decode"),
+                Err(error) => tracing::warn!(%error, "failed to decode node, ignoring it"),
             }
         }
         self.pod_infos.retain(|key, _| state.get(key).is_some());
@@ -213,7 +213,7 @@ impl Scheduler {
                 Some(info)
             }
             Err(error) => {
-                tracing::warn!(%error, "ignoring a pod that does not decode");
+                tracing::warn!(%error, "failed to decode pod, ignoring it");
                 None
             }
         }

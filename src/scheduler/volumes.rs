@@ -115,7 +115,7 @@ impl<'a> Demand<'a> {
                     return Err("node(s) had volume node affinity conflict".into());
                 }
                 Need::Bound { only_with: Some(other), .. } if *other != node.name => {
-                    return Err("node(s) were not that of the pods which use a ReadWriteOnce volume".into());
+                    return Err("node(s) didn't match the node where a ReadWriteOnce volume is in use".into());
                 }
                 Need::Bound { volume, .. } => {
                     driven.extend(driver_of(volume));
@@ -144,7 +144,7 @@ impl<'a> Demand<'a> {
                 (Some(volume), _) => VolumeChoice::Existing(volume.metadata.name.clone().unwrap_or_default()),
                 (None, Some(class)) if class.is_local() => {
                     if copied.is_some_and(|copied| copied.node != host) {
-                        return Err("node(s) did not have the data that the volume begins with".into());
+                        return Err("node(s) didn't have the volume's data source".into());
                     }
                     take(if class.reserves() { claims::requested_bytes(claim) } else { 0 })?;
                     let claim = serde_json::to_value(claim).unwrap_or_default();
@@ -152,7 +152,7 @@ impl<'a> Demand<'a> {
                 }
                 (None, Some(class)) if class.is_external() => {
                     if claims::selected_node(claim).is_some_and(|selected| selected != node.name) {
-                        return Err("node(s) were not the one for which a volume is being made".into());
+                        return Err("node(s) didn't match the node selected for volume provisioning".into());
                     }
                     storage.drivers.check_room(&json!(node.node.metadata.labels), class, claim)?;
                     driven.insert((class.provisioner.clone(), format!("{}/{}", key.0, key.1)));
@@ -209,8 +209,8 @@ fn unbound<'a>(claim: &PersistentVolumeClaim, name: &str, classes: &'a Classes) 
     let asks_for = |mode: &str| spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|one| one == mode);
     if class.is_local() && asks_for("ReadWriteMany") {
         return Err(format!(
-            "persistentvolumeclaim {name:?} asks for ReadWriteMany, and a volume of the class {wanted:?} belongs to one node: \
-             ask for ReadWriteOnce, or for a class whose volumes all nodes reach, such as one of an NFS driver"
+            "persistentvolumeclaim {name:?} requests ReadWriteMany, but volumes of class {wanted:?} are local to one \
+             node: use ReadWriteOnce, or a class with shared storage such as NFS"
         ));
     }
     Ok(Some(class))
@@ -221,7 +221,7 @@ fn check_move(claim: &str, volume: &PersistentVolume) -> Result<(), Reason> {
     match claims::move_of(volume) {
         Some((to, MoveState::Stopping | MoveState::Copied)) => {
             let from = claims::local_node(volume).unwrap_or_default();
-            Err(format!("the data of claim {claim:?} are being moved from {from} to {to}"))
+            Err(format!("the volume of claim {claim:?} is being moved from {from} to {to}"))
         }
         _ => Ok(()),
     }
@@ -261,7 +261,7 @@ fn only_with(
     let user = snapshot.nodes.iter().find_map(|node| Some((node, node.pods.iter().find(uses)?)));
     match user {
         Some((_, other)) if modes.contains(&"ReadWriteOncePod") => Err(format!(
-            "pod {}/{} uses the persistentvolumeclaim {:?}, whose access mode ReadWriteOncePod allows no second one",
+            "pod {}/{} already uses persistentvolumeclaim {:?}, which has access mode ReadWriteOncePod",
             other.namespace, other.name, key.1
         )),
         Some((node, _)) => Ok(Some(node.name.clone())),
@@ -272,13 +272,13 @@ fn only_with(
 /// Where the data of a claim are, when their node takes no pods.
 fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -> Option<String> {
     let host = claims::local_node(volume)?;
-    let on = format!(" The data of claim {claim:?} are on {host} only, ");
+    let on = format!(" The data of claim {claim:?} is only on {host}, ");
     if let Some((to, _)) = claims::move_of(volume) {
-        return Some(format!("{on}and are being moved to {to}."));
+        return Some(format!("{on}and is being moved to {to}."));
     }
     let Some(node) = snapshot.nodes.iter().find(|node| node.host() == host) else {
         return Some(
-            on + "which is not in the cluster: start its agent, or delete claim and pod to begin without them.",
+            on + "which is not in the cluster: start its agent, or delete the claim and the pod to start without the data.",
         );
     };
     if let Some(silence) = claims::data_on_silent_node(claim, &node.node) {
@@ -286,7 +286,7 @@ fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -
     }
     node.is_cordoned().then(|| {
         let (name, wish) = (&node.name, claims::MOVE_ON_DRAIN);
-        format!("{on}which takes no pods: kubectl uncordon {name}, or let them follow: kubectl annotate node {name} {wish}=true.")
+        format!("{on}which is cordoned: run kubectl uncordon {name}, or move the volumes: kubectl annotate node {name} {wish}=true.")
     })
 }
 
@@ -298,12 +298,14 @@ fn how_much_room(claim: &str, wanted: i64, snapshot: &Snapshot) -> Option<String
     match roomiest {
         Some((room, _)) if room >= wanted => None,
         Some((room, node)) => Some(format!(
-            " Claim {claim:?} asks for {}; the roomiest node, {}, has {} left for volumes.",
+            " Claim {claim:?} requests {}; the node with the most capacity, {}, has {} available for volumes.",
             bytes(wanted),
             node.name,
             bytes(room)
         )),
-        None => Some(" No node offers room for local volumes: agents of older releases do not.".to_owned()),
+        None => {
+            Some(" No node reports capacity for local volumes: upgrade agents that run an older release.".to_owned())
+        }
     }
 }
 

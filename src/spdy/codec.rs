@@ -254,7 +254,7 @@ impl Decoder {
                         continue;
                     };
                     if !kind.fits(length) {
-                        return Err(Error::malformed(kind.name(), "its length is not one that it can have"));
+                        return Err(Error::malformed(kind.name(), "invalid length"));
                     }
                     if length > self.control {
                         return Err(Error::TooLong { frame: kind.name(), length, limit: self.control });
@@ -300,7 +300,7 @@ impl Decoder {
         let mut number = || payload.try_get_u32().map_err(|_| Error::malformed(name, "it is too short"));
         let unflagged = || match flags {
             0 => Ok(()),
-            _ => Err(Error::malformed(name, "it has flags, which it cannot have")),
+            _ => Err(Error::malformed(name, "unexpected flags")),
         };
         Ok(match kind {
             Type::SynStream => {
@@ -324,14 +324,14 @@ impl Decoder {
             Type::RstStream => {
                 let (stream, code) = (on_stream(name, number()?)?, number()?);
                 if code == 0 {
-                    return Err(Error::malformed(name, "it gives no reason"));
+                    return Err(Error::malformed(name, "missing status code"));
                 }
                 Frame::RstStream { stream, code: ResetCode(code) }
             }
             Type::Settings => {
                 let count = number()? as usize;
                 if payload.len() != count.saturating_mul(8) {
-                    return Err(Error::malformed(name, "it has another number of settings than it says"));
+                    return Err(Error::malformed(name, "the settings count does not match the length"));
                 }
                 let mut values = Vec::with_capacity(count);
                 while let Ok(key) = payload.try_get_u32() {
@@ -343,7 +343,7 @@ impl Decoder {
             Type::Ping => {
                 unflagged()?;
                 match number()? {
-                    0 => return Err(Error::malformed(name, "its number is 0")),
+                    0 => return Err(Error::malformed(name, "the ID is 0")),
                     id => Frame::Ping { id },
                 }
             }
@@ -366,7 +366,7 @@ impl Decoder {
 /// A stream's number as it stands in `frame`.
 fn on_stream(frame: &'static str, number: u32) -> Result<StreamId> {
     match number & STREAM_MAX {
-        0 => Err(Error::malformed(frame, "it is about stream 0")),
+        0 => Err(Error::malformed(frame, "the stream ID is 0")),
         stream => Ok(stream),
     }
 }

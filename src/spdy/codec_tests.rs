@@ -82,7 +82,7 @@ fn header_blocks_of_another_zlib_are_read() {
 #[test]
 fn frames_that_lie_are_refused() {
     let lie = |frame, reason| Error::Malformed { frame, reason };
-    let length = "its length is not one that it can have";
+    let length = "invalid length";
     let rows: [(&[u8], Error); 17] = [
         (b"\x80\x02\0\x06\0\0\0\x04\0\0\0\x02", Error::Version(2)),
         (b"\xff\xff\xff\xff\xff\xff\xff\xff", Error::Version(0x7fff)),
@@ -94,15 +94,12 @@ fn frames_that_lie_are_refused() {
         (b"\x80\x03\0\x07\0\0\0\x04", lie("GOAWAY", length)),
         (b"\x80\x03\0\x08\0\0\0\0", lie("HEADERS", length)),
         (b"\x80\x03\0\x09\0\xff\xff\xff", lie("WINDOW_UPDATE", length)),
-        (
-            b"\x80\x03\0\x04\0\0\0\x04\xff\xff\xff\xff",
-            lie("SETTINGS", "it has another number of settings than it says"),
-        ),
-        (b"\x80\x03\0\x03\0\0\0\x08\0\0\0\0\0\0\0\x05", lie("RST_STREAM", "it is about stream 0")),
-        (b"\x80\x03\0\x03\0\0\0\x08\0\0\0\x01\0\0\0\0", lie("RST_STREAM", "it gives no reason")),
-        (b"\x80\x03\0\x06\0\0\0\x04\0\0\0\0", lie("PING", "its number is 0")),
-        (b"\x80\x03\0\x07\x01\0\0\x08\0\0\0\0\0\0\0\0", lie("GOAWAY", "it has flags, which it cannot have")),
-        (b"\0\0\0\0\0\0\0\x01x", lie("DATA", "it is about stream 0")),
+        (b"\x80\x03\0\x04\0\0\0\x04\xff\xff\xff\xff", lie("SETTINGS", "the settings count does not match the length")),
+        (b"\x80\x03\0\x03\0\0\0\x08\0\0\0\0\0\0\0\x05", lie("RST_STREAM", "the stream ID is 0")),
+        (b"\x80\x03\0\x03\0\0\0\x08\0\0\0\x01\0\0\0\0", lie("RST_STREAM", "missing status code")),
+        (b"\x80\x03\0\x06\0\0\0\x04\0\0\0\0", lie("PING", "the ID is 0")),
+        (b"\x80\x03\0\x07\x01\0\0\x08\0\0\0\0\0\0\0\0", lie("GOAWAY", "unexpected flags")),
+        (b"\0\0\0\0\0\0\0\x01x", lie("DATA", "the stream ID is 0")),
         // Refused by its head alone: nobody waits for 16 MiB of headers.
         (
             b"\x80\x03\0\x08\0\xff\xff\xff",

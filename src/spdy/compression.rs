@@ -85,7 +85,7 @@ impl Decompressor {
                 return Ok(&self.plain[..filled]);
             }
             if taken == 0 && given == 0 {
-                return Err(Error::Compression("the zlib stream does not go on".to_owned()));
+                return Err(Error::Compression("the zlib stream is stalled".to_owned()));
             }
         }
     }

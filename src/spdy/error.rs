@@ -10,7 +10,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A control frame of another protocol version, or bytes that are not SPDY.
-    #[error("a frame of SPDY version {0} arrived; only version 3 is spoken")]
+    #[error("unsupported SPDY version {0}; only version 3 is supported")]
     Version(u16),
     /// A frame that contradicts itself.
     #[error("a {frame} frame is malformed: {reason}")]
@@ -37,13 +37,13 @@ pub enum Error {
         limit: usize,
     },
     /// The compressed header blocks do not make up one zlib stream with SPDY's dictionary.
-    #[error("the compression of the headers is broken: {0}")]
+    #[error("header compression failed: {0}")]
     Compression(String),
     /// The peer opened a stream with an id that is in use, or of this side.
-    #[error("the peer opened stream {0}, whose id is in use or not the peer's")]
+    #[error("the peer opened stream {0} with an invalid or duplicate ID")]
     InvalidStreamId(StreamId),
     /// The connection ended in the middle of a frame.
-    #[error("the connection ended within a frame")]
+    #[error("the connection closed in the middle of a frame")]
     Truncated,
     /// The peer reset a stream.
     #[error("stream {stream} was reset by the peer: {code}")]
@@ -60,22 +60,22 @@ pub enum Error {
     #[error("stream {0} is finished: nothing more can be sent on it")]
     Finished(StreamId),
     /// One side is about to end the connection, so no stream can be opened.
-    #[error("the connection is going away and takes no new streams")]
+    #[error("the connection is shutting down and accepts no new streams")]
     GoingAway,
     /// As many streams are open as may be.
-    #[error("{limit} streams are open on the connection, which is the most allowed")]
+    #[error("the connection has reached its limit of {limit} open streams")]
     TooManyStreams {
         /// The most allowed.
         limit: usize,
     },
     /// Every stream id was used: open a new connection.
-    #[error("the connection has used every stream id")]
+    #[error("the connection has run out of stream IDs")]
     StreamIdsExhausted,
     /// The connection has ended, in order or because its driver was dropped.
-    #[error("the connection has ended")]
+    #[error("the connection is closed")]
     Closed,
     /// The bytes below failed.
-    #[error("the connection broke: {text}")]
+    #[error("the connection failed: {text}")]
     Io {
         /// What kind of failure.
         kind: io::ErrorKind,

@@ -68,7 +68,7 @@ impl Headers {
     /// [`Error::Malformed`]: a length beyond the block's end, bytes left over, text that is not UTF-8, a name that is
     /// empty, not in lower case or there twice, too many pairs.
     pub fn decode(mut block: &[u8], most: usize) -> Result<Self> {
-        let count = block.try_get_u32().map_err(|_| Error::malformed(BLOCK, "it ends within its number of headers"))?;
+        let count = block.try_get_u32().map_err(|_| Error::malformed(BLOCK, "truncated header count"))?;
         if count as usize > most {
             return Err(Error::malformed(BLOCK, "it has too many headers"));
         }
@@ -82,21 +82,21 @@ impl Headers {
                 return Err(Error::malformed(BLOCK, "a name is not in lower case"));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(Error::malformed(BLOCK, "a name is there twice"));
+                return Err(Error::malformed(BLOCK, "duplicate name"));
             }
             pairs.push((name, value));
         }
         if !block.is_empty() {
-            return Err(Error::malformed(BLOCK, "bytes are left over"));
+            return Err(Error::malformed(BLOCK, "trailing bytes"));
         }
         Ok(Self { pairs })
     }
 }
 
 fn text(block: &mut &[u8]) -> Result<String> {
-    let length = block.try_get_u32().map_err(|_| Error::malformed(BLOCK, "it ends within a length"))? as usize;
+    let length = block.try_get_u32().map_err(|_| Error::malformed(BLOCK, "truncated length"))? as usize;
     let Some((bytes, rest)) = block.split_at_checked(length) else {
-        return Err(Error::malformed(BLOCK, "a length reaches beyond its end"));
+        return Err(Error::malformed(BLOCK, "a length exceeds the block"));
     };
     *block = rest;
     String::from_utf8(bytes.to_vec()).map_err(|_| Error::malformed(BLOCK, "text is not UTF-8"))
@@ -128,15 +128,15 @@ mod tests {
     #[test]
     fn blocks_that_lie_are_refused() {
         let rows: [(&[u8], &str); 10] = [
-            (b"", "it ends within its number of headers"),
-            (b"\0\0\0", "it ends within its number of headers"),
+            (b"", "truncated header count"),
+            (b"\0\0\0", "truncated header count"),
             (b"\xff\xff\xff\xff", "it has too many headers"),
-            (b"\0\0\0\x01\0\0", "it ends within a length"),
-            (b"\0\0\0\x01\xff\xff\xff\xffa", "a length reaches beyond its end"),
+            (b"\0\0\0\x01\0\0", "truncated length"),
+            (b"\0\0\0\x01\xff\xff\xff\xffa", "a length exceeds the block"),
             (b"\0\0\0\x01\0\0\0\0\0\0\0\0", "a name is empty"),
             (b"\0\0\0\x01\0\0\0\x01A\0\0\0\0", "a name is not in lower case"),
-            (b"\0\0\0\x02\0\0\0\x01a\0\0\0\0\0\0\0\x01a\0\0\0\0", "a name is there twice"),
-            (b"\0\0\0\0x", "bytes are left over"),
+            (b"\0\0\0\x02\0\0\0\x01a\0\0\0\0\0\0\0\x01a\0\0\0\0", "duplicate name"),
+            (b"\0\0\0\0x", "trailing bytes"),
             (b"\0\0\0\x01\0\0\0\x01\xff\0\0\0\0", "text is not UTF-8"),
         ];
         for (block, reason) in rows {

@@ -214,7 +214,7 @@ where
             arrival = incoming.next() => arrival,
             () = waited => {
                 for unpaired in pairs.expire(Instant::now()) {
-                    debug!(request_id = unpaired.request_id, "stream timed out waiting for the other of its pair");
+                    debug!(request_id = unpaired.request_id, "timed out waiting for paired stream");
                     if unpaired.kind == StreamType::Error {
                         let text = format!("(request={}) timed out waiting for streams", unpaired.request_id);
                         tasks.spawn("refusal", say(unpaired.stream, text));
@@ -296,7 +296,7 @@ async fn forward<Io: AsyncRead + AsyncWrite>(pair: StreamPair<Stream>, target: &
 /// Sends text on an error stream and ends it.
 async fn say(mut error: Stream, text: String) {
     debug!(text, "port-forwarding failed");
-    let sent = within(TEXT_DEADLINE, "the sending of an error", async {
+    let sent = within(TEXT_DEADLINE, "sending an error", async {
         error.write_all(text.as_bytes()).await?;
         error.shutdown().await
     });

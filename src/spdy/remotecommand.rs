@@ -182,10 +182,10 @@ impl Streams {
     ) -> std::result::Result<(), Elapsed> {
         let Self { mut error, stdin, stdout, stderr, resize } = self;
         let words = version.encode_status(status);
-        within(deadline, "the sending of the exit status", async {
+        within(deadline, "sending the exit status", async {
             // First of all, because clients of version 1 are done when their outputs end.
             if let Err(failure) = error.write_all(&words).await {
-                debug!(error = %failure, "the client is gone");
+                debug!(error = %failure, "client disconnected");
             }
             for mut stream in [Some(error), stdout, stderr, stdin, resize].into_iter().flatten() {
                 let _ = stream.shutdown().await;
@@ -207,7 +207,7 @@ pub async fn wait_for_streams(
     version: Version,
     deadline: Duration,
 ) -> Result<Streams> {
-    let gathered = within(deadline, "the client's opening of its streams", async {
+    let gathered = within(deadline, "stream creation by the client", async {
         let mut set = StreamSet::new(options, version);
         loop {
             set = match set.complete() {
@@ -219,7 +219,7 @@ pub async fn wait_for_streams(
             let stream = arrival.accept();
             match set.missing(kind) {
                 Some(kind) => set.add(kind, stream),
-                None => debug!(headers = ?stream.headers(), "resetting stream that was not asked for"),
+                None => debug!(headers = ?stream.headers(), "resetting unexpected stream"),
             }
         }
     });

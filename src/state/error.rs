@@ -4,7 +4,9 @@
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A row or a command of a format this release does not know.
-    #[error("{what} has format version {found}, this release knows up to {known}: upgrade this master first")]
+    #[error(
+        "{what} has format version {found}, but this release only supports up to {known}: upgrade this master first"
+    )]
     Format {
         /// What was read.
         what: &'static str,
@@ -14,7 +16,7 @@ pub enum Error {
         known: u8,
     },
     /// The bytes do not decode.
-    #[error("{what} is damaged ({reason}): rejoin this master with an empty folder")]
+    #[error("{what} is corrupted ({reason}): rejoin this master with an empty data directory")]
     Damaged {
         /// What was read.
         what: &'static str,

@@ -62,7 +62,8 @@ impl Stored {
         if !self.object.is_sealed() {
             return Ok(Cow::Borrowed(&self.object));
         }
-        let keyless = || objects::Error::Sealed { key: self.key.to_string(), reason: "there are no keys here".into() };
+        let keyless =
+            || objects::Error::Sealed { key: self.key.to_string(), reason: "no decryption keys are available".into() };
         self.sealer.as_ref().ok_or_else(keyless)?.open(&self.key, &self.object).map(Cow::Owned)
     }
 

@@ -356,7 +356,7 @@ fn a_rewrite_keeps_the_revision_and_makes_no_event() {
     let keyless = State::load(rows.into_iter(), None).expect("loads without keys");
     let event = keyless.events_after(&"configmaps".into(), Revision(0)).unwrap().next().unwrap();
     let refused = event.json().unwrap_err().to_string();
-    assert_eq!(refused, "unable to transform key \"/registry/configmaps/d/a\": there are no keys here");
+    assert_eq!(refused, "unable to transform key \"/registry/configmaps/d/a\": no decryption keys are available");
 }
 
 #[test]

@@ -38,8 +38,8 @@ pub fn copy(from: &Path, to: &Path) -> Result<File, Error> {
 /// Copies the files of a folder, not those of folders in it.
 fn copy_files(from: &Path, to: &Path) -> Result<(), Error> {
     make_private(to)?;
-    for entry in fs::read_dir(from).map_err(|error| Error::from_io(from, "reading the folder", &error))? {
-        let entry = entry.map_err(|error| Error::from_io(from, "reading the folder", &error))?;
+    for entry in fs::read_dir(from).map_err(|error| Error::from_io(from, "reading the directory", &error))? {
+        let entry = entry.map_err(|error| Error::from_io(from, "reading the directory", &error))?;
         let (source, target) = (entry.path(), to.join(entry.file_name()));
         if entry.file_name() == LOCK || !source.is_file() {
             continue;

@@ -282,7 +282,7 @@ pub(crate) fn row_key(generation: u32, key: &[u8]) -> Vec<u8> {
 /// RocksDB's files are readable for everyone who reaches them.
 pub(crate) fn make_private(folder: &Path) -> Result<(), Error> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    made.map_err(|error| Error::from_io(folder, "creating the folder", &error))
+    made.map_err(|error| Error::from_io(folder, "creating the directory", &error))
 }
 
 fn check_format(dir: &Path) -> Result<(), Error> {
@@ -294,7 +294,7 @@ fn check_format(dir: &Path) -> Result<(), Error> {
         },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             if dir.join(DATABASE_FOLDER).join("CURRENT").exists() {
-                return Err(Error::Damaged { place: file, reason: "it is gone, but the database is there".into() });
+                return Err(Error::Damaged { place: file, reason: "it is missing, but the database exists".into() });
             }
             fs::write(&file, format!("{FORMAT}\n"))
                 .and_then(|()| fs::File::open(&file)?.sync_all())

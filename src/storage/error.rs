@@ -9,7 +9,7 @@ use crate::owner::Owner;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process uses the folder.
-    #[error("{dir} is in use by another process ({reason}): stop that one first")]
+    #[error("{dir} is in use by another process ({reason}): stop that process first")]
     InUse {
         /// The data folder.
         dir: PathBuf,
@@ -17,7 +17,7 @@ pub enum Error {
         reason: String,
     },
     /// The folder was written by a newer release.
-    #[error("{file} says format {found}, this release knows up to {known}: start a newer release")]
+    #[error("{file} has format {found}, but this release only supports up to {known}: use a newer release")]
     Format {
         /// The file that holds the version.
         file: PathBuf,
@@ -28,8 +28,8 @@ pub enum Error {
     },
     /// The folder holds the data of another master.
     #[error(
-        "{dir} holds the data of {found}, and this is {wanted}: put the right folder back, or empty the whole \
-         folder of this master, its record and keys too, and let it join anew"
+        "{dir} contains the data of {found}, but this is {wanted}: restore the correct directory, or empty this \
+         master's whole data directory, including master.json and its keys, and join it again"
     )]
     OtherOwner {
         /// The data folder.
@@ -41,9 +41,9 @@ pub enum Error {
     },
     /// Durable data is missing or changed. Never repaired silently: a vote or an acknowledged write may be among it.
     #[error(
-        "{place} is damaged ({reason}): put it back; or, while the other masters run, empty the whole folder of this \
-         master, its record and keys too, and let it join anew; if all masters refuse, recover from the \
-         best folder or a backup"
+        "{place} is corrupted ({reason}): restore it; or, if the other masters are running, empty this master's whole \
+         data directory, including master.json and its keys, and join it again; if no master starts, rebuild from the \
+         best data directory or restore a backup"
     )]
     Damaged {
         /// The file or folder.

@@ -34,21 +34,21 @@ pub fn check(dir: &Path, database: &Path) -> Result<(), Error> {
         Err(error) => return Err(Error::from_io(&file, "reading", &error)),
     };
     let damaged = |place: &Path, reason: String| Err(Error::Damaged { place: place.to_owned(), reason });
-    let Some(recorded) = parse(&text) else { return damaged(&file, "it does not parse".into()) };
+    let Some(recorded) = parse(&text) else { return damaged(&file, "it cannot be parsed".into()) };
     let current = database.join("CURRENT");
     let Some(number) = current_number(&current) else {
-        return damaged(&current, "it is gone or names no MANIFEST".into());
+        return damaged(&current, "it is missing or refers to no MANIFEST".into());
     };
     let manifest = database.join(name(number));
     let bytes = match manifest.metadata() {
         Ok(metadata) => metadata.len(),
-        Err(error) => return damaged(&manifest, format!("CURRENT names it: {error}")),
+        Err(error) => return damaged(&manifest, format!("CURRENT refers to it: {error}")),
     };
     if number < recorded.number {
-        return damaged(&current, format!("it names {}, but {} was in use", name(number), name(recorded.number)));
+        return damaged(&current, format!("it refers to {}, but {} was in use", name(number), name(recorded.number)));
     }
     if number == recorded.number && bytes < recorded.bytes {
-        return damaged(&manifest, format!("it has {bytes} bytes of {}", recorded.bytes));
+        return damaged(&manifest, format!("it is truncated to {bytes} of {} bytes", recorded.bytes));
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ pub fn check(dir: &Path, database: &Path) -> Result<(), Error> {
 pub fn record(dir: &Path, database: &Path) -> Result<(), Error> {
     let file = dir.join(FILE);
     let failed = |error: io::Error| Error::from_io(&file, "writing", &error);
-    let absent = || failed(io::Error::other("CURRENT names no MANIFEST"));
+    let absent = || failed(io::Error::other("CURRENT refers to no MANIFEST"));
     let number = current_number(&database.join("CURRENT")).ok_or_else(absent)?;
     let bytes = database.join(name(number)).metadata().map_err(failed)?.len();
     replace(dir, FILE, &format!("{number} {bytes}\n")).map_err(failed)

@@ -78,7 +78,7 @@ impl Storage {
         row.map(|bytes| {
             Owner::decode(&bytes).ok_or_else(|| Error::Damaged {
                 place: self.inner.dir.clone(),
-                reason: "the row with its owner cannot be decoded".into(),
+                reason: "failed to decode its owner row".into(),
             })
         })
         .transpose()

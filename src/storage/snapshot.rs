@@ -34,7 +34,7 @@ impl Snapshots {
         for name in snapshots.names()? {
             if name.ends_with(TEMPORARY) {
                 let path = dir.join(&name);
-                fs::remove_file(&path).map_err(|error| Error::from_io(&path, "removing a leftover", &error))?;
+                fs::remove_file(&path).map_err(|error| Error::from_io(&path, "removing a temporary file", &error))?;
             } else if let Some(number) = number_of(&name) {
                 snapshots.next.fetch_max(number + 1, Ordering::SeqCst);
             }
@@ -78,7 +78,7 @@ impl Snapshots {
             .and_then(|file| file.sync_all())
             .and_then(|()| fs::rename(temporary, &path))
             .and_then(|()| File::open(&self.dir)?.sync_all())
-            .map_err(|error| Error::from_io(&path, "making a snapshot durable", &error))?;
+            .map_err(|error| Error::from_io(&path, "syncing a snapshot", &error))?;
         self.remove_but(KEPT)?;
         Ok(path)
     }
@@ -104,7 +104,7 @@ impl Snapshots {
     }
 
     fn names(&self) -> Result<Vec<String>, Error> {
-        let failed = |error: std::io::Error| Error::from_io(&self.dir, "reading the folder", &error);
+        let failed = |error: std::io::Error| Error::from_io(&self.dir, "reading the directory", &error);
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(failed)? {
             if let Ok(name) = entry.map_err(failed)?.file_name().into_string() {
@@ -220,7 +220,7 @@ impl<R: Read> Reader<R> {
         let mut reader = Self { input, path: path.to_owned(), records: 0, done: false };
         let mut magic = [0; MAGIC.len()];
         reader.fill(&mut magic)?;
-        if &magic == MAGIC { Ok(reader) } else { Err(reader.damaged("it is not a snapshot of a known format")) }
+        if &magic == MAGIC { Ok(reader) } else { Err(reader.damaged("unknown snapshot format")) }
     }
 
     /// What comes after the last record, for a reader whose input has an end of its own to check.
@@ -245,7 +245,7 @@ impl<R: Read> Reader<R> {
         let mut record = vec![0; length as usize];
         self.fill(&mut record)?;
         if crc32fast::hash(&record) != sum {
-            return Err(self.damaged("a checksum does not match"));
+            return Err(self.damaged("checksum mismatch"));
         }
         self.records += 1;
         Ok(Some(record))
@@ -259,7 +259,7 @@ impl<R: Read> Reader<R> {
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.input.read_exact(bytes).map_err(|error| match error.kind() {
-            std::io::ErrorKind::UnexpectedEof => self.damaged("it ends too early"),
+            std::io::ErrorKind::UnexpectedEof => self.damaged("it is truncated"),
             _ => Error::from_io(&self.path, "reading", &error),
         })
     }

@@ -122,7 +122,7 @@ fn a_folder_belongs_to_one_master() {
         let text = error.to_string();
         assert!(matches!(error, Error::OtherOwner { .. }), "{text}");
         let dir = folder.path().display().to_string();
-        for part in [&*dir, "master 7 of cluster c-1", &stranger.to_string(), "join anew"] {
+        for part in [&*dir, "master 7 of cluster c-1", &stranger.to_string(), "join it again"] {
             assert!(text.contains(part), "{part} is missing in: {text}");
         }
     }
@@ -154,7 +154,7 @@ fn one_process_at_a_time() {
     let _held = Storage::open(folder.path()).unwrap();
     let error = Storage::open(folder.path()).err().expect("refused");
     assert!(matches!(&error, Error::InUse { .. }), "{error}");
-    assert!(error.to_string().contains("stop that one first"), "{error}");
+    assert!(error.to_string().contains("stop that process first"), "{error}");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn other_damage_refuses_to_start_and_names_the_file() {
     let error = Storage::open(&broken).err().expect("refused");
     assert!(matches!(&error, Error::Damaged { .. }), "{error}");
     let text = error.to_string();
-    assert!(text.contains(&*wal.to_string_lossy()) && text.contains("join anew"), "{text}");
+    assert!(text.contains(&*wal.to_string_lossy()) && text.contains("join it again"), "{text}");
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn a_damaged_table_is_refused_when_it_is_read() {
         assert!(matches!(&error, Error::Damaged { .. }), "{error}");
         let text = error.to_string();
         assert!(
-            tables.iter().any(|table| text.contains(&*table.to_string_lossy())) && text.contains("join anew"),
+            tables.iter().any(|table| text.contains(&*table.to_string_lossy())) && text.contains("join it again"),
             "{text}"
         );
     }
@@ -367,7 +367,7 @@ fn the_newest_part_of_the_log_is_missed_too() {
                 let error = Storage::open(&copy).err().unwrap_or_else(|| panic!("{harm}: it opened"));
                 assert!(matches!(&error, Error::Damaged { .. }), "{error}");
                 let text = error.to_string();
-                assert!(text.contains(&*newest.to_string_lossy()) && text.contains("join anew"), "{harm}: {text}");
+                assert!(text.contains(&*newest.to_string_lossy()) && text.contains("join it again"), "{harm}: {text}");
             }
         }
     };
@@ -402,7 +402,7 @@ fn a_folder_without_a_record_of_its_log_opens_unless_the_log_is_gone() {
     fs::remove_file(folder.path().join("WAL")).unwrap();
     wals(folder.path()).iter().for_each(|wal| fs::remove_file(wal).unwrap());
     let error = Storage::open(folder.path()).err().expect("refused").to_string();
-    assert!(error.contains("*.log") && error.contains("join anew"), "{error}");
+    assert!(error.contains("*.log") && error.contains("join it again"), "{error}");
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub fn check(dir: &Path, database: &Path) -> Result<(), Error> {
     let recorded = match fs::read_to_string(&file) {
         Ok(text) => match parse(&text) {
             Some(recorded) => recorded,
-            None => return damaged(file, "it does not parse".into()),
+            None => return damaged(file, "it cannot be parsed".into()),
         },
         // Written by a release that kept no such record. An open database always has a file, which stays when it is
         // closed.
@@ -47,19 +47,19 @@ pub fn check(dir: &Path, database: &Path) -> Result<(), Error> {
         Err(error) => return Err(Error::from_io(&file, "reading", &error)),
     };
     // Read after the record: a process that has the folder open may begin the next file meanwhile.
-    let found = newest(database).map_err(|error| Error::from_io(database, "reading the folder", &error))?;
-    let lost = "and votes and acknowledged writes of this master with it";
+    let found = newest(database).map_err(|error| Error::from_io(database, "reading the directory", &error))?;
+    let lost = "so votes and acknowledged writes of this master are lost";
     match found {
         None if recorded.number == 0 => {
-            damaged(database.join(format!("*{ENDING}")), format!("the write-ahead log is gone, {lost}"))
+            damaged(database.join(format!("*{ENDING}")), format!("the write-ahead log is missing, {lost}"))
         }
         Some(found) if found.number > recorded.number => Ok(()),
         Some(found) if found.number == recorded.number && found.bytes >= recorded.bytes => Ok(()),
         Some(found) if found.number == recorded.number => damaged(
             database.join(name(recorded.number)),
-            format!("it has {} bytes of at least {}, {lost}", found.bytes, recorded.bytes),
+            format!("it is truncated to {} of at least {} bytes, {lost}", found.bytes, recorded.bytes),
         ),
-        _ => damaged(database.join(name(recorded.number)), format!("it is gone, {lost}")),
+        _ => damaged(database.join(name(recorded.number)), format!("it is missing, {lost}")),
     }
 }
 

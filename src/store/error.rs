@@ -27,7 +27,7 @@ pub enum Error {
         compacted: Revision,
     },
     /// This master has not applied the revision yet, and did not by the deadline. Retryable.
-    #[error("revision {asked} is not known here yet: this master is at {have}")]
+    #[error("revision {asked} is not available yet: this master is at {have}")]
     Future {
         /// What was asked for.
         asked: Revision,
@@ -35,7 +35,7 @@ pub enum Error {
         have: Revision,
     },
     /// The transaction is larger than a log entry may be. Not retryable.
-    #[error("the transaction has {size} bytes, at most {max} are taken: split it")]
+    #[error("the transaction has {size} bytes, limit is {max}: split it")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
@@ -45,8 +45,8 @@ pub enum Error {
     /// The state has reached its size limit, and the write would make it grow: nothing was written. Retryable once
     /// there is room.
     #[error(
-        "the cluster is full: its objects take {} MiB, and {} MiB is all they may. Delete what is not needed, or raise \
-         stateMibMax in the configuration of every master; until then objects can be read, deleted and made smaller",
+        "the cluster is full: its objects use {} MiB, and the limit is {} MiB. Delete unused objects, or raise \
+         stateMibMax on every master; until then objects can only be read, deleted or made smaller",
         .bytes >> 20,
         .max >> 20
     )]
@@ -59,8 +59,8 @@ pub enum Error {
     /// The disks of so many masters are nearly full that one more write could stop the cluster, and this one would make
     /// the state grow: nothing was written. Retryable once there is room.
     #[error(
-        "the cluster is full: the disks of its masters are nearly so. Free space there, or delete what is not needed; \
-         until then objects can be read, deleted and made smaller"
+        "the cluster is full: the masters' disks are nearly full. Free up disk space, or delete unused objects; until \
+         then objects can only be read, deleted or made smaller"
     )]
     DisksFull,
 }

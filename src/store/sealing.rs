@@ -40,7 +40,7 @@ pub(crate) async fn transact(
             let changed = tokio::time::timeout_at(deadline, news.changed()).await;
             if !matches!(changed, Ok(Ok(()))) {
                 return Err(Error::Unavailable(
-                    "there is no data key yet to seal Secrets with: the leader creates one".into(),
+                    "no encryption key for Secrets exists yet: wait for the leader to create one".into(),
                 ));
             }
             continue;

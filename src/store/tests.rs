@@ -225,7 +225,7 @@ async fn a_full_state_refuses_before_anything_is_proposed() {
     };
     let refused = write(vec![], holding("c", 10_000, false)).await.unwrap_err();
     assert!(matches!(refused, Error::Full { .. }), "{refused}");
-    assert!(refused.to_string().contains("Delete what is not needed, or raise stateMibMax"), "{refused}");
+    assert!(refused.to_string().contains("Delete unused objects, or raise stateMibMax"), "{refused}");
     let key = Key::new("configmaps", "d", "a");
     let exists = write(vec![Precondition::Absent(key.clone())], holding("a", 20_000, false)).await;
     assert_eq!(

@@ -69,7 +69,7 @@ impl Watch {
             if !events.is_empty() {
                 return Ok(events);
             }
-            self.wake.changed().await.map_err(|_| Error::Unavailable("this master has ended".into()))?;
+            self.wake.changed().await.map_err(|_| Error::Unavailable("this master has stopped".into()))?;
             // The change has not been read yet.
             self.wake.mark_changed();
         }

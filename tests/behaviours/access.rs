@@ -274,7 +274,7 @@ pub async fn b62_who_cannot_answer_says_so_in_a_status() {
         }
     };
     assert!(refused.header("retry-after").parse::<u32>().is_ok(), "{refused:?}");
-    refused.refused(503, "ServiceUnavailable", "the cluster cannot answer now");
+    refused.refused(503, "ServiceUnavailable", "the cluster is unavailable");
     // What needs no quorum is still answered.
     at.get(&format!("{path}?resourceVersion=0")).await.expect(200);
 }

@@ -92,18 +92,14 @@ fn a_private_image_needs_its_secret() {
     let running = |pod: &str| until(&cluster, pod, "{.status.phase}", "Running");
 
     apply(&cluster, &registry.pod("without", "IfNotPresent", &[]));
-    told(&cluster, "without", &["asked without a login", &registry.address.to_string()]);
+    told(&cluster, "without", &["tried without credentials", &registry.address.to_string()]);
 
     apply(&cluster, &registry.pull_secret("wrong", "team:guess"));
     apply(&cluster, &registry.pod("with-wrong", "IfNotPresent", &["wrong", "absent"]));
     told(
         &cluster,
         "with-wrong",
-        &[
-            "ask the harbour master",
-            "in Secret \"wrong\"",
-            "Secret \"absent\", which imagePullSecrets names, does not exist",
-        ],
+        &["ask the harbour master", "in Secret \"wrong\"", "image pull Secret \"absent\" not found"],
     );
 
     // The right one is the second of two.
@@ -120,9 +116,9 @@ fn a_private_image_needs_its_secret() {
 
     // The image is on the node now, and is still nobody else's.
     apply(&cluster, &registry.pod("thief", "IfNotPresent", &[]));
-    told(&cluster, "thief", &["asked without a login"]);
+    told(&cluster, "thief", &["tried without credentials"]);
     apply(&cluster, &registry.pod("quiet-thief", "Never", &["wrong"]));
-    told(&cluster, "quiet-thief", &["was pulled with a login that this pod does not have"]);
+    told(&cluster, "quiet-thief", &["was pulled with credentials that this pod does not have"]);
     apply(&cluster, &registry.pod("owner", "Never", &["right"]));
     running("owner");
 
@@ -133,7 +129,7 @@ fn a_private_image_needs_its_secret() {
     apply(&cluster, &pod);
     running("changed");
     ok(&cluster, &["set", "image", "pod/changed", &format!("main={}", registry.image)]);
-    told(&cluster, "changed", &["asked without a login"]);
+    told(&cluster, "changed", &["tried without credentials"]);
 
     // Pods get the Secrets of their account, unless they name their own.
     ok(&cluster, &["create", "serviceaccount", "crew"]);

@@ -112,7 +112,7 @@ fn a_claim_that_cannot_be_had_says_why() {
         claim
     };
     for (object, words) in [
-        (claim("huge", "900Ti"), "asks for 900Ti; the roomiest node, "),
+        (claim("huge", "900Ti"), "requests 900Ti; the node with the most capacity, "),
         (with(claim("unknown", "1Gi"), "gp2"), "\"gp2\" not found; the default is \"local\""),
     ] {
         let name = object["metadata"]["name"].as_str().expect("a name");

@@ -98,5 +98,5 @@ pub fn quotas_hold_and_what_nothing_acts_upon_is_said(shell: &Shell) {
     let policy =
         "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: closed}\nspec: {podSelector: {}}\n";
     // It fails where the server warns.
-    shell.refuses("create --warnings-as-errors -f -", policy, "nothing acts upon them yet");
+    shell.refuses("create --warnings-as-errors -f -", policy, "does not act on them");
 }

@@ -74,7 +74,7 @@ fn a_node_port_that_a_program_has_is_reported() {
             }
         })
         .expect("a free port");
-    let words = format!("Port {taken}/tcp of node {node} belongs to a program");
+    let words = format!("Port {taken}/tcp on node {node} is in use by a host process");
     site.eventually("an event", || {
         let events = site.get("events --field-selector involvedObject.name=shadowed,reason=PortInUse");
         let events = events["items"].as_array().cloned().unwrap_or_default();
@@ -85,7 +85,7 @@ fn a_node_port_that_a_program_has_is_reported() {
     check.args(["net", "check", "-o", "json", "--kubeconfig"]).arg(site.cluster.dir().join("kubeconfig"));
     let report = check.output().expect("it runs").stdout;
     let report: Value = serde_json::from_slice(&report).expect("a report");
-    let warning = format!("On {node}, port {taken}/tcp belongs to a program");
+    let warning = format!("On {node}, port {taken}/tcp is in use by a host process");
     let warnings = report["warnings"].as_array().expect("warnings");
     let found = warnings.iter().any(|one| one["problem"].as_str().is_some_and(|problem| problem.starts_with(&warning)));
     assert!(found, "{report:#}");

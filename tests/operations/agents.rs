@@ -70,7 +70,7 @@ fn a_node_joins_again_after_its_certificate_has_expired_or_keys_were_replaced() 
     let mut agent = start(&cluster);
     until("the log names the remedy", || {
         let log = std::fs::read_to_string(cluster.dir().join(NODE).join("log")).unwrap_or_default();
-        log.lines().any(|line| line.contains("has expired") && line.contains("barque token create --role node"))
+        log.lines().any(|line| line.contains("certificate expired") && line.contains("barque token create --role node"))
     });
     await_ready(&cluster, false);
     give_token(&cluster);

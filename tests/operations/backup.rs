@@ -34,7 +34,7 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let name = done(&made).split(' ').next().unwrap().to_owned();
     let listed = cluster.wait("a list for which every master answers", Duration::from_secs(30), || {
         let listed = barque(&["backup", "list"], &[("--kubeconfig", &kubeconfig)]);
-        Ok(Some(String::from_utf8_lossy(&listed.stdout).into_owned()).filter(|text| !text.contains("does not say")))
+        Ok(Some(String::from_utf8_lossy(&listed.stdout).into_owned()).filter(|text| !text.contains("Failed to list")))
     });
     // The others have none yet, or an hourly one.
     let listed = listed.unwrap();
@@ -44,13 +44,16 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     assert!(exported.status.success(), "{exported:?}");
     let verified = barque(&["backup", "verify", backup.to_str().unwrap()], &[("--keys", &keys)]);
     let verified = String::from_utf8_lossy(&verified.stdout).into_owned();
-    assert!(verified.contains("It can be restored") && verified.contains("all of which open"), "{verified}");
+    assert!(
+        verified.contains("The backup can be restored") && verified.contains("all of which can be decrypted"),
+        "{verified}"
+    );
 
     start_pod(cluster, "younger");
     let (own, arguments) = (config(cluster, "master-1"), ["master", "restore"]);
     let restore =
         |backup: &Path, keys: &Path| barque(&arguments, &[("--config", &own), ("--backup", backup), ("--keys", keys)]);
-    assert!(refusal(&restore(&backup, &keys)).contains("holds a master already"));
+    assert!(refusal(&restore(&backup, &keys)).contains("already contains a master"));
     let masters = cluster.masters().unwrap();
     kill(cluster, &masters[0]);
     let folder = cluster.dir().join("master-1");
@@ -63,26 +66,26 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     };
     empty();
     let alive = refusal(&restore(&backup, &keys));
-    assert!(alive.contains("the cluster lives: master-2, master-3 can be reached"), "{alive}");
+    assert!(alive.contains("the cluster is still running: master-2, master-3 can be reached"), "{alive}");
     // As if they had all moved since: only the agents know of them.
     let changed = aside.path().join("changed");
     change_head(&backup, &changed, |head| head.members.clear());
     let heard = refusal(&restore(&changed, &keys));
-    assert!(heard.contains("is in contact with the master"), "{heard}");
+    assert!(heard.contains("is in contact with master"), "{heard}");
     // As if they had all been replaced since.
     change_head(&backup, &changed, |head| head.members = (1..).zip(head.members.values().cloned()).collect());
     let others = refusal(&restore(&changed, &keys));
-    assert!(others.contains("the cluster lives: a master at 127."), "{others}");
+    assert!(others.contains("the cluster is still running: a master at 127."), "{others}");
 
     // No master is left, and what is damaged or another cluster's brings nothing back.
     masters[1..].iter().for_each(|master| kill(cluster, master));
     let whole = std::fs::read(&backup).unwrap();
     let cut = aside.path().join("cut");
     std::fs::write(&cut, &whole[..whole.len() / 2]).unwrap();
-    assert!(refusal(&restore(&cut, &keys)).contains("it is damaged"));
+    assert!(refusal(&restore(&cut, &keys)).contains("it is corrupted"));
     let strange = aside.path().join("strange");
     identity::Authority::generate("another").unwrap().write(&strange).unwrap();
-    assert!(refusal(&restore(&backup, &strange)).contains("those of another cluster"));
+    assert!(refusal(&restore(&backup, &strange)).contains("keys belong to another cluster"));
     change_head(&backup, &changed, |head| (head.level, head.release) = (99, "9.0".into()));
     assert!(refusal(&restore(&changed, &keys)).contains("use release 9.0"));
     let paths = [("--config", &*own), ("--backup", &backup), ("--keys", &keys)];
@@ -93,7 +96,7 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     let restored = restore(&backup, &keys);
     assert!(restored.status.success(), "{restored:?}");
     let kept = refusal(&barque(&["backup", "keys"], &[("--dir", &folder), ("--to", &strange)]));
-    assert!(kept.contains("holds other keys"), "{kept}");
+    assert!(kept.contains("contains different keys"), "{kept}");
     let first = cluster.master_client("master-1").unwrap();
     let mut running = run(cluster, "master-1");
     let unknown = |status: &Value| {
@@ -154,13 +157,13 @@ fn restore_on_a_full_disk(config: &Path, backup: &Path, keys: &Path) {
         ! "$@" && mount -o remount,size=500m "$folder" && "$@""#;
     let mut command = Command::new("unshare");
     let output = command.args(["--mount", "sh", "-c", script, BARQUE]).args([config, backup, keys]).output().unwrap();
-    assert!(done(&output).contains("goes on with master"));
+    assert!(done(&output).contains("continues with only master"));
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
 }
 
 pub async fn backups_leave_the_machine_and_are_never_stale(cluster: &Cluster) {
     let (kubeconfig, share) = (cluster.kubeconfig(), tempfile::tempdir_in("/dev/shm").unwrap());
-    let warns = || done(&barque(&["status"], &[("--kubeconfig", &kubeconfig)])).contains("No backup lies elsewhere");
+    let warns = || done(&barque(&["status"], &[("--kubeconfig", &kubeconfig)])).contains("No backup is stored outside");
     assert!(warns());
     let masters = cluster.masters().unwrap();
     kill(cluster, &masters[0]);
@@ -173,7 +176,7 @@ pub async fn backups_leave_the_machine_and_are_never_stale(cluster: &Cluster) {
     assert!(!warns());
 
     let log = cluster.dir().join("master-1/log");
-    let losses = || std::fs::read_to_string(&log).unwrap().matches("Nothing can be changed until another").count();
+    let losses = || std::fs::read_to_string(&log).unwrap().matches("read-only until another").count();
     let before = losses();
     masters[1..].iter().for_each(|master| kill(cluster, master));
     cluster.wait("the lost quorum in its log", PATIENCE, || Ok((losses() > before).then_some(()))).unwrap();

@@ -38,7 +38,7 @@ async fn backups_come_by_themselves_and_bad_disks_stop_no_write() {
     cluster.wait("a copy that hangs, and an upload", Duration::from_secs(100), || Ok(hangs().then_some(()))).unwrap();
     writes("while-it-hangs");
     make_backup(&client).await.unwrap();
-    assert!(shown().contains("No backup lies elsewhere"));
+    assert!(shown().contains("No backup is stored outside"));
     share.trouble(Trouble::None);
     wait(&client, STATUS, "the copy", |status| status["backups"]["elsewhere"].is_string()).await;
 
@@ -63,7 +63,7 @@ async fn backups_come_by_themselves_and_bad_disks_stop_no_write() {
     wait(&client, "/metrics", "it has measured its disk", is_noticed).await;
     testkit::until("the full disk in the status", || shown().contains("[critical: disk-full]"));
     let refused = make_backup(&client).await.unwrap_err().to_string();
-    assert!(refused.contains("which the log needs"), "{refused}");
+    assert!(refused.contains("reserved for the Raft log"), "{refused}");
     writes("while-it-is-short");
     filler.set_len(0).unwrap();
 }

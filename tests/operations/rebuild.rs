@@ -25,7 +25,7 @@ fn rebuild_on_a_full_disk(cluster: &Cluster) {
         cat /dev/zero > "$folder/filler" 2> /dev/null
         ! "$@" && rm "$folder/filler" && "$@""#;
     let output = on_small_disk(cluster, "master-1", script).output().expect("a shell");
-    assert!(crate::done(&output).contains("goes on with master"));
+    assert!(crate::done(&output).contains("continues with only master"));
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
 }
 
@@ -89,9 +89,9 @@ pub async fn the_survivor_goes_on_and_those_who_return_mislead_nobody(cluster: &
         command.args(["master", "rebuild", "--lost", "master-1", "--lost", "master-3", "--dry-run", "--config"]);
         command.arg(config(cluster, "master-2")).args(flags).output().unwrap()
     };
-    let is_refused = || String::from_utf8_lossy(&older(&[]).stderr).contains("all changes since would be lost");
+    let is_refused = || String::from_utf8_lossy(&older(&[]).stderr).contains("all later changes would be lost");
     cluster.wait("a refusal by the word of an agent", PATIENCE, || Ok(is_refused().then_some(()))).unwrap();
-    assert!(crate::done(&older(&["--accept-older-data"])).contains("would go on"));
+    assert!(crate::done(&older(&["--accept-older-data"])).contains("would continue"));
 
     // The others return. They lead each other, and nobody follows them.
     let (mut second, mut third) = (run(cluster, "master-2"), run(cluster, "master-3"));

@@ -100,9 +100,9 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let told = done(&barque(&old, &["master", "remove", "master-3", "--untrusted"]));
     assert!(told.contains("2 masters are left") && told.contains("barque keys replace --finish"), "{told}");
     wait(&thief, SECRET, "both generations are valid", |_| true).await;
-    assert!(cluster.status().unwrap()["warnings"].to_string().contains("keys of the cluster are being replaced"));
+    assert!(cluster.status().unwrap()["warnings"].to_string().contains("key replacement is in progress"));
     let refused = barque(&old, &["keys", "replace", "--finish"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has the former keys only"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has only the old keys"), "{refused:?}");
 
     cluster.up().unwrap();
     let new = cluster.dir().join("kubeconfig.new");
@@ -116,7 +116,7 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let own = cluster.master_client("master-1").unwrap();
     wait(&own, "/barque/v1/status", "it is missed", |status| status["nodes"][1]["ready"] == false).await;
     let told = done(&barque(&new, &["keys", "replace", "--finish"]));
-    assert!(told.starts_with("The former keys are refused from now on.") && told.contains("away: node-2."), "{told}");
+    assert!(told.starts_with("The old keys are revoked.") && told.contains("unreachable: node-2."), "{told}");
 
     let ready = |status: &Value| status["nodes"][0]["ready"] == true && status["replaces_keys"] == false;
     wait(&own, "/barque/v1/status", "all nodes follow", ready).await;

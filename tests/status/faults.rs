@@ -132,7 +132,7 @@ fn status_and_commands_follow_a_cluster_from_its_first_backup_to_its_restore() {
         remove.as_str(),
     ];
     let says_so = |output: Output| {
-        let is_named = String::from_utf8_lossy(&output.stderr).contains("no quorum: 1 of 3 masters answers");
+        let is_named = String::from_utf8_lossy(&output.stderr).contains("no quorum: 1 of 3 masters is reachable");
         if output.status.code() == Some(1) && is_named { Ok(()) } else { Err(format!("{output:?}")) }
     };
     for output in site.run_all(lines) {

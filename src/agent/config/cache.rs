@@ -120,7 +120,7 @@ fn data_of(object: &Value, secret: bool) -> Result<ConfigData, String> {
         for (key, value) in object[*field].as_object().into_iter().flatten() {
             let text = value.as_str().ok_or_else(|| format!("the value of {key:?} is not text"))?;
             let bytes = if *encoded {
-                STANDARD.decode(text).map_err(|_| format!("the value of {key:?} is not base64"))?
+                STANDARD.decode(text).map_err(|_| format!("the value of {key:?} is not valid base64"))?
             } else {
                 text.as_bytes().to_vec()
             };

@@ -55,7 +55,7 @@ impl TokenCache {
                     }
                     Err(reason) => match cached.filter(|cached| now < cached.expires_at) {
                         Some(cached) => {
-                            tracing::debug!(pod = %view::pod_ref(pod), reason, "a token could not be renewed, retrying");
+                            tracing::debug!(pod = %view::pod_ref(pod), reason, "failed to renew service account token, retrying");
                             cached.token
                         }
                         None => return Err(format!("failed to fetch token: {reason}")),

@@ -37,7 +37,7 @@ where
         let answer = client.unary(tonic::Request::new(request), path, codec).await;
         answer.map(tonic::Response::into_inner).map_err(|status| format!("{:?}: {}", status.code(), status.message()))
     };
-    let outcome = base::within(DEADLINE, "the driver", calling).await.map_err(|late| late.to_string());
+    let outcome = base::within(DEADLINE, "the CSI call", calling).await.map_err(|late| late.to_string());
     outcome.and_then(|outcome| outcome).map_err(|reason| format!("{name} failed: {reason}"))
 }
 

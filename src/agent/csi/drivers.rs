@@ -97,8 +97,8 @@ impl Drivers {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let missing = || {
             format!(
-                "driver name {name} not found in the list of registered CSI drivers: does its node plugin (a DaemonSet) run on \
-                 this node, with {} mounted?",
+                "driver name {name} not found in the list of registered CSI drivers: check that its node plugin (a \
+                 DaemonSet) runs on this node with {} mounted",
                 self.folder.display()
             )
         };
@@ -123,7 +123,7 @@ pub(crate) async fn keep_drivers(context: Arc<Context>, stopping: Stopping) {
             Ok(events) => break events,
             Err(error) => {
                 let path = folder.display();
-                tracing::warn!(folder = %path, %error, "storage drivers cannot register: their folder cannot be watched");
+                tracing::warn!(folder = %path, %error, "failed to watch CSI plugin registration directory");
                 if stopping.unless(pause.wait()).await.is_none() {
                     return;
                 }
@@ -144,7 +144,7 @@ pub(crate) async fn keep_drivers(context: Arc<Context>, stopping: Stopping) {
             let Some((_, name)) = registered.remove(&path) else { continue };
             // A driver that restarts has another socket at the same path already.
             if !found.contains_key(&path) {
-                tracing::info!(driver = name, "a storage driver has gone");
+                tracing::info!(driver = name, "CSI driver deregistered");
                 context.drivers.set(&name, None);
                 failed |= write_node(&context, &name, None).await.is_err();
             }
@@ -156,13 +156,13 @@ pub(crate) async fn keep_drivers(context: Arc<Context>, stopping: Stopping) {
             match stopping.unless(register(&context, &path)).await {
                 None => return,
                 Some(Ok(Some(name))) => {
-                    tracing::info!(driver = name, "a storage driver has registered");
+                    tracing::info!(driver = name, "CSI driver registered");
                     registered.insert(path, (mark, name));
                 }
                 // Another kind of plugin, which has been told so.
                 Some(Ok(None)) => drop(registered.insert(path, (mark, String::new()))),
                 Some(Err(reason)) => {
-                    tracing::warn!(socket = %path.display(), reason, "a storage driver cannot register, retrying");
+                    tracing::warn!(socket = %path.display(), reason, "failed to register CSI driver, retrying");
                     failed = true;
                 }
             }
@@ -215,7 +215,7 @@ async fn register(context: &Context, socket: &Path) -> Result<Option<String>, St
     let info: PluginInfo = call(socket, "/pluginregistration.Registration/GetInfo", Empty {}).await?;
     let outcome = accept(context, &info).await;
     let error = match (&outcome, info.kind == "CSIPlugin") {
-        (_, false) => format!("plugins of the type {} are not supported by this node", info.kind),
+        (_, false) => format!("plugin type {} is not supported by this node", info.kind),
         (Err(reason), _) => reason.clone(),
         (Ok(()), _) => String::new(),
     };
@@ -229,7 +229,7 @@ async fn accept(context: &Context, info: &PluginInfo) -> Result<(), String> {
         return Ok(());
     }
     if !info.versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
-        return Err(format!("version 1 of CSI is needed, and the driver has {}", info.versions.join(", ")));
+        return Err(format!("CSI version 1 is required, but the driver supports {}", info.versions.join(", ")));
     }
     let endpoint = PathBuf::from(&info.endpoint);
     let node: NodeInfo = call(&endpoint, "/csi.v1.Node/NodeGetInfo", Empty {}).await?;
@@ -284,5 +284,5 @@ async fn write_node(context: &Context, driver: &str, info: Option<&NodeInfo>) ->
             Err(error) => return Err(text(error)),
         }
     }
-    Err("the CSINode is changed by others all the time".to_owned())
+    Err("failed to update CSINode: too many conflicts".to_owned())
 }

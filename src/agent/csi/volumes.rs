@@ -222,7 +222,7 @@ fn is_staged(path: &Path) -> bool {
 }
 
 fn source(volume: &PersistentVolume) -> Result<&CSIPersistentVolumeSource, String> {
-    volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()).ok_or_else(|| "it is no volume of a driver".to_owned())
+    volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()).ok_or_else(|| "not a CSI volume".to_owned())
 }
 
 /// The paths of a volume in the kubelet's folder, which are upstream's: drivers may look for them.
@@ -296,12 +296,12 @@ async fn attached(context: &Context, source: &CSIPersistentVolumeSource) -> Resu
                     return Ok(status.attachment_metadata.unwrap_or_default().into_iter().collect());
                 }
                 match status.attach_error.and_then(|error| error.message) {
-                    _ if is_leaving => "it is being detached, and attached again after that".to_owned(),
+                    _ if is_leaving => "waiting for it to be detached before attaching it again".to_owned(),
                     Some(error) => error,
-                    None => "its driver has not done so yet".to_owned(),
+                    None => "waiting for the CSI driver to attach it".to_owned(),
                 }
             }
-            Err(error) if error.is_not_found() => "another node has not let go of it yet".to_owned(),
+            Err(error) if error.is_not_found() => "it is still attached to another node".to_owned(),
             Err(error) => error.to_string(),
         };
         if tokio::time::Instant::now() > deadline {

@@ -58,7 +58,7 @@ impl MemoryFolders {
                 .and_then(|()| tmpfs::mount_at(&own, "mode=0700").map_err(Error::disk("mount a tmpfs at", &own)))
                 .map_err(|error| error.to_string())
         } else {
-            Err("the container engine does not see what this agent mounts".to_owned())
+            Err("the agent's mounts are not visible to the container engine".to_owned())
         };
         // The folder of agents that do not mount, and of older releases.
         let folder = shared.unwrap_or(fallback);
@@ -70,8 +70,8 @@ impl MemoryFolders {
             Err(reason) => {
                 tracing::info!(
                     folder = %folder.display(), reason,
-                    "Secrets, tokens and other volumes in memory lie in a folder that this agent did not mount; if that is \
-                     /dev/shm, systemd-logind may delete files there that belong to a user who logs out (RemoveIPC)"
+                    "failed to mount tmpfs, using an existing directory for in-memory volumes; in /dev/shm, \
+                     systemd-logind may delete files of users who log out (RemoveIPC)"
                 );
                 AgentMemoryFolder { path: folder, own_tmpfs: false, previous: None }
             }
@@ -104,7 +104,7 @@ impl MemoryFolders {
 /// Unmounts the subpaths that a killed agent has left in a folder for volumes in memory.
 pub(super) fn unmount_subpaths_in(memory_dir: &Path) -> Result<(), Error> {
     let folder = memory_dir.join(SUBPATH_MOUNTS);
-    unmount_all(&folder).map_err(Error::disk("unmount what is in", &folder))
+    unmount_all(&folder).map_err(Error::disk("unmount everything in", &folder))
 }
 
 /// Deletes `folder` and its parents, `levels` in all, until one is not empty.
@@ -158,7 +158,7 @@ mod tests {
             let chosen = folders.choose("c", "n", false, fallback.clone());
             assert_eq!((chosen.path, chosen.own_tmpfs), (fallback.clone(), false));
         });
-        for words in [&*fallback.display().to_string(), "the container engine does not see", "RemoveIPC"] {
+        for words in [&*fallback.display().to_string(), "not visible to the container engine", "RemoveIPC"] {
             assert!(log.contains(words), "{words}: {log}");
         }
     }

@@ -100,7 +100,7 @@ impl DataFolder {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 if let Err(error) = folder.save_seen(Seen::default()) {
-                    tracing::warn!(%error, "the file of the highest revision seen cannot be created, retrying later");
+                    tracing::warn!(%error, "failed to create revision marker file, retrying later");
                 }
                 return Ok((folder, Seen::default()));
             }
@@ -138,7 +138,7 @@ impl DataFolder {
         if empty {
             match tmpfs::unmount(&self.memory.path) {
                 Ok(()) => remove_empty_folders(&self.memory.path, 3),
-                Err(error) => tracing::warn!(%error, "the agent's tmpfs cannot be unmounted"),
+                Err(error) => tracing::warn!(%error, "failed to unmount tmpfs"),
             }
         }
     }
@@ -257,7 +257,7 @@ impl DataFolder {
             let Ok(bytes) = fs::read(&path) else { continue };
             match objects::json::view(&bytes) {
                 Ok(pod) => pods.push(pod),
-                Err(error) => tracing::warn!(path = %path.display(), %error, "a saved pod cannot be parsed"),
+                Err(error) => tracing::warn!(path = %path.display(), %error, "failed to parse pod checkpoint"),
             }
         }
         pods

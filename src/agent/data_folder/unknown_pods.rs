@@ -61,8 +61,8 @@ impl UnknownPods {
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         (!names.is_empty()).then(|| {
             format!(
-                "pods run on that the cluster does not know since it was rebuilt or restored: {}{more}. To stop them: kubectl \
-                 annotate node {node} {STOP}={}",
+                "pods unknown to the cluster since it was rebuilt or restored are still running: {}{more}. To stop \
+                 them: kubectl annotate node {node} {STOP}={}",
                 names.join(", "),
                 self.stop_value()
             )

@@ -59,7 +59,7 @@ impl Login {
 /// # Errors
 /// With a message, when the Secret has none.
 pub(crate) fn read(secret: &str, data: &ConfigData) -> Result<Vec<Login>, String> {
-    let failed = |reason: &str| format!("Secret {secret:?} is no pull secret: {reason}");
+    let failed = |reason: &str| format!("Secret {secret:?} is not a valid pull secret: {reason}");
     let (key, bytes) = [".dockerconfigjson", ".dockercfg"]
         .into_iter()
         .find_map(|key| Some((key, data.get(key)?)))
@@ -76,9 +76,9 @@ pub(crate) fn read(secret: &str, data: &ConfigData) -> Result<Vec<Login>, String
     if logins.is_empty() {
         let elsewhere = file["credsStore"].is_string() || file["credHelpers"].is_object();
         let why = if elsewhere {
-            "its file names a credential store of another machine; make one with 'kubectl create secret docker-registry'"
+            "it refers to an external credential store; recreate it with 'kubectl create secret docker-registry'"
         } else {
-            "no entry has a user and a password"
+            "no entry has a username and password"
         };
         return Err(failed(why));
     }
@@ -224,7 +224,7 @@ mod tests {
             ("password", "hunter2", "neither .dockerconfigjson nor .dockercfg"),
             (".dockerconfigjson", "hunter2", "is not JSON"),
             (".dockerconfigjson", "[\"hunter2\"]", "is not a JSON object"),
-            (".dockerconfigjson", "{\"auths\": {}}", "no entry has a user and a password"),
+            (".dockerconfigjson", "{\"auths\": {}}", "no entry has a username and password"),
             (".dockerconfigjson", &store, "kubectl create secret docker-registry"),
         ] {
             let refused = read("s", &secret(key, content)).unwrap_err();

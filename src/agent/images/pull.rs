@@ -101,8 +101,8 @@ impl Puller<'_> {
             }
             if never {
                 let message = format!(
-                    "Container image \"{reference}\" is on this node, but was pulled with a login that this pod does not \
-                     have, and its pull policy is Never: name the Secret with the login in imagePullSecrets"
+                    "Container image \"{reference}\" is present, but was pulled with credentials that this pod does \
+                     not have, and the pull policy is Never: add the Secret with those credentials to imagePullSecrets"
                 );
                 return Err(ImageError { reason: NEVER_PULL, message });
             }
@@ -136,7 +136,7 @@ impl Puller<'_> {
         {
             Ok(bundle) => bundle,
             Err(reason) => {
-                told(format!("Pulling without a login: {reason}"));
+                told(format!("Pulling without credentials: {reason}"));
                 return Vec::new();
             }
         };
@@ -145,9 +145,7 @@ impl Puller<'_> {
             match bundle.secret(name).map(|data| logins::read(name, data)) {
                 Some(Ok(found)) => logins.extend(found),
                 Some(Err(reason)) => told(reason),
-                None => {
-                    told(format!("Secret {name:?}, which imagePullSecrets names, does not exist in this namespace"))
-                }
+                None => told(format!("image pull Secret {name:?} not found in this namespace")),
             }
         }
         logins::for_image(logins, self.reference)
@@ -251,7 +249,7 @@ impl Puller<'_> {
         let (folder, copy) = (self.context.data_folder.clone(), pulled.clone());
         match crate::blocking::blocking(move || folder.save_pulled_images(&copy)).await {
             Ok(()) => *saved = pulled,
-            Err(reason) => tracing::warn!(reason, "the record of who pulled which image could not be saved"),
+            Err(reason) => tracing::warn!(reason, "failed to save image pull record"),
         }
     }
 
@@ -272,11 +270,11 @@ fn explain(answer: &str, logins: &[Login], reference: &str) -> String {
     match tried.as_slice() {
         [] if refused.iter().any(|word| lower.contains(word)) => {
             let registry = logins::registry(reference);
-            format!("{answer} (asked without a login: no Secret in the pod's imagePullSecrets has one for {registry})")
+            format!("{answer} (tried without credentials: the pod's imagePullSecrets have none for {registry})")
         }
         [] => answer.to_owned(),
-        [one] => format!("{answer} (asked with the login {one})"),
-        several => format!("{answer} (asked with the logins {}, one after the other)", several.join(", ")),
+        [one] => format!("{answer} (tried the credentials {one})"),
+        several => format!("{answer} (tried the credentials {}, in that order)", several.join(", ")),
     }
 }
 
@@ -310,7 +308,7 @@ mod tests {
         let logins = logins::read("regcred", &data.into()).unwrap();
         for (answer, logins, words) in [
             ("unauthorized", &logins[..], "for r.example in Secret \"regcred\""),
-            ("pull access denied", &[], "no Secret in the pod's imagePullSecrets has one for r.example"),
+            ("pull access denied", &[], "the pod's imagePullSecrets have none for r.example"),
         ] {
             let text = explain(answer, logins, "r.example/a");
             assert!(text.starts_with(answer) && text.contains(words) && !text.contains("hunter2"), "{text}");

@@ -44,7 +44,7 @@ pub(super) fn restore(folder: &Path, name: &str) -> io::Result<bool> {
     for (from, to) in [(image::path(&bin, name), image::path(folder, name)), (bin.join(name), folder.join(name))] {
         match fs::rename(from, to) {
             Ok(()) => {
-                tracing::info!(volume = name, "a deleted volume is used again");
+                tracing::info!(volume = name, "restored deleted volume");
                 fs::File::open(folder)?.sync_all()?;
                 return Ok(true);
             }
@@ -87,11 +87,11 @@ fn remove(path: &Path) -> bool {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Ok(()) => {
-            tracing::info!(path = %path.display(), "a volume that was put away is gone for good");
+            tracing::info!(path = %path.display(), "purged deleted volume");
             true
         }
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "a volume that was put away cannot be removed");
+            tracing::warn!(path = %path.display(), %error, "failed to purge deleted volume");
             false
         }
     }

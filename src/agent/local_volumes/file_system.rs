@@ -106,7 +106,7 @@ pub(super) async fn check_ext4(image: &Path, device: &str, force: bool) -> Resul
     // Bit 4: errors were left uncorrected. Other failures show at the mount.
     if checked.code > 0 && checked.code & 4 != 0 {
         return Err(format!(
-            "the file system in {shown} is damaged, and a repair may lose data ({output} {errors}): copy the file and run \
+            "the file system in {shown} is corrupted, and a repair may lose data ({output} {errors}): copy the file and run \
              e2fsck on it"
         ));
     }

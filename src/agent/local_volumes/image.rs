@@ -89,7 +89,7 @@ pub(super) fn free_bytes(folder: &Path) -> Result<u64, String> {
 pub(super) fn check_length(image: &Path, bytes: u64) -> Result<(), String> {
     match fs::metadata(image) {
         Ok(found) if found.len() < bytes => Err(format!(
-            "{} has {} of its {bytes} bytes: put a whole copy back, or delete the claim to begin without its data",
+            "{} is truncated to {} of {bytes} bytes: restore a complete copy, or delete the claim to start without its data",
             image.display(),
             found.len()
         )),
@@ -108,7 +108,7 @@ pub(super) fn make_room(folder: &Path, bytes: u64) -> Result<(), String> {
         let deleted = allocated_bytes(&folder.join(deleted::FOLDER), |_| true);
         if free.saturating_add(deleted) <= bytes || !deleted::remove_oldest(folder) {
             return Err(format!(
-                "the disk of {} has {} MiB left, and the volume needs {} MiB: free some room there",
+                "the disk of {} has {} MiB free, but the volume needs {} MiB: free up disk space",
                 folder.display(),
                 free >> 20,
                 bytes >> 20
@@ -270,7 +270,8 @@ pub(super) async fn attach(image: &Path, volume: &LocalVolume) -> Result<String,
         // Not every file system allows direct I/O.
         _ => run("losetup", &arguments).await.map_err(|reason| {
             format!(
-                "{path} gets no loop device ({reason}): if all are in use (losetup --list), raise the kernel's max_loop"
+                "failed to attach a loop device to {path} ({reason}): if all are in use (losetup --list), raise the \
+                 kernel's max_loop"
             )
         })?,
     };

@@ -86,10 +86,10 @@ impl LocalVolumes {
         let plain = if shares_mounts {
             crate::programs::run("losetup", &["--find"]).await.err()
         } else {
-            Some("the container engine does not see what this agent mounts".to_owned())
+            Some("the agent's mounts are not visible to the container engine".to_owned())
         };
         if let Some(reason) = &plain {
-            tracing::info!(reason, "local volumes are plain folders, whose size nothing limits");
+            tracing::info!(reason, "using plain directories for local volumes; size limits are not enforced");
         }
         Self {
             place,
@@ -164,8 +164,8 @@ impl LocalVolumes {
             match (&volume.copy_of, &self.plain) {
                 (None, _) if volume.is_by_hand => {
                     return Err(format!(
-                        "there is no {}, nor among the deleted volumes, and a volume that was written by hand never begins \
-                         empty: check its volumeHandle and its node",
+                        "{} not found, also not among deleted volumes; a manually created PersistentVolume must refer \
+                         to existing data: check its volumeHandle and node",
                         self.image(&volume.name).display()
                     ));
                 }
@@ -173,7 +173,7 @@ impl LocalVolumes {
                 (None, None) => image::make(self.place.path(), volume).await?,
                 (Some(source), None) => self.make_copy(source, volume).await?,
                 (Some(_), Some(reason)) => {
-                    return Err(format!("volumes that are plain folders cannot be copied: {reason}"));
+                    return Err(format!("directory-backed volumes cannot be cloned: {reason}"));
                 }
             }
         }
@@ -196,8 +196,8 @@ impl LocalVolumes {
         let (image, point) = (self.image(&volume.name), self.mount_point(&volume.name));
         if !self.exist_or_restore(&volume.name)? {
             return Err(format!(
-                "the data of volume {} are not in {}: is its disk mounted? They were made before, and nothing is put in their \
-                 place",
+                "the data of volume {} is missing from {}: check that its disk is mounted. An empty volume is not \
+                 created in its place",
                 volume.name,
                 self.place.path().display()
             ));
@@ -216,7 +216,7 @@ impl LocalVolumes {
         }
         if volume.is_block {
             if !image.is_file() {
-                return Err("this node has no loop devices, which volumeMode Block needs".to_owned());
+                return Err("volumeMode Block requires loop devices, which this node does not have".to_owned());
             }
             let path = PathBuf::from(image::attach(&image, volume).await?);
             return Ok(Mounted { path, has_grown, problem });
@@ -276,7 +276,7 @@ impl LocalVolumes {
             let in_use = match blocking(in_use.clone()).await {
                 Ok(in_use) => in_use,
                 Err(error) => {
-                    tracing::warn!(error, "which volumes are in use cannot be read: all stay mounted");
+                    tracing::warn!(error, "failed to determine which volumes are in use, keeping all mounted");
                     return;
                 }
             };
@@ -284,7 +284,7 @@ impl LocalVolumes {
                 && !self.is_only_mounted(name)
                 && let Err(error) = self.release(name).await
             {
-                tracing::warn!(volume = name, error, "a volume cannot be unmounted, retrying");
+                tracing::warn!(volume = name, error, "failed to unmount volume, retrying");
             }
         }
         self.released.send_modify(|count| *count += 1);
@@ -300,7 +300,7 @@ impl LocalVolumes {
         let image = self.image(&volume.name);
         if self.is_only_mounted(&volume.name) {
             return Some(format!(
-                "{} was removed. The volume stays mounted, and is lost when its node reboots: copy the data out now",
+                "{} was deleted. The volume is still mounted, but will be lost when the node reboots: copy the data out now",
                 image.display()
             ));
         }
@@ -376,8 +376,8 @@ impl LocalVolumes {
         }
         if let Some(node) = self.moved_to(name) {
             return Err(format!(
-                "its data were moved to node {node}, and the cluster was restored to a moment before that. The file {name}.img among \
-                 the volumes there is the newest: copy it to {}, or remove {} to go on with what is left here",
+                "its data was moved to node {node}, but the cluster was restored to an earlier state. The newest data \
+                 is in {name}.img on that node: copy it to {}, or remove {} to use the older local copy",
                 self.image(name).display(),
                 self.moved(name).display()
             ));

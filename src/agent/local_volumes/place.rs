@@ -34,7 +34,7 @@ impl Place {
         let record = data_dir.join(RECORD);
         let is_known = fs::read_to_string(&record).is_ok_and(|known| Path::new(&known) == path);
         if !is_known && let Err(error) = mark(&path, &record) {
-            tracing::warn!(folder = %path.display(), %error, "the folder for volumes cannot be made: this node takes no new ones");
+            tracing::warn!(folder = %path.display(), %error, "failed to create volumes directory; no new volumes are provisioned on this node");
         }
         Self { path, is_marked: true }
     }
@@ -52,7 +52,7 @@ impl Place {
         if !self.is_marked || self.path.join(MARKER).is_file() {
             return Ok(());
         }
-        Err(format!("the folder for volumes {} is not there: is its disk mounted?", self.path.display()))
+        Err(format!("volumes directory {} not found: check that its disk is mounted", self.path.display()))
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
         place.check().unwrap();
         // Below the mount point of a missing disk is an empty folder.
         fs::remove_dir_all(disk.path().join("c")).unwrap();
-        assert!(place.check().is_err() && open().check().unwrap_err().contains("is its disk mounted?"));
+        assert!(place.check().is_err() && open().check().unwrap_err().contains("check that its disk is mounted"));
         assert!(!disk.path().join("c").exists(), "nothing is made in its place");
         Place::own(data.path()).check().unwrap();
     }

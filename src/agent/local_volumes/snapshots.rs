@@ -45,9 +45,9 @@ impl LocalVolumes {
             let source = self.image(volume);
             if !source.is_file() {
                 return Err(Uncopied::Failed(match self.unlimited_because() {
-                    _ if volume.is_empty() => format!("there is no {}", taken.display()),
-                    Some(reason) => format!("volumes that are plain folders have no snapshots: {reason}"),
-                    None => format!("the data of volume {volume} are not in {}", self.place.path().display()),
+                    _ if volume.is_empty() => format!("{} not found", taken.display()),
+                    Some(reason) => format!("directory-backed volumes do not support snapshots: {reason}"),
+                    None => format!("the data of volume {volume} is missing from {}", self.place.path().display()),
                 }));
             }
             let mut is_used = blocking(in_use).await?.contains(volume);
@@ -104,14 +104,14 @@ impl LocalVolumes {
             (self.image(source), is_attached)
         };
         if !file.is_file() {
-            return Err(format!("the data that the volume begins with, {source}, are not on this node"));
+            return Err(format!("the volume's data source, {source}, is not on this node"));
         }
         image::check_length(&file, volume.copy_bytes)?;
         match copy(self.place.path(), &file, self.place.path(), &volume.name, is_used).await {
             Ok(()) => Ok(()),
             Err(Uncopied::InUse) => Err(format!(
-                "volume {source} is in use, and the disk of {} cannot copy it meanwhile: end the pods that use it, and start them \
-                 again after this one",
+                "volume {source} is in use, and the file system of {} cannot clone it while mounted: stop the pods \
+                 that use it until this pod has started",
                 self.place.path().display()
             )),
             Err(Uncopied::Failed(reason)) => Err(reason),

@@ -78,7 +78,7 @@ async fn a_volume_is_as_large_as_it_says_and_is_made_once() {
 
     fs::rename(volumes.image("one"), volumes.place.path().join("elsewhere")).unwrap();
     let missing = volumes.mount(&one).await.unwrap_err();
-    assert!(missing.contains("is its disk mounted?"), "{missing}");
+    assert!(missing.contains("check that its disk is mounted"), "{missing}");
 }
 
 #[tokio::test]
@@ -190,7 +190,7 @@ async fn what_cannot_be_made_says_why_and_leaves_nothing() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     for (wanted, words) in [
-        (volume("huge", 1 << 23, true), "MiB left, and the volume needs"),
+        (volume("huge", 1 << 23, true), "MiB free, but the volume needs"),
         (LocalVolume { file_system: "ntfs".to_owned(), ..volume("odd", 16, false) }, "use ext4 or xfs"),
     ] {
         let refused = world.volumes.make(&wanted).await.unwrap_err();
@@ -317,7 +317,7 @@ async fn a_volume_gets_to_another_node_whole_with_what_changed_meanwhile() {
         from.note_moved("one", "n2").unwrap();
         put_away(from, &one).await;
         let refused = from.keep(&one).await.unwrap_err();
-        assert!(refused.contains("were moved to node n2"), "{refused}");
+        assert!(refused.contains("was moved to node n2"), "{refused}");
         put_away(to, &one).await;
         deleted::remove_oldest(to.place.path());
     }

@@ -126,8 +126,8 @@ impl LocalVolumes {
         let (source, sent) = (self.image(name), self.sent(name));
         if !source.is_file() {
             return Err(match self.unlimited_because() {
-                Some(reason) => format!("volumes that are plain folders are not moved: {reason}"),
-                None => format!("its data are not in {}", self.place.path().display()),
+                Some(reason) => format!("directory-backed volumes cannot be moved: {reason}"),
+                None => format!("its data is missing from {}", self.place.path().display()),
             });
         }
         self.release(name).await?;
@@ -173,15 +173,15 @@ impl LocalVolumes {
     ) -> Result<(), String> {
         self.place.check()?;
         if let Some(reason) = self.unlimited_because() {
-            return Err(format!("volumes of this node are plain folders: {reason}"));
+            return Err(format!("this node only has directory-backed volumes: {reason}"));
         }
         if size > super::file_system::image_bytes(volume) {
-            return Err(format!("{size} bytes are more than the volume has"));
+            return Err(format!("{size} bytes exceed the size of the volume"));
         }
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
         if image::attached(self.place.path()).iter().any(|(_, name)| *name == volume.name) {
-            return Err("a pod of that node uses the volume".to_owned());
+            return Err("the volume is in use by a pod on the target node".to_owned());
         }
         let folder = self.place.path().join(INCOMING);
         let (draft, target) = (image::path(&folder, &volume.name), self.image(&volume.name));
@@ -200,7 +200,7 @@ impl LocalVolumes {
                 make_room(&root, if reserved { size } else { 0 })?;
                 set_size(&file, size, reserved).map_err(|error| error.to_string())?;
             } else if has != size {
-                return Err(format!("the data that were received have {has} bytes, not {size}"));
+                return Err(format!("the received data has {has} bytes, expected {size}"));
             }
             Ok(Arc::new(file))
         })
@@ -216,7 +216,7 @@ impl LocalVolumes {
             }
         }
         if !buffer.is_empty() {
-            return Err("the data end in the middle of a frame".to_owned());
+            return Err("the data ended in the middle of a frame".to_owned());
         }
         let (parent, moved, volume) = (self.place.path().to_owned(), self.moved(&volume.name), volume.clone());
         blocking(move || -> io::Result<()> {
@@ -256,7 +256,7 @@ fn take_frame(buffer: &mut BytesMut, size: u64) -> Result<Option<(u64, Bytes)>, 
     let (mut head, length) = (&head[..], usize::try_from(FRAME_BYTES).unwrap_or(usize::MAX));
     let (offset, wanted) = (head.get_u64(), usize::try_from(head.get_u32()).unwrap_or(usize::MAX));
     if wanted == 0 || wanted > length || offset.checked_add(wanted as u64).is_none_or(|end| end > size) {
-        return Err(format!("a frame of {wanted} bytes at {offset} is none of a file of {size} bytes"));
+        return Err(format!("a frame of {wanted} bytes at offset {offset} is invalid for a file of {size} bytes"));
     }
     if buffer.len() < HEAD + wanted {
         return Ok(None);

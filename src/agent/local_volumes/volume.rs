@@ -42,7 +42,7 @@ impl LocalVolume {
         let source = spec.csi.as_ref().filter(|_| claims::is_local(volume))?;
         let name = source.volume_handle.clone();
         if !claims::is_file_name(&name) || OTHERS.contains(&name.as_str()) {
-            return Some(Err(format!("volumeHandle {name:?} is no name of a volume: use letters, digits and hyphens")));
+            return Some(Err(format!("invalid volumeHandle {name:?}: use letters, digits and hyphens")));
         }
         let annotations = volume.metadata.annotations.as_ref();
         let attribute = |name: &str| source.volume_attributes.as_ref()?.get(name);

@@ -53,7 +53,7 @@ impl Drop for SubpathMounts {
     fn drop(&mut self) {
         for mount_point in &self.mount_points {
             if let Err(error) = unmount(mount_point) {
-                tracing::warn!(mount_point = %mount_point.display(), %error, "a subpath cannot be unmounted");
+                tracing::warn!(mount_point = %mount_point.display(), %error, "failed to unmount subPath");
             }
         }
     }

@@ -23,11 +23,11 @@ pub(crate) async fn follow(context: &Context, answer: &Value) {
     };
     match adopting.await {
         Ok(()) => {
-            tracing::info!("the cluster has replaced its keys, this agent follows");
+            tracing::info!("cluster keys were replaced, switching to the new CA");
             // Those of before are signed by a key that is forgotten soon.
             context.tokens.renew_all();
             context.authorities.send_replace(newer);
         }
-        Err(reason) => tracing::warn!(reason, "the new authorities of the cluster cannot be used, retrying"),
+        Err(reason) => tracing::warn!(reason, "failed to switch to the new cluster CA, retrying"),
     }
 }

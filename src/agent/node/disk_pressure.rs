@@ -31,7 +31,7 @@ pub(crate) async fn check_disk(context: &Context) -> Option<DiskSpace> {
     let folder = context.data_folder.clone();
     let space = blocking(move || folder.disk_space())
         .await
-        .inspect_err(|error| tracing::warn!(error, "the free space on the disk for pods cannot be read, retrying"))
+        .inspect_err(|error| tracing::warn!(error, "failed to read free disk space, retrying"))
         .ok()?;
     context.disk_pressure.send_if_modified(|pressure| {
         let message = disk_pressure(space, &context.options.dir, pressure.is_some());
@@ -39,7 +39,7 @@ pub(crate) async fn check_disk(context: &Context) -> Option<DiskSpace> {
         if changed {
             match &message {
                 Some(message) => tracing::warn!("{message}"),
-                None => tracing::info!("the disk for pods is no longer full"),
+                None => tracing::info!("disk pressure cleared"),
             }
             *pressure = message;
         }
@@ -59,11 +59,11 @@ async fn evict(context: &Context, space: DiskSpace) {
         context.pods().iter().filter(|pod| is_critical(pod)).filter_map(|pod| pod.metadata.uid.clone()).collect();
     if let Some((uid, bytes)) = pod_to_evict(usage.into_iter().filter(|(uid, _)| !critical.contains(uid)), space) {
         let message = format!(
-            "The node was low on resource: ephemeral-storage. The pod's volumes and files take {bytes} bytes of its disk, of which \
-             {} were free.",
+            "The node was low on resource: ephemeral-storage. The pod's volumes and files used {bytes} bytes of the \
+             disk, of which {} were free.",
             space.free_bytes
         );
-        tracing::warn!(uid, bytes, "evicting a pod that fills the disk");
+        tracing::warn!(uid, bytes, "evicting pod due to disk pressure");
         context.evict(&uid, Failure { reason: "Evicted".to_owned(), message });
     }
 }
@@ -92,11 +92,11 @@ fn disk_pressure(space: DiskSpace, folder: &Path, was_full: bool) -> Option<Stri
     let what = if space.free_bytes < factor * free_min(space) {
         format!("{} of {} MiB are free", mebibytes(space.free_bytes), mebibytes(space.bytes))
     } else if space.free_inodes.saturating_mul(100) < factor * space.inodes {
-        format!("{} more files fit on it", space.free_inodes)
+        format!("{} inodes are free", space.free_inodes)
     } else {
         return None;
     };
-    Some(format!("the disk of {} is full: {what}; delete pods or files that fill it", folder.display()))
+    Some(format!("the disk of {} is full: {what}; delete pods or files to free up space", folder.display()))
 }
 
 #[cfg(test)]

@@ -18,12 +18,12 @@ pub(crate) async fn save_epoch(context: Arc<Context>, stopping: Stopping) {
             let (folder, epoch) = (context.data_folder.clone(), newest.clone());
             match blocking(move || folder.save_epoch(&epoch)).await {
                 Ok(()) => {
-                    tracing::info!(epoch = %newest, "the cluster was rebuilt or restored: masters of before are not followed");
+                    tracing::info!(epoch = %newest, "cluster was rebuilt or restored, rejecting masters of earlier epochs");
                     saved = newest;
                     pause.reset();
                 }
                 Err(error) => {
-                    tracing::warn!(error, "the epoch of the cluster could not be saved, retrying");
+                    tracing::warn!(error, "failed to save cluster epoch, retrying");
                     if !stopping.sleep(pause.next_delay()).await {
                         return;
                     }

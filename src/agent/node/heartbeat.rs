@@ -85,7 +85,7 @@ async fn send(context: &Context, body: &Value) -> Option<Vec<String>> {
                 return Some(serde_json::from_value(answer["probe"].clone()).unwrap_or_default());
             }
             Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE || response.status.is_server_error() => {
-                endpoints.failed(&master, &format!("it answered a heartbeat with {}", response.status));
+                endpoints.failed(&master, &format!("heartbeat failed with status {}", response.status));
             }
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
@@ -106,7 +106,7 @@ async fn update_masters(context: &Context, masters: &[Address]) {
         return;
     }
     if let Err(error) = endpoints.replace(masters.iter().cloned()) {
-        tracing::warn!(%error, "the cluster's list of masters is invalid");
+        tracing::warn!(%error, "ignoring invalid list of masters");
         return;
     }
     let (folder, list) = (context.data_folder.clone(), endpoints.snapshot());
@@ -116,7 +116,7 @@ async fn update_masters(context: &Context, masters: &[Address]) {
     let failed = matches!(outcome, Ok(Err(_)));
     let failed_before = context.masters_unsaved.swap(failed, Ordering::Relaxed);
     if let (Ok(Err(error)), false) = (outcome, failed_before) {
-        tracing::warn!(%error, "the list of masters could not be saved, retrying");
+        tracing::warn!(%error, "failed to save list of masters, retrying");
     }
 }
 

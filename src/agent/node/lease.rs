@@ -25,7 +25,7 @@ pub(crate) async fn renew_lease(context: Arc<Context>, mut uid: watch::Receiver<
         match stopping.unless(renew(&context, &owner)).await {
             None => return,
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::debug!(%error, "the lease could not be renewed, retrying"),
+            Some(Err(error)) => tracing::debug!(%error, "failed to renew node lease, retrying"),
         }
         // Pods that come in a burst share a renewal.
         if !stopping.sleep(WRITE_PAUSE.0).await {

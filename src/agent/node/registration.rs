@@ -89,7 +89,7 @@ pub(crate) async fn keep_registered(
                     }
                 }
                 Some(Err(error)) => {
-                    tracing::warn!(%error, "the node could not be registered, retrying");
+                    tracing::warn!(%error, "failed to register node, retrying");
                     if stopping.unless(pause.wait()).await.is_none() {
                         return;
                     }
@@ -139,7 +139,7 @@ async fn stop_unknown_pods(context: &Context, node: &Value) {
     let path = format!("/api/v1/nodes/{}", context.options.node);
     let patch = json!({"metadata": {"annotations": {STOP: null}}});
     if let Err(error) = context.client.patch(&path, PatchKind::Merge, &patch).await {
-        tracing::debug!(%error, "the request to stop unknown pods is still in the Node, retrying");
+        tracing::debug!(%error, "failed to remove the stop-unknown-pods annotation from the Node, retrying");
     }
 }
 
@@ -179,7 +179,7 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
     }
     let volumes = context.local_volumes.clone();
     let room = blocking(move || volumes.room()).await;
-    let room = room.inspect_err(|error| tracing::warn!(error, "the room for volumes cannot be read")).ok();
+    let room = room.inspect_err(|error| tracing::warn!(error, "failed to read local volume capacity")).ok();
     // After a start the reflector may not have the Node yet, and with it the acknowledgement.
     let rollback = unacknowledged_rollback(context, Some(&node));
     let problems = NodeProblems { rollback, ..problems.clone() };

@@ -151,9 +151,9 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
     let at = Timestamp::from_second(i64::try_from(rollback.number).unwrap_or(0)).unwrap_or_default();
     (!rollback.acknowledged).then(|| {
         format!(
-            "the cluster went back to an older state, as after a restore of the masters' disks: at {at} it lacked writes \
-             up to revision {} that this node had seen. Apply the lost changes again, then: kubectl annotate nodes --all \
-             --overwrite {ACKNOWLEDGED}=$(date +%s)",
+            "the cluster was rolled back to an older state, for example by restoring the masters' disks: at {at} it \
+             had lost writes up to revision {} that this node had seen. Reapply the lost changes, then run: kubectl \
+             annotate nodes --all --overwrite {ACKNOWLEDGED}=$(date +%s)",
             rollback.seen
         )
     })
@@ -172,8 +172,8 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
     };
     let fine = |reason: &'static str, what: &str| ("False", reason, format!("kubelet has {what}"));
     let network = problems.network.as_ref().map(|network| match network {
-        Ok(()) => ("False", "RouterReady", "the node's router connects its pods".to_owned()),
-        Err(reason) => ("True", "NoRouter", format!("pods reach only those of the same machine: {reason}")),
+        Ok(()) => ("False", "RouterReady", "pods are attached to the cluster network".to_owned()),
+        Err(reason) => ("True", "NoRouter", format!("pods can only reach pods on the same machine: {reason}")),
     });
     let own = [
         ("MemoryPressure", fine("KubeletHasSufficientMemory", "sufficient memory available")),

@@ -24,7 +24,7 @@ pub(crate) fn admit<'a>(
     }
     let rejected = |reason: String, message: String| Err(rejection(reason, &message));
     if let Some(taken) = port_conflict(&HostPort::of(pod), &ports) {
-        let message = format!("Predicate NodePorts failed: host port {} is taken", taken.port);
+        let message = format!("Predicate NodePorts failed: host port {} is already in use", taken.port);
         return rejected("NodePorts".to_owned(), message);
     }
     let mut wanted = Amounts::requested_by(pod);

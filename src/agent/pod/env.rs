@@ -179,9 +179,9 @@ pub(crate) fn resource_value(
 ) -> Result<String, ConfigError> {
     let container = match selector.container_name.as_deref().filter(|name| !name.is_empty()) {
         Some(name) => view::container(pod, name).ok_or_else(|| ConfigError(format!("container {name} not found")))?,
-        None => {
-            Cow::Borrowed(container.ok_or_else(|| ConfigError("the resource's container is not named".to_owned()))?)
-        }
+        None => Cow::Borrowed(
+            container.ok_or_else(|| ConfigError("resourceFieldRef must specify containerName".to_owned()))?,
+        ),
     };
     let unsupported = || ConfigError(format!("unsupported container resource: {}", selector.resource));
     let (list, name) = selector.resource.split_once('.').ok_or_else(unsupported)?;

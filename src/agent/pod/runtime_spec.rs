@@ -118,8 +118,8 @@ pub(crate) fn container_spec(
     let spec = view::spec(pod);
     let recursive = |mount: &VolumeMount| mount.recursive_read_only.as_deref() == Some("Enabled");
     for (wanted, what) in [
-        (spec.host_users == Some(false), "users of a pod's own (hostUsers: false)"),
-        (container.volume_mounts.iter().flatten().any(recursive), "mounts that are read-only recursively"),
+        (spec.host_users == Some(false), "user namespaces (hostUsers: false)"),
+        (container.volume_mounts.iter().flatten().any(recursive), "recursive read-only mounts"),
     ] {
         if wanted {
             return Err(ConfigError(format!("{what} are not supported by this node")));

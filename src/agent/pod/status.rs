@@ -197,7 +197,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
             containers_ready && gates_open,
             match (containers_ready, gates_open) {
                 (true, true) => None,
-                (true, false) => Some(("ReadinessGatesNotReady", "a readiness gate is not open".to_owned())),
+                (true, false) => Some(("ReadinessGatesNotReady", "a readiness gate is not satisfied".to_owned())),
                 (false, _) => Some(not_ready()),
             },
         ),

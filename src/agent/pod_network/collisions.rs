@@ -26,7 +26,7 @@ pub(super) async fn check(context: &Context, settings: &Settings, had_router: bo
     let Collisions { refused, wider } = match find(context, settings).await {
         Ok(found) => found,
         Err(error) => {
-            tracing::warn!(%error, "the cluster's address ranges cannot be compared with the machine's routes");
+            tracing::warn!(%error, "failed to check cluster CIDRs against host routes");
             return Ok(());
         }
     };
@@ -63,11 +63,11 @@ fn compare(ranges: ClusterRanges, neighbours: &Neighbours, others: &[(&str, IpAd
     let named = [("pods", "podRange", ranges.pods), ("Services", "serviceRange", ranges.services)];
     for (what, key, range) in named {
         let range = IpNet::V4(range);
-        let by = |link: &str| if link.is_empty() { String::new() } else { format!(" by the link {link}") };
+        let by = |link: &str| if link.is_empty() { String::new() } else { format!(" on interface {link}") };
         let cut_off = |subject: String| Warning {
-            problem: format!("{subject} lies in the range of the cluster's {what}, {range}"),
+            problem: format!("{subject} overlaps the CIDR of the cluster's {what}, {range}"),
             remedy: format!(
-                "give it up on this machine, or found a new cluster with another {key}: that of a cluster stays"
+                "remove it from this machine, or create a new cluster with a different {key}, which cannot be changed later"
             ),
         };
         for (destination, link) in &neighbours.routes {
@@ -76,11 +76,11 @@ fn compare(ranges: ClusterRanges, neighbours: &Neighbours, others: &[(&str, IpAd
             } else if destination.contains(&range) {
                 found.wider.push(Warning {
                     problem: format!(
-                        "the machine's route to {destination}{} contains the range of the cluster's {what}, {range}: \
-                         whatever has an address of this range there is out of reach",
+                        "the machine's route to {destination}{} contains the CIDR of the cluster's {what}, {range}: \
+                         hosts in that range are unreachable through this route",
                         by(link)
                     ),
-                    remedy: "nothing, if nobody there has such an address".to_owned(),
+                    remedy: "none needed if no host on that network uses an address in this range".to_owned(),
                 });
             }
         }
@@ -120,16 +120,16 @@ mod tests {
                 "10.245.3.0/24 br-1",
                 "10.245.3.1 br-1",
                 "192.0.2.1",
-                "route to 10.245.3.0/24 by the link br-1 … 10.244.0.0/15",
+                "route to 10.245.3.0/24 on interface br-1 … 10.244.0.0/15",
                 "",
             ),
-            ("10.96.0.0/16 tun0", "", "192.0.2.1", "route to 10.96.0.0/16 by the link tun0 … 10.96.0.0/16", ""),
+            ("10.96.0.0/16 tun0", "", "192.0.2.1", "route to 10.96.0.0/16 on interface tun0 … 10.96.0.0/16", ""),
             ("10.0.0.0/8 tun0", "10.1.2.3 tun0", "10.9.9.9", "", "10.0.0.0/8 10.0.0.0/8"),
             (
                 "10.0.0.0/8 eth0",
                 "10.244.7.7 eth0",
                 "192.0.2.1",
-                "address 10.244.7.7 by the link eth0 … 10.244.0.0/15",
+                "address 10.244.7.7 on interface eth0 … 10.244.0.0/15",
                 "10.0.0.0/8 10.0.0.0/8",
             ),
             ("192.0.2.0/24 eth0", "", "10.96.0.53", "name server 10.96.0.53 … 10.96.0.0/16", ""),

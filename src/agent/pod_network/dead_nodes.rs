@@ -50,10 +50,10 @@ pub(super) async fn find(context: Arc<Context>, routed: Arc<Routed>, gone: watch
                 asked.remove(&node);
                 if !is_silent {
                     if dead.remove(&node) {
-                        tracing::info!(node, "the node's machine answers again");
+                        tracing::info!(node, "node is reachable again");
                     }
                 } else if suspected.contains_key(&node) && !dead.contains(&node) {
-                    tracing::warn!(node, "the node's machine does not answer: connections to its pods are ended");
+                    tracing::warn!(node, "node is unreachable, closing connections to its pods");
                     dead.insert(node);
                 }
                 false

@@ -68,7 +68,7 @@ impl PodNetwork {
             let name = pod.to_string();
             let withdrawn = self.withdrawn(&routed, node, &name, address);
             if tokio::time::timeout(WAIT_MAX, withdrawn).await.is_err() {
-                tracing::debug!(%pod, "some nodes may still send connections to the pod, which is stopped now");
+                tracing::debug!(%pod, "stopping pod before all nodes confirmed its endpoint removal");
             }
         };
         wait.get_or_init(drained).await;
@@ -95,7 +95,7 @@ impl PodNetwork {
             let own = routed.settings.own(node, None).router;
             match routed.router.bind(SocketAddrV4::new(own, 0)).await {
                 Ok(socket) => ask(&socket, peers, revision).await,
-                Err(error) => tracing::warn!(pod, %error, "other nodes cannot be asked whether they still use the pod"),
+                Err(error) => tracing::warn!(pod, %error, "failed to query other nodes for endpoint removal"),
             }
         }
         tokio::time::sleep(ACCEPT_TIME).await;

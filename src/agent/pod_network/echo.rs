@@ -38,7 +38,7 @@ pub(super) async fn serve(routed: Arc<Routed>, address: Ipv4Addr, applied: watch
         match routed.router.bind(address).await {
             Ok(socket) => break socket,
             Err(error) => {
-                tracing::warn!(%address, %error, "other nodes cannot check the way to this one, retrying");
+                tracing::warn!(%address, %error, "failed to bind connectivity probe port, retrying");
                 pause.wait().await;
             }
         }
@@ -48,7 +48,7 @@ pub(super) async fn serve(routed: Arc<Routed>, address: Ipv4Addr, applied: watch
         let (length, from) = match socket.recv_from(&mut packet).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::debug!(%address, %error, "a packet cannot be received");
+                tracing::debug!(%address, %error, "failed to receive probe packet");
                 pause.wait().await;
                 continue;
             }

@@ -80,7 +80,7 @@ async fn serve(context: &Context, port: u16, question: Question, health: watch::
                 // Local clusters on one machine have nodes at the same addresses, and no load balancers.
                 let is_local = address.ip().is_loopback() && question == Question::Node;
                 if !logged && !is_local {
-                    tracing::warn!(%address, %error, "load balancers that ask there take this node for dead, retrying");
+                    tracing::warn!(%address, %error, "failed to bind health-check port, retrying");
                     logged = true;
                 }
                 told = told || tell(context, address, question, &health, &error).await;
@@ -114,8 +114,8 @@ async fn tell(
     };
     let Some(service) = service else { return true };
     let message = format!(
-        "Node {} cannot answer load balancers at {address} ({error}): they take it for one without endpoints. Find the \
-         program that has the port there: ss -lntp sport = {}",
+        "Node {} failed to bind health-check port {address} ({error}), so load balancers treat it as having no \
+         endpoints. Find the process that uses the port: ss -lntp sport = {}",
         context.options.node,
         address.port()
     );
@@ -128,7 +128,7 @@ async fn accept(listener: &TcpListener, question: Question, health: &watch::Rece
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::debug!(%error, "a load balancer's connection cannot be accepted");
+                tracing::debug!(%error, "failed to accept health-check connection");
                 return;
             }
         };

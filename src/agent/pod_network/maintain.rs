@@ -65,8 +65,7 @@ pub(crate) async fn maintain(context: Arc<Context>, floor: RevisionFloor, stoppi
     let sees_sockets = tokio::task::spawn_blocking(Router::sees_sockets).await.unwrap_or(false);
     if !sees_sockets {
         tracing::warn!(
-            "rules of this kernel do not see sockets (nft_socket, nft_hash): while the agent is away, pods resolve no \
-             names and do not reach the API"
+            "kernel lacks nft_socket or nft_hash; pods cannot use DNS or reach the API while the agent is down"
         );
     }
     let (stopped, told) = (stopping.clone(), Once::new());
@@ -82,7 +81,7 @@ async fn check_machine(context: &Context) -> Result<(), String> {
         match (context.runtime.info().await, context.runtime.shares_mounts().await) {
             (Ok(info), Ok(is_near)) => break (info, is_near),
             (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%error, "the container engine does not say where it runs, retrying");
+                tracing::warn!(%error, "failed to query container engine info, retrying");
                 pause.wait().await;
             }
         }
@@ -96,7 +95,7 @@ async fn check_machine(context: &Context) -> Result<(), String> {
         missing.push(reason.to_owned());
     }
     if context.options.address.is_ipv6() {
-        missing.push("the node has an IPv6 address: give it an IPv4 address".to_owned());
+        missing.push("the node address is IPv6: configure an IPv4 address".to_owned());
     }
     missing.extend(tokio::task::spawn_blocking(Router::missing).await.unwrap_or_default());
     if missing.is_empty() {
@@ -109,8 +108,8 @@ async fn check_machine(context: &Context) -> Result<(), String> {
 fn on_bridge(reason: String) -> String {
     tracing::warn!(
         reason,
-        "pods reach pods of this machine only, and neither Services nor names of the cluster; they are on the container \
-         engine's bridge"
+        "cluster network is unavailable, using the container engine's bridge; pods cannot reach Services, cluster DNS \
+         or pods on other machines"
     );
     reason
 }
@@ -155,7 +154,7 @@ impl Upkeep {
             }
             let router = self.open(&settings).await;
             settings = self.keep(Arc::new(Routed { router, settings })).await;
-            self.pending("the node has another address range");
+            self.pending("the node's pod CIDR changed");
         }
     }
 
@@ -171,7 +170,7 @@ impl Upkeep {
         loop {
             if let Some(settings) = self.settings() {
                 if matches!(&*context.network.mode.borrow(), Mode::NoRange(_)) {
-                    self.pending("its router is being made");
+                    self.pending("its router is being created");
                 }
                 return settings;
             }
@@ -219,7 +218,8 @@ impl Upkeep {
     fn ipv6_range(&self, node: &Node) -> Option<Ipv6Net> {
         let range = node.ipv6_range()?;
         if let Some(reason) = &self.without_ipv6 {
-            self.told.call_once(|| tracing::warn!(reason, "pods of this node have IPv4 addresses only"));
+            self.told
+                .call_once(|| tracing::warn!(reason, "IPv6 is unavailable, pods on this node get only IPv4 addresses"));
             return None;
         }
         Some(range)
@@ -239,7 +239,7 @@ impl Upkeep {
             match Router::open(setup).await {
                 Ok(router) => return router,
                 Err(error) => {
-                    tracing::warn!(%error, "the node's router cannot be made, retrying");
+                    tracing::warn!(%error, "failed to create node router, retrying");
                     self.pending(&error.to_string());
                     pause.wait().await;
                 }
@@ -258,7 +258,7 @@ impl Upkeep {
                 Some(Arc::new(resolver))
             }
             Err(error) => {
-                tracing::error!(%error, "the name server cannot start");
+                tracing::error!(%error, "failed to start DNS server");
                 None
             }
         };
@@ -341,12 +341,12 @@ impl Upkeep {
                 }
                 Err(error) => {
                     if is_new(&mut failed_update, &error) {
-                        tracing::warn!(%error, "the node's router could not be updated, retrying");
+                        tracing::warn!(%error, "failed to update node router, retrying");
                     }
                     pause.wait().await;
                     // What the update needs may have been removed.
                     if let Err(error) = routed.router.repair().await {
-                        tracing::debug!(%error, "the node's router cannot be repaired");
+                        tracing::debug!(%error, "failed to repair node router");
                     }
                     continue;
                 }
@@ -363,11 +363,11 @@ impl Upkeep {
                         Ok(repaired) => {
                             failed_check = None;
                             if repaired {
-                                tracing::warn!("somebody had removed links or rules of the node's router; they are back");
+                                tracing::warn!("restored node router interfaces or rules that were removed externally");
                             }
                         }
                         Err(error) if is_new(&mut failed_check, &error) => {
-                            tracing::warn!(%error, "the node's router cannot be checked, retrying");
+                            tracing::warn!(%error, "failed to check node router, retrying");
                         }
                         Err(_) => {}
                     }
@@ -380,7 +380,7 @@ impl Upkeep {
     /// Gives a router that is in use another IPv6 part.
     async fn change_ipv6(&self, routed: &Routed, settings: Settings) -> Arc<Routed> {
         if let Err(error) = routed.router.set_ipv6(settings.ipv6()).await {
-            tracing::warn!(%error, "the node's router has no IPv6 yet, retrying");
+            tracing::warn!(%error, "failed to enable IPv6 on node router, retrying");
         }
         let changed = Arc::new(Routed { router: routed.router.clone(), settings });
         // New pods get IPv6 addresses from now on.
@@ -409,7 +409,7 @@ impl Upkeep {
                 continue;
             }
             if let Err(error) = routed.router.attach(namespace, *address, *ipv6).await {
-                tracing::warn!(%address, %error, "a pod cannot be attached to the node's router, retrying");
+                tracing::warn!(%address, %error, "failed to attach pod to node router, retrying");
                 continue;
             }
             links.insert(*address, namespace.clone());
@@ -506,7 +506,7 @@ impl Upkeep {
         let folder = self.context.data_folder.clone();
         match blocking(move || folder.save_network(&bytes)).await {
             Ok(()) => self.saved = Some(saved),
-            Err(error) => tracing::warn!(error, "the state of the network could not be saved, retrying"),
+            Err(error) => tracing::warn!(error, "failed to save network state, retrying"),
         }
     }
 }
@@ -541,7 +541,7 @@ async fn serve_dns(routed: Arc<Routed>, resolver: Arc<Resolver>, address: Ipv4Ad
         match (routed.router.bind(address).await, routed.router.listen(address).await) {
             (Ok(udp), Ok(tcp)) => break (udp, tcp),
             (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%address, %error, "the name server cannot listen, retrying");
+                tracing::warn!(%address, %error, "failed to bind DNS port, retrying");
                 pause.wait().await;
             }
         }
@@ -556,7 +556,7 @@ async fn serve_api(routed: Arc<Routed>, gateway: Gateway, address: Ipv4Addr, sto
         match routed.router.listen(address).await {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::warn!(%address, %error, "pods cannot reach the API, retrying");
+                tracing::warn!(%address, %error, "failed to bind API proxy port for pods, retrying");
                 pause.wait().await;
             }
         }

@@ -125,7 +125,7 @@ impl PodNetwork {
     /// A network that is to be made by [`maintain`] (`routed`), or is left to the container engine.
     pub fn new(routed: bool) -> Self {
         let mode = if routed {
-            Mode::Pending("it has no range of pod addresses yet (events of the Node say why)".to_owned())
+            Mode::Pending("no pod CIDR is assigned yet (see the Node's events)".to_owned())
         } else {
             Mode::Bridge("this agent runs without a router".to_owned())
         };
@@ -238,14 +238,13 @@ impl PodNetwork {
         };
         let range = routed.settings.pods;
         let address = self.addresses().reserve(&spec.pod.uid, range, &addresses_in(snapshot));
-        let missing =
-            || format!("no address is left for the pod in the node's range {range}: remove pods of this node");
+        let missing = || format!("no free IP address in the node's pod CIDR {range}: remove pods from this node");
         let address = address.ok_or_else(missing)?;
         (spec.address, spec.ipv6) = (Some(address), routed.settings.ipv6_of(address));
         let hosts = routed.settings.hosts();
         if let Some(port) = busy(&spec.ports, &listeners::busy(&hosts, self.host_ipv6())) {
             let (number, protocol) = (port.host_port, port.protocol.as_str());
-            return Err(format!("host port {number}/{protocol} is in use by a program of this machine"));
+            return Err(format!("host port {number}/{protocol} is in use by a host process"));
         }
         Ok(Some(routed))
     }

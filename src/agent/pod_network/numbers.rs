@@ -83,30 +83,30 @@ impl Numbers {
         let family = || format!("{{{FAMILY}}}");
         text.histograms(
             "kubeproxy_sync_proxy_rules_duration_seconds",
-            "How long it took to bring the rules for Services into accordance with the cluster",
+            "Time taken to sync Service rules",
             [(FAMILY.to_owned(), &self.took)],
         );
         let succeeded = self.succeeded.load(Ordering::Relaxed);
         let succeeded = format!("{}.{:06}", succeeded / 1_000_000, succeeded % 1_000_000);
         text.gauges(
             "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
-            "When that succeeded last",
+            "Time of the last successful sync of Service rules",
             [(family(), succeeded)],
         );
         text.counters(
             "kubeproxy_sync_proxy_rules_nftables_sync_failures_total",
-            "How often that failed",
+            "Failed syncs of Service rules",
             [(family(), self.failures.load(Ordering::Relaxed))],
         );
         let endpoints: usize = view.slices.values().map(|slice| slice.endpoints.len()).sum();
         let none = String::new;
-        text.gauges("barque_network_services", "Services that the node knows", [(none(), view.services.len())]);
-        text.gauges("barque_network_endpoints", "Endpoints that the node knows, ready or not", [(none(), endpoints)]);
+        text.gauges("barque_network_services", "Services known to the node", [(none(), view.services.len())]);
+        text.gauges("barque_network_endpoints", "Endpoints known to the node, ready or not", [(none(), endpoints)]);
         let others = view.nodes.values().filter(|other| other.name != node && other.ipv4_range().is_some()).count();
-        text.gauges("barque_network_peers", "Other nodes with pods of their own", [(none(), others)]);
+        text.gauges("barque_network_peers", "Other nodes that have a pod CIDR", [(none(), others)]);
         text.gauges(
             "barque_network_dead_peers",
-            "Those whose machines do not answer",
+            "Other nodes that are unreachable",
             [(none(), self.dead.load(Ordering::Relaxed))],
         );
         if let Some(counters) = &*self.dns.lock().unwrap_or_else(PoisonError::into_inner) {

@@ -23,7 +23,7 @@ const ANSWER_BYTES_MAX: usize = 1232;
 /// Sends a question by a connected socket until an answer comes.
 pub(super) async fn ask(socket: &UdpSocket, question: &[u8], is_answer: impl Fn(&[u8]) -> bool) -> Probe {
     let mut packet = vec![0; question.len().max(ANSWER_BYTES_MAX)];
-    let mut outcome = Probe::Failed("no answer".to_owned());
+    let mut outcome = Probe::Failed("no response".to_owned());
     for _ in 0..ATTEMPTS {
         let began = Instant::now();
         let answered = async {
@@ -50,7 +50,7 @@ pub(super) async fn connect(router: &Router, address: SocketAddrV4) -> Probe {
     match timeout(CONNECT_DEADLINE, router.connect(address)).await {
         Ok(Ok(_)) => since(began),
         Ok(Err(error)) => failure(&error),
-        Err(_) => Probe::Failed("no answer".to_owned()),
+        Err(_) => Probe::Failed("no response".to_owned()),
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn connect_tls(router: &Router, address: SocketAddrV4, config: 
     let stream = match timeout(CONNECT_DEADLINE, router.connect(address)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return failure(&error),
-        Err(_) => return Probe::Failed("no answer".to_owned()),
+        Err(_) => return Probe::Failed("no response".to_owned()),
     };
     match handshake::connect(config, ServerName::from(*address.ip()), stream, CONNECT_DEADLINE).await {
         Ok(_) => since(began),

@@ -107,7 +107,7 @@ async fn relay(
         if let Err(error) = ended
             && !std::mem::replace(&mut told, true)
         {
-            tracing::warn!(%listen, %protocol, %error, "a port does not lead to its pod, retrying");
+            tracing::warn!(%listen, %protocol, %error, "failed to relay port to pod, retrying");
         }
         tokio::time::sleep(RETRY).await;
     }

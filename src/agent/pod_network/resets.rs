@@ -43,7 +43,7 @@ async fn end_all(routed: &Routed, pods: &BTreeSet<Ipv4Addr>) -> bool {
             }
             Err(error) => {
                 if failures == 0 {
-                    tracing::warn!(%error, "clients of a dead machine that only wait go on waiting, retrying");
+                    tracing::warn!(%error, "failed to reset connections to unreachable node, retrying");
                 }
                 failures += 1;
             }

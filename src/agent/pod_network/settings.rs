@@ -71,11 +71,11 @@ impl Settings {
     ) -> Result<Self, String> {
         // Router, host and one pod.
         if pods.prefix_len() > 29 {
-            return Err(format!("the node's range of pod addresses, {pods}, is too small"));
+            return Err(format!("the node's pod CIDR {pods} is too small"));
         }
         let dns = kube_dns.filter(|address| cluster.services.contains(address));
         let dns = dns.or_else(|| cluster.services.hosts().nth(NAME_SERVER - 1));
-        let dns = dns.ok_or_else(|| format!("the range of cluster IPs, {}, is too small", cluster.services))?;
+        let dns = dns.ok_or_else(|| format!("the Service CIDR {} is too small", cluster.services))?;
         Ok(Self { cluster, pods, address, dns, ipv6_pods: None })
     }
 

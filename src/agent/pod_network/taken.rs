@@ -28,12 +28,10 @@ impl Taken {
         let Self { namespace, service, port, protocol } = self;
         Warning {
             problem: format!(
-                "port {port}/{protocol} belongs to a program of the machine, and does not lead to the Service \
-                 {namespace}/{service} there"
+                "port {port}/{protocol} is in use by a host process, so it is not forwarded to Service \
+                 {namespace}/{service} on this node"
             ),
-            remedy: format!(
-                "end the program, which `ss -lntup sport = {port}` names, or give the Service another port"
-            ),
+            remedy: format!("stop the process (`ss -lntup sport = {port}`), or give the Service another port"),
         }
     }
 }
@@ -64,8 +62,8 @@ pub(super) async fn watch(
 async fn tell(context: &Context, taken: &Taken) -> bool {
     let Taken { namespace, service, port, protocol } = taken;
     let message = format!(
-        "Port {port}/{protocol} of node {} belongs to a program of that machine, and does not lead to this Service \
-         there: end the program, which `ss -lntup sport = {port}` names, or give the Service another port",
+        "Port {port}/{protocol} on node {} is in use by a host process, so it is not forwarded to this Service: stop \
+         the process (`ss -lntup sport = {port}`), or give the Service another port",
         context.options.node
     );
     report(context, namespace, service, "PortInUse", message).await

@@ -20,7 +20,7 @@ pub(super) async fn follow(context: Arc<Context>, routed: Arc<Routed>, mut chang
         if !withdrawn.is_empty() {
             tokio::time::sleep(HANDSHAKE).await;
             if let Err(error) = routed.router.redirect(withdrawn).await {
-                tracing::debug!(%error, "clients without an answer keep their former endpoint");
+                tracing::debug!(%error, "failed to redirect pending connections from withdrawn endpoints");
             }
         }
         context.network.applied.send_replace(revision);

@@ -113,7 +113,7 @@ impl Dispatcher {
             return;
         }
         let (folder, saving) = (self.context.data_folder.clone(), seen.clone());
-        if self.save(String::new(), "the revision", move || folder.save_seen(saving)).await {
+        if self.save(String::new(), "the revision marker", move || folder.save_seen(saving)).await {
             self.saved = seen.clone();
         }
     }
@@ -132,7 +132,7 @@ impl Dispatcher {
             }
             Err(error) => {
                 if self.unsaved.insert(name) {
-                    tracing::warn!(error, "{what} could not be saved, retrying");
+                    tracing::warn!(error, "failed to save {what}, retrying");
                 }
                 false
             }
@@ -175,17 +175,12 @@ impl Dispatcher {
             return;
         }
         for name in unknown.pods.values() {
-            tracing::warn!(pod = name, "a pod runs on that the cluster does not know since it was rebuilt or restored");
+            tracing::warn!(pod = name, "keeping pod unknown to the cluster since it was rebuilt or restored");
         }
         let (folder, saved) = (self.context.data_folder.clone(), unknown.clone());
         let ended = self.unknown.pods.iter().filter(|(uid, _)| !unknown.pods.contains_key(*uid));
         self.ending.extend(ended.map(|(uid, name)| (uid.clone(), name.clone())));
-        if self
-            .save(UNKNOWN.to_owned(), "the pods that the cluster does not know", move || {
-                folder.save_unknown_pods(&saved)
-            })
-            .await
-        {
+        if self.save(UNKNOWN.to_owned(), "the list of unknown pods", move || folder.save_unknown_pods(&saved)).await {
             self.unknown = unknown;
         }
     }
@@ -238,7 +233,7 @@ impl Dispatcher {
                 continue;
             }
             if let Some(pod_ref) = observed.pod_ref() {
-                tracing::info!(pod = %pod_ref, "stopping a pod that the cluster does not have");
+                tracing::info!(pod = %pod_ref, "stopping orphaned pod");
                 self.start_worker(pod_ref.clone(), DesiredPod { gone: true, ..DesiredPod::default() });
             }
         }
@@ -259,7 +254,7 @@ impl Dispatcher {
                 leftovers.partition(|uid| volumes::ClaimedVolumes::read(&folder, uid).are_remote());
             for uid in own {
                 if let Err(error) = folder.delete_pod(&uid) {
-                    tracing::warn!(%error, "the folder of a deleted pod cannot be deleted, retrying");
+                    tracing::warn!(uid, %error, "failed to remove directory of deleted pod, retrying");
                 }
             }
             Ok::<_, String>(remote)
@@ -270,16 +265,17 @@ impl Dispatcher {
             return;
         }
         let context = self.context.clone();
-        self.workers.spawn("leftovers of deleted pods", async move {
+        self.workers.spawn("cleanup of deleted pods", async move {
             let _running = running;
             for uid in remote {
                 let folder = context.data_folder.clone();
+                let owned = uid.clone();
                 let deleted = match volumes::take_back_claims(&context, &uid).await {
-                    Ok(()) => blocking(move || folder.delete_pod(&uid)).await,
+                    Ok(()) => blocking(move || folder.delete_pod(&owned)).await,
                     Err(reason) => Err(reason),
                 };
                 if let Err(reason) = deleted {
-                    tracing::warn!(reason, "the folder of a deleted pod cannot be deleted, retrying");
+                    tracing::warn!(uid, reason, "failed to remove directory of deleted pod, retrying");
                 }
             }
         });
@@ -292,7 +288,7 @@ impl Dispatcher {
             return;
         }
         if from_disk {
-            tracing::info!(pod = %pod_ref, "a pod is taken up again from disk");
+            tracing::info!(pod = %pod_ref, "restored pod from checkpoint");
         }
         self.context.update_pod(&pod);
         let desired = DesiredPod { pod: Some(pod), from_disk, ..DesiredPod::default() };

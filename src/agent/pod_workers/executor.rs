@@ -124,7 +124,7 @@ impl Executor {
     async fn with_pod<'a, F: Future<Output = Outcome>>(&'a self, act: impl FnOnce(&'a Arc<Pod>) -> F) -> Outcome {
         match &self.pod {
             Some(pod) => act(pod).await,
-            None => Outcome::Failed("the pod is not in the API".to_owned()),
+            None => Outcome::Failed("the pod no longer exists in the API".to_owned()),
         }
     }
 
@@ -151,7 +151,7 @@ impl Executor {
             Ok(bundle) => blocking(move || volumes::set_up(&folder, &pod, &downward, &bundle, &stamp)).await,
             // No master answers. Volumes that were set up before are used as they are.
             Err(reason) if volumes::are_set_up(&folder, &pod) => {
-                tracing::debug!(pod = %self.pod_ref, reason, "using the pod's volumes without an update");
+                tracing::debug!(pod = %self.pod_ref, reason, "failed to refresh pod volumes, using existing content");
                 Ok(())
             }
             Err(reason) => Err(reason),

@@ -114,7 +114,7 @@ impl StatusWriter {
         match merged(pod.status.as_ref(), &newest) {
             Ok(status) => Arc::new(Pod { status: Some(status), ..Pod::clone(pod) }),
             Err(error) => {
-                tracing::warn!(%error, "the newest status of a pod cannot be parsed");
+                tracing::warn!(pod = pod.metadata.name.as_deref(), %error, "failed to parse pod status");
                 Arc::clone(pod)
             }
         }
@@ -130,7 +130,7 @@ impl StatusWriter {
                 OWN_FIELDS.iter().all(|field| written.status.get(field) == newest.get(field))
             });
             if tokio::time::timeout(timeout, reached).await.is_err() {
-                tracing::debug!("the final status of a pod could not be written in time");
+                tracing::debug!("timed out writing final pod status");
             }
         }
     }
@@ -167,7 +167,7 @@ async fn write_all(
                     break;
                 }
                 Err(error) => {
-                    tracing::debug!(%pod, %error, "a pod's status could not be written, retrying");
+                    tracing::debug!(%pod, %error, "failed to write pod status, retrying");
                     if error.is_not_found() || error.is_conflict() {
                         // Callers no longer wait for this status. It is retried because a master that lags behind may
                         // not have the pod yet. If the pod is deleted, the worker drops this writer.

@@ -221,7 +221,7 @@ impl Worker {
                 self.record.start_time.get_or_insert(now);
             }
             Err(failure) => {
-                tracing::info!(pod = %self.pod_ref, reason = failure.reason, "a pod was rejected");
+                tracing::info!(pod = %self.pod_ref, reason = failure.reason, "pod rejected");
                 let message = failure.message.trim_start_matches("Pod was rejected: ").to_owned();
                 self.context.record_event(&self.pod_ref, None, true, &failure.reason, message);
                 self.record.start_time.get_or_insert(now);
@@ -311,7 +311,7 @@ impl Worker {
 
     /// Starts an action in a task of its own.
     fn start_action(&mut self, action: Action, pod: Option<&Arc<Pod>>, observed: &ObservedPod, now: Timestamp) {
-        tracing::debug!(pod = %self.pod_ref, ?action, "starting an action");
+        tracing::debug!(pod = %self.pod_ref, ?action, "starting pod action");
         let key = action.key();
         self.record.in_progress.insert(key.clone());
         let mut pre_stop = Arc::default();
@@ -359,7 +359,7 @@ impl Worker {
             }
             let outcome = executor.execute(action).await;
             if let Outcome::Failed(reason) = &outcome {
-                tracing::debug!(pod = %executor.pod_ref, key, reason, "an action failed, retrying");
+                tracing::debug!(pod = %executor.pod_ref, key, reason, "pod action failed, retrying");
                 // The action still counts as in progress, which delays the retry.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }

@@ -41,7 +41,7 @@ pub(super) async fn check(target: &Target, action: &GRPCAction) -> Result<(), Ch
 /// is the service's name.
 fn health_request(service: &str) -> Result<Bytes, String> {
     let length = u8::try_from(service.len()).ok().filter(|length| *length < 0x80);
-    let length = length.ok_or("the service's name is longer than 127 bytes")?;
+    let length = length.ok_or("the gRPC service name is longer than 127 bytes")?;
     if length == 0 {
         return Ok(Bytes::from_static(&[0; 5]));
     }

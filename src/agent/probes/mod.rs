@@ -218,7 +218,7 @@ async fn check(target: &Target, kind: ProbeKind, probe: &Probe, timeout: Duratio
         return exec::exec_probe(target, action, timeout).await;
     }
     let answer = tokio::time::timeout(timeout, check_port(target, kind, probe)).await;
-    answer.unwrap_or_else(|_| Err(CheckError::Failed(format!("it did not answer within {timeout:?}"))))
+    answer.unwrap_or_else(|_| Err(CheckError::Failed(format!("timed out after {timeout:?}"))))
 }
 
 async fn check_port(target: &Target, kind: ProbeKind, probe: &Probe) -> Result<(), CheckError> {

@@ -67,7 +67,7 @@ impl Target {
         let address = if sandbox.host_network { Some(self.context.options.address) } else { sandbox.address };
         address
             .map(|address| address.to_string())
-            .ok_or_else(|| CheckError::Unknown("the pod has no address".to_owned()))
+            .ok_or_else(|| CheckError::Unknown("the pod has no IP address".to_owned()))
     }
 
     fn sandbox(&self) -> Result<Sandbox, CheckError> {

@@ -392,7 +392,7 @@ async fn w7_pods_that_bypass_the_scheduler_take_turns_with_read_write_once_pod()
     let waiting = Waiting::start(|cluster| cluster.change(VOLUME, single)).await;
     waiting.install_driver().await;
     waiting.cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
-    told(&waiting.cluster, "ReadWriteOncePod allows no second one").await;
+    told(&waiting.cluster, "ReadWriteOncePod and is in use by another pod").await;
     delete(&waiting.cluster, "a").await;
     phase(&waiting.cluster, "b", "Running").await;
     waiting.agent.stop().await;
@@ -435,7 +435,7 @@ async fn w22_a_dead_server_behind_a_driver_stops_only_the_pods_that_need_it() {
     let target = waiting.dir.path().join("kubelet/pods/uid-b/volumes/kubernetes.io~csi/pv/mount");
     let _target = super::nfs::mount_dead(&target);
     waiting.cluster.put("/api/v1/namespaces/ns/pods/b", using_claim("b"));
-    told(&waiting.cluster, "does not answer").await;
+    told(&waiting.cluster, "is not responding").await;
     waiting.cluster.put(POD, pod(server()));
     ready(&waiting.cluster).await;
     for name in ["a", "b"] {

@@ -47,7 +47,7 @@ async fn a_dead_server_stops_only_the_pod_that_needs_it() {
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     let path = "/api/v1/namespaces/ns/pods/dead";
     cluster.put(path, on_nfs("dead"));
-    told(&cluster, "the NFS server nas.example.com does not answer").await;
+    told(&cluster, "the NFS server nas.example.com is not responding").await;
     cluster.put(POD, pod(server()));
     ready(&cluster).await;
     heartbeats(&cluster, 3).await;
@@ -89,7 +89,7 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
     *cluster.rival.lock().unwrap() = Some(other.to_owned());
     let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
     cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
-    told(&cluster, "a pod on other uses it, and its access modes allow one node only").await;
+    told(&cluster, "in use by a pod on other, and its access modes allow only one node").await;
     let listed = || cluster.get("/api/v1/nodes/n").unwrap()["status"]["volumesInUse"].take();
     eventually("it has stepped back", async || listed().is_null().then_some(())).await;
 
@@ -107,7 +107,7 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
         cluster.remove(&format!("/api/v1/namespaces/ns/events/{}", event["metadata"]["name"].as_str().unwrap()));
     }
     let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
-    told(&cluster, "a pod on other uses it").await;
+    told(&cluster, "in use by a pod on other").await;
     delete(&cluster, "a").await;
     eventually("the volume is free", async || listed().is_null().then_some(())).await;
     agent.stop().await;
@@ -126,7 +126,7 @@ async fn a_dead_server_behind_a_folder_of_the_machine_is_named_and_its_pod_can_g
     });
     let agent = Agent::start(dir.path(), &sim(), &[master.address]).await;
     cluster.put("/api/v1/namespaces/ns/pods/a", using_claim("a"));
-    told(&cluster, "/data does not answer").await;
+    told(&cluster, "/data is not responding").await;
     delete(&cluster, "a").await;
     agent.stop().await;
 }

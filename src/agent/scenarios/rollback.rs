@@ -58,7 +58,7 @@ async fn rolls_back(writes: usize, restarts: bool) {
     eventually("the missed pod starts", async || (running(&sim).await.len() == 3).then_some(())).await;
     ready(&restored).await;
     let message = eventually("the rollback is reported", async || condition(&restored, "ClusterWentBack")).await;
-    assert!(message.contains("went back") && message.contains("barque.io/rollback-acknowledged"), "{message}");
+    assert!(message.contains("rolled back") && message.contains("barque.io/rollback-acknowledged"), "{message}");
     let unknown = eventually("the forgotten pod is reported", async || condition(&restored, "UnknownPods")).await;
     assert!(unknown.contains("ns/young"), "{unknown}");
 

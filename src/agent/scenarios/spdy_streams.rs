@@ -348,7 +348,7 @@ async fn ports_are_forwarded_within_a_websocket() {
 async fn ports_are_forwarded_over_channels_as_the_python_client_asks() {
     let world = World::with(listening()).await;
     let headers = websocket("v4.channel.k8s.io");
-    for (query, words) in [("", "\\\"port\\\" is required"), ("?ports=7,x", "\\\"x\\\" is no port")] {
+    for (query, words) in [("", "\\\"port\\\" is required"), ("?ports=7,x", "invalid port \\\"x\\\"")] {
         let (code, body) =
             text(ask(world.agent.port, "GET", &format!("/portForward/ns/p{query}"), &headers).await).await;
         assert!(code == 400 && body.contains(words), "{code} {body}");

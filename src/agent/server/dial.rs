@@ -29,7 +29,7 @@ async fn dial(
     request: Request,
 ) -> Result<Response, Status> {
     if request.headers().get(UPGRADE).is_none_or(|wanted| wanted != PROTOCOL) {
-        return Err(Status::bad_request(format!("unable to upgrade: {PROTOCOL} is expected")));
+        return Err(Status::bad_request(format!("unable to upgrade: expected {PROTOCOL}")));
     }
     let pod = server.context.pod_by_name(namespace, name).ok_or_else(|| Status::not_found("", "pods", name))?;
     let stopping = server.stopping.clone();

@@ -62,7 +62,7 @@ async fn open(context: &Context, path: &ContainerPath, query: &str) -> Result<ru
 fn log_options(query: &Query, now: jiff::Timestamp) -> Result<LogOptions, String> {
     let since = match (query.number::<i64>("sinceSeconds")?, query.get("sinceTime")) {
         (Some(seconds), _) => Some(crate::pod::backoff::later(now, -seconds.max(0))),
-        (None, Some(text)) => Some(text.parse().map_err(|_| format!("sinceTime: {text:?} is not a time"))?),
+        (None, Some(text)) => Some(text.parse().map_err(|_| format!("sinceTime: invalid time {text:?}"))?),
         (None, None) => None,
     };
     Ok(LogOptions {

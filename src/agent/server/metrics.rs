@@ -29,7 +29,7 @@ fn show_pods(text: &mut Exposition, node: &str, desired: usize, snapshot: &Runti
     }
     let running = snapshot.pods.values().filter(|(_, observed)| observed.sandbox().is_some()).count();
     text.gauges("kubelet_node_name", "The node's name. The count is always 1.", [(format!("{{node=\"{node}\"}}"), 1)]);
-    text.gauges("kubelet_desired_pods", "Pods that the node is to run", [(String::new(), desired)]);
+    text.gauges("kubelet_desired_pods", "Pods assigned to the node", [(String::new(), desired)]);
     text.gauges("kubelet_running_pods", "Pods that have a running sandbox", [(String::new(), running)]);
     let containers = states.map(|(state, count)| (format!("{{container_state=\"{state}\"}}"), count));
     text.gauges("kubelet_running_containers", "Containers by state", containers);

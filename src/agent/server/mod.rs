@@ -48,7 +48,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(%error, "failed to accept connection");
                 stopping.unless(pause.wait()).await;
                 continue;
             }
@@ -56,7 +56,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
         pause.reset();
         let Ok(permit) = connections.clone().try_acquire_owned() else {
             limit_errors.line(|left_out| {
-                tracing::warn!(%from, limit = CONNECTIONS_MAX, left_out, "too many connections; refusing one");
+                tracing::warn!(%from, limit = CONNECTIONS_MAX, left_out, "too many connections, refusing connection");
             });
             continue;
         };
@@ -67,12 +67,12 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
             let (stream, caller) = match identity::handshake::accept(tls, stream).await {
                 Ok(accepted) => accepted,
                 Err(error) if error.is_hangup() => {
-                    tracing::debug!(%from, %error, "a client disconnected during the TLS handshake");
+                    tracing::debug!(%from, %error, "client disconnected during TLS handshake");
                     return;
                 }
                 Err(error) => {
                     handshake_errors
-                        .line(|left_out| tracing::warn!(%from, %error, left_out, "a caller of the agent was refused"));
+                        .line(|left_out| tracing::warn!(%from, %error, left_out, "rejected client connection"));
                     return;
                 }
             };
@@ -84,7 +84,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
             let service = TowerToHyperService::new(router);
             let builder = auto::Builder::new(TokioExecutor::new());
             if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
-                tracing::debug!(%error, "a connection ended with an error");
+                tracing::debug!(%error, "connection failed");
             }
         });
     }

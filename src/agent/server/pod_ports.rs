@@ -53,7 +53,7 @@ impl PodPorts {
     fn permit_and_sandbox(&self) -> Result<(OwnedSemaphorePermit, Sandbox), String> {
         let permit = Arc::clone(&self.server.pod_connections)
             .try_acquire_owned()
-            .map_err(|_| "too many connections are forwarded on this node".to_owned())?;
+            .map_err(|_| "too many port-forward connections on this node".to_owned())?;
         let sandbox = self.server.context.sandbox(&self.uid).ok_or("the pod is not running")?;
         Ok((permit, sandbox))
     }

@@ -107,7 +107,7 @@ where
     base::task::spawn("session", async move {
         match upgrading.await {
             Ok(io) => serve(TokioIo::new(io)).await,
-            Err(error) => tracing::debug!(%error, to, "the client disconnected before the upgrade"),
+            Err(error) => tracing::debug!(%error, to, "client disconnected before upgrade"),
         }
     });
     answer
@@ -128,7 +128,7 @@ where
             driving.await
         }
     };
-    tracing::debug!(?outcome, "a SPDY connection has ended");
+    tracing::debug!(?outcome, "SPDY connection closed");
 }
 
 /// Closes a WebSocket, and reads what the client still sends until it has closed the connection too: if the connection

@@ -60,7 +60,7 @@ async fn receive(
 /// The volume of this name, if the leader has written down that it moves from that node to this one.
 async fn expected(context: &crate::context::Context, name: &str, from: &str) -> Result<LocalVolume, String> {
     if !claims::is_file_name(name) {
-        return Err("this is no name of a volume".to_owned());
+        return Err("invalid volume name".to_owned());
     }
     let found = context.client.get(&format!("/api/v1/persistentvolumes/{name}")).await;
     let found = found.map_err(|error| format!("volume {name:?}: {error}"))?;
@@ -69,6 +69,6 @@ async fn expected(context: &crate::context::Context, name: &str, from: &str) -> 
         .is_some_and(|(to, state)| to == context.options.node && state != claims::MoveState::Copied);
     match LocalVolume::of(&volume).transpose()? {
         Some(local) if comes && claims::local_node(&volume) == Some(from) => Ok(local),
-        _ => Err(format!("volume {name:?} does not move from {from} to {}", context.options.node)),
+        _ => Err(format!("volume {name:?} is not being moved from {from} to {}", context.options.node)),
     }
 }

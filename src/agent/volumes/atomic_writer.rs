@@ -127,7 +127,7 @@ fn fill(folder: &Path, payload: &Payload, group: Option<u32>) -> io::Result<()> 
     give_folder(folder, group)?;
     for (path, file) in payload {
         if !is_inside(path) {
-            return Err(io::Error::other(format!("the path {path:?} would leave the volume")));
+            return Err(io::Error::other(format!("path {path:?} is outside the volume")));
         }
         let target = folder.join(path);
         if let Some(parent) = target.parent() {

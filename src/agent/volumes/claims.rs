@@ -58,7 +58,7 @@ pub(crate) async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), St
                 // No master answers: what was found before still holds, for a claim never changes its volume.
                 Err(reason) => match known {
                     Some(known) => {
-                        tracing::debug!(pod = %pod_ref, reason, "using the volume of a claim without asking");
+                        tracing::debug!(pod = %pod_ref, reason, "failed to get PVC, using saved volume information");
                         is_fresh = false;
                         known.volume.clone()
                     }
@@ -194,9 +194,7 @@ async fn check_only_user(context: &Context, pod: &PodRef, volume: &PersistentVol
     let (folder, uid, name) =
         (context.data_folder.clone(), pod.uid.clone(), volume.metadata.name.clone().unwrap_or_default());
     if modes == ["ReadWriteOncePod"] && blocking(move || ClaimedVolumes::has_other_user(&folder, &uid, &name)).await? {
-        return Err(
-            "another pod of this node uses it, and its access mode ReadWriteOncePod allows no second one".to_owned()
-        );
+        return Err("it has access mode ReadWriteOncePod and is in use by another pod on this node".to_owned());
     }
     Ok(())
 }
@@ -217,10 +215,10 @@ fn check_move(volume: &PersistentVolume, node: &str) -> Result<(), String> {
     let (name, own) = (volume.metadata.name.as_deref().unwrap_or_default(), claims::local_node(volume));
     match claims::move_of(volume) {
         Some((to, state)) if state != claims::MoveState::Copying => {
-            Err(format!("the data of volume {name} are being moved to {to}"))
+            Err(format!("volume {name} is being moved to {to}"))
         }
         _ => match own.filter(|own| *own != node) {
-            Some(own) => Err(format!("the data of volume {name} are on {own}, not on {node}")),
+            Some(own) => Err(format!("volume {name} is on {own}, not on {node}")),
             None => Ok(()),
         },
     }
@@ -238,7 +236,7 @@ async fn let_copies_go_first(context: &Context, volume: &str) -> Result<(), Stri
     match base::within(COPY_WAIT, "a snapshot", copied).await {
         Ok(_) => Ok(()),
         Err(_) => {
-            Err(format!("a snapshot of volume {volume} is copied first, for its disk cannot do so while pods write"))
+            Err(format!("waiting for a snapshot of volume {volume}; its file system cannot take one while pods write"))
         }
     }
 }
@@ -279,7 +277,7 @@ async fn find(context: &Context, pod: &PodRef, name: &str) -> Result<PersistentV
     let found = found.map_err(|error| format!("volume {volume:?} of claim {name:?}: {error}"))?;
     let found: PersistentVolume = serde_json::from_value(found).map_err(|error| error.to_string())?;
     if !claims::is_reserved_for(&found, &claim) {
-        return Err(format!("volume {volume:?} is not that of claim {name:?}"));
+        return Err(format!("volume {volume:?} is not bound to claim {name:?}"));
     }
     Ok(found)
 }

@@ -116,7 +116,7 @@ fn mount_points_are_created_in_read_only_volumes_of_the_pod_only() {
     Mounted::new(json!({"hostPath": {"path": outside.path()}}), mounts.clone()).mounts().unwrap();
     let linked = Mounted::new(json!({"emptyDir": {}}), mounts);
     symlink(outside.path(), linked.root().join("a")).unwrap();
-    assert!(linked.mounts().unwrap_err().contains("leaves the volume"));
+    assert!(linked.mounts().unwrap_err().contains("outside the volume"));
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
 }
 
@@ -191,7 +191,7 @@ fn variables_come_from_regular_files_within_an_empty_dir() {
     };
     assert_eq!(value("env", "A", false), Ok(Some("1".to_owned())));
     assert_eq!((value("env", "B", true), value("none", "A", true)), (Ok(None), Ok(None)));
-    for (path, reason) in [("none", "not found"), ("link", "leaves the volume"), ("pipe", "not a regular file")] {
+    for (path, reason) in [("none", "not found"), ("link", "outside the volume"), ("pipe", "not a regular file")] {
         assert!(value(path, "A", false).unwrap_err().contains(reason), "{path}");
     }
 }

@@ -122,7 +122,7 @@ async fn advance(context: &Context, listed: &PersistentVolume, step: Step, sent:
         (Step::Stop, MoveState::Copying) => {
             copy(context, &volume, &local, to, sent).await?;
             write_state(context, &volume, MoveState::Stopping).await?;
-            let message = format!("Its pods stop for a moment, and start again on {to}");
+            let message = format!("Its pods will stop briefly and restart on {to}");
             record(context, &volume, false, "VolumeMoving", message);
             Ok(())
         }
@@ -150,7 +150,7 @@ async fn copy(
     if !local.is_made {
         // The other node makes the data, unless they come from here.
         return match &local.copy_of {
-            Some(source) => Err(format!("it begins with the data of {source}, and has not got them yet")),
+            Some(source) => Err(format!("it has not been populated from {source} yet")),
             None => Ok(()),
         };
     }
@@ -197,7 +197,7 @@ async fn finish(
         send(context, volume, to, rest, (is_first, true)).await?;
     }
     let noted = context.local_volumes.note_moved(&local.name, to);
-    noted.map_err(|error| format!("it cannot be noted that the volume leaves: {error}"))?;
+    noted.map_err(|error| format!("failed to record the move: {error}"))?;
     if !write_state(context, volume, MoveState::Copied).await? {
         context.local_volumes.forget_moved(&local.name);
     }
@@ -227,7 +227,7 @@ async fn write_state(context: &Context, volume: &PersistentVolume, state: MoveSt
             Err(error) => return Err(error.to_string()),
         }
     }
-    Err("the volume is changed by others all the time".to_owned())
+    Err("failed to update the PersistentVolume: too many conflicts".to_owned())
 }
 
 /// Records an event at the claim of a volume.
@@ -257,10 +257,12 @@ async fn send(
     round: Round,
     (is_first, is_last): (bool, bool),
 ) -> Result<(), String> {
-    let Some(tls) = &context.options.to_agents else { return Err("this agent cannot call others".to_owned()) };
+    let Some(tls) = &context.options.to_agents else {
+        return Err("this agent cannot connect to other agents".to_owned());
+    };
     let node = context.client.get(&format!("/api/v1/nodes/{to}")).await.map_err(|error| error.to_string())?;
     let node: Node = serde_json::from_value(node).map_err(|error| error.to_string())?;
-    let address = agent_address(&node).ok_or_else(|| format!("{to} has not said where its agent listens"))?;
+    let address = agent_address(&node).ok_or_else(|| format!("{to} has not reported its agent's address"))?;
     let text = |error: &dyn std::fmt::Display| format!("the agent of {to} at {address}: {error}");
     let connecting = within(CONNECT_DEADLINE, "the connection", TcpStream::connect(address));
     let stream = connecting.await.map_err(|error| text(&error))?.map_err(|error| text(&error))?;
@@ -291,7 +293,7 @@ async fn send(
         return Ok(());
     }
     if status == http::StatusCode::NOT_FOUND {
-        return Err(text(&"it is of a release that takes no volumes: upgrade it"));
+        return Err(text(&"its release does not support volume moves: upgrade it"));
     }
     Err(text(&String::from_utf8_lossy(&body)))
 }

@@ -35,8 +35,12 @@ pub(super) async fn mount(
     let mounted = run_within(MOUNT_DEADLINE, "mount", &arguments).await;
     mounted.map_err(|reason| {
         let has_helper = HELPERS.iter().any(|path| Path::new(path).exists());
-        let hint = if has_helper { "does the server answer?" } else { "install nfs-common, which has mount.nfs" };
-        format!("{from} cannot be mounted: {reason}; {hint}")
+        let hint = if has_helper {
+            "check that the server is reachable"
+        } else {
+            "install nfs-common, which provides mount.nfs"
+        };
+        format!("failed to mount {from}: {reason}; {hint}")
     })?;
     check(point, source).await
 }
@@ -56,7 +60,7 @@ fn mount_arguments(source: &NFSVolumeSource, options: &[String], read_only: bool
 /// # Errors
 /// With a message that names the server.
 pub(super) async fn check(point: &Path, source: &NFSVolumeSource) -> Result<(), String> {
-    stat(point).await.map_err(|reason| format!("the NFS server {} does not answer: {reason}", source.server))
+    stat(point).await.map_err(|reason| format!("the NFS server {} is not responding: {reason}", source.server))
 }
 
 /// Whether the file system of a path answers, of whatever kind it is. That the path is missing is an answer.
@@ -66,7 +70,7 @@ pub(super) async fn check(point: &Path, source: &NFSVolumeSource) -> Result<(), 
 pub(super) async fn look_at(path: &Path) -> Result<(), String> {
     match stat(path).await {
         Err(reason) if !reason.ends_with("No such file or directory") => {
-            Err(format!("the file system of {} does not answer: {reason}", path.display()))
+            Err(format!("the file system of {} is not responding: {reason}", path.display()))
         }
         _ => Ok(()),
     }

@@ -51,7 +51,7 @@ impl<'a> OneNodeVolume<'a> {
     pub async fn confirm(&self, context: &Context) -> Result<(), String> {
         let mut listed = context.drivers.listed.subscribe();
         let listing = async { listed.wait_for(|all| all.contains(&self.name)).await.map(drop) };
-        let listed = base::within(LISTED_DEADLINE, "listing the volume in the node's status", listing).await;
+        let listed = base::within(LISTED_DEADLINE, "adding the volume to the node's status", listing).await;
         listed.map_err(|late| late.to_string())?.map_err(|error| error.to_string())?;
         self.check_others(context).await
     }
@@ -68,8 +68,8 @@ impl<'a> OneNodeVolume<'a> {
         let mut users = nodes.items.iter().filter(uses).filter_map(|node| node.metadata.name.as_deref());
         match users.find(|user| *user != context.options.node) {
             Some(other) => Err(format!(
-                "a pod on {other} uses it, and its access modes allow one node only ({}): end that pod. If {other} is off for \
-                 certain: kubectl taint node {other} {}=:NoExecute",
+                "it is in use by a pod on {other}, and its access modes allow only one node ({}): delete that pod. If \
+                 {other} is definitely powered off: kubectl taint node {other} {}=:NoExecute",
                 self.name,
                 claims::OUT_OF_SERVICE
             )),

@@ -111,7 +111,8 @@ pub(crate) fn payload(
             }
             if let Some(source) = &source.service_account_token {
                 let token = bundle.token(&TokenSpec::of(source));
-                let token = token.ok_or_else(|| ConfigError("failed to fetch token: there is none".to_owned()))?;
+                let token =
+                    token.ok_or_else(|| ConfigError("failed to fetch token: no token is available".to_owned()))?;
                 let access = token_access(pod, access.of_item(None, source.user));
                 put(&mut files, &source.path, token.as_bytes().to_vec(), access)?;
             }
@@ -184,7 +185,7 @@ fn put(files: &mut Payload, path: &str, bytes: Vec<u8>, access: Access) -> Resul
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let clean = parts.join("/");
     if path.starts_with('/') || !is_inside(&clean) {
-        return Err(ConfigError(format!("the path {path:?} would leave the volume")));
+        return Err(ConfigError(format!("path {path:?} is outside the volume")));
     }
     let mode = u32::try_from(access.mode.unwrap_or(MODE_DEFAULT)).unwrap_or(0o644) & 0o777;
     files.insert(clean, File { bytes, mode, owner: access.user.and_then(|user| u32::try_from(user).ok()) });

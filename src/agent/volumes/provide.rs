@@ -63,8 +63,7 @@ pub(super) async fn provide(
     let on_this_machine = local.or_else(|| spec.host_path.as_ref().map(|source| &source.path));
     let Some(path) = on_this_machine else {
         return Err(
-            "volumes of this kind are not supported by this node: use a storage driver (CSI), NFS, or the class \
-                    \"local\""
+            "this volume type is not supported by this node: use a CSI driver, NFS, or the storage class \"local\""
                 .to_owned(),
         );
     };
@@ -83,7 +82,7 @@ pub(super) async fn provide(
             fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             Ok(Provided { path, takes_group })
         }
-        Err(error) => Err(format!("{}: {error}; is its disk mounted?", path.display())),
+        Err(error) => Err(format!("{}: {error}; check that its disk is mounted", path.display())),
     })
     .await
 }
@@ -98,12 +97,13 @@ async fn provide_local(
     let claim = claimed.volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.name.clone()).unwrap_or_default();
     if !local.is_made {
         if !is_fresh {
-            return Err("its data were not made yet, and no master answers to record that they are".to_owned());
+            return Err("it cannot be initialized while no master is reachable".to_owned());
         }
         let bytes = context.local_volumes.make(&local).await?;
         if let Some(reason) = context.local_volumes.unlimited_because() {
-            let message =
-                format!("The volume of claim {claim:?} is a plain folder, whose size nothing limits: {reason}");
+            let message = format!(
+                "The volume of claim {claim:?} is a plain directory, so its size limit is not enforced: {reason}"
+            );
             context.record_event(pod, None, false, "VolumeWithoutLimit", message);
         }
         // A copy counts as smaller than its claim until it has grown to that, when it is mounted: its file may have that size
@@ -117,7 +117,7 @@ async fn provide_local(
         claimed.volume = record_size(context, &claimed.volume, local.bytes).await?;
     }
     if let Some(reason) = mounted.problem {
-        let message = format!("The volume of claim {claim:?} keeps its former size: {reason}");
+        let message = format!("Failed to expand the volume of claim {claim:?}: {reason}");
         context.record_event(pod, None, true, "VolumeResizeFailed", message);
     }
     Ok(mounted.path)

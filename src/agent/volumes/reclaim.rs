@@ -49,11 +49,11 @@ pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<Persiste
                 tracing::debug!(
                     volume = name,
                     reason,
-                    "a volume in use did not grow; it does when a pod starts with it"
+                    "failed to expand volume online, deferring to the next pod start"
                 );
             }
             if let Err(reason) = end(&context, volume).await {
-                tracing::debug!(volume = name, reason, "a deleted volume could not be put away, retrying");
+                tracing::debug!(volume = name, reason, "failed to delete volume, retrying");
             }
         }
         if list.synced {
@@ -84,7 +84,7 @@ async fn measure(context: &Context, volume: &PersistentVolume) {
     let path = format!("/api/v1/persistentvolumes/{}", volume.metadata.name.as_deref().unwrap_or_default());
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {claims::USED: used.to_string()}}});
     if let Err(error) = context.client.patch(&path, PatchKind::Merge, &patch).await {
-        tracing::debug!(%error, volume = local.name, "the size of a volume could not be written, retrying later");
+        tracing::debug!(%error, volume = local.name, "failed to report volume usage, retrying later");
     }
 }
 
@@ -113,10 +113,10 @@ async fn put_moved_away(context: &Context, known: &BTreeSet<String>) {
             context.local_volumes.forget_sent(name);
             match context.local_volumes.put_away(local).await {
                 Ok(()) => {
-                    tracing::info!(volume = name, "a volume has moved to another node: its former data were put away")
+                    tracing::info!(volume = name, "deleted local copy of moved volume")
                 }
                 Err(reason) => {
-                    tracing::debug!(volume = name, reason, "the data of a volume that has moved stay for now")
+                    tracing::debug!(volume = name, reason, "failed to delete local copy of moved volume")
                 }
             }
         }

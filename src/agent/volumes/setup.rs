@@ -50,7 +50,7 @@ pub(super) fn refresh(folder: &DataFolder, pod: &Pod, downward: &DownwardValues,
         if let Ok(Some(files)) = payload(pod, volume, downward, bundle)
             && let Err(error) = set_up_one(folder, pod, volume, Some(files), stamp)
         {
-            tracing::warn!(volume = volume.name, %error, "a volume could not be updated");
+            tracing::warn!(volume = volume.name, %error, "failed to update volume");
         }
     }
 }
@@ -96,7 +96,7 @@ fn set_up_one(folder: &DataFolder, pod: &Pod, volume: &Volume, files: Option<Pay
     }
     match &volume.host_path {
         Some(source) => check_host_path(source),
-        None => Err(io::Error::other("this kind of volume is not supported by this node")),
+        None => Err(io::Error::other("this volume type is not supported by this node")),
     }
 }
 
@@ -167,7 +167,7 @@ fn check_host_path(source: &HostPathVolumeSource) -> io::Result<()> {
         ("Socket", Ok(kind)) => fits(kind.is_socket()),
         ("CharDevice", Ok(kind)) => fits(kind.is_char_device()),
         ("BlockDevice", Ok(kind)) => fits(kind.is_block_device()),
-        (other, Ok(_)) => Err(io::Error::other(format!("hostPath type {other:?} is not known"))),
+        (other, Ok(_)) => Err(io::Error::other(format!("unknown hostPath type {other:?}"))),
     }
 }
 
@@ -232,7 +232,7 @@ pub(crate) fn device(folder: &DataFolder, pod: &Pod, name: &str) -> Result<PathB
     let device = volume.and_then(|volume| claimed.path(volume).filter(|path| claimed.has_device(volume, path)));
     device.ok_or_else(|| VolumeError {
         volume: name.to_owned(),
-        reason: "it is no block device: its claim needs volumeMode: Block".to_owned(),
+        reason: "not a block device: its claim needs volumeMode: Block".to_owned(),
     })
 }
 

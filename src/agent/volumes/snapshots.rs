@@ -45,7 +45,7 @@ pub(crate) async fn keep_snapshots(
         for content in list.objects.values() {
             if let Err(reason) = keep(&context, &volumes, content).await {
                 let name = content["metadata"]["name"].as_str().unwrap_or_default();
-                tracing::debug!(name, reason, "a snapshot is not as the API wants it, retrying");
+                tracing::debug!(name, reason, "failed to reconcile snapshot, retrying");
             }
         }
         tokio::select! {
@@ -91,8 +91,8 @@ async fn keep(context: &Context, volumes: &Reflector<PersistentVolume>, content:
         Err(reason) => {
             let message = match reason {
                 Uncopied::InUse => format!(
-                    "the disk of {} cannot copy a volume while pods use it: the snapshot is taken when its pod starts next, or has \
-                     ended. On a disk with XFS (volumesDir) it is taken at once",
+                    "the file system of {} cannot snapshot a volume that is in use: the snapshot is taken when its pod \
+                     stops or restarts. Put volumesDir on XFS for immediate snapshots",
                     context.options.node
                 ),
                 Uncopied::Failed(reason) => reason,

@@ -59,7 +59,8 @@ fn without_links(root: &Path, sub: &str) -> io::Result<PathBuf> {
     {
         (existing, missing) = (next, rest);
     }
-    let inside = existing.strip_prefix(&root).map_err(|_| io::Error::other(format!("{sub:?} leaves the volume")))?;
+    let inside =
+        existing.strip_prefix(&root).map_err(|_| io::Error::other(format!("{sub:?} is outside the volume")))?;
     Ok(inside.iter().chain(missing.iter().map(OsStr::new)).collect())
 }
 

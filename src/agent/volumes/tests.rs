@@ -97,14 +97,14 @@ fn payloads_follow_items_modes_and_optional() {
         (json!({"configMap": {"name": "none"}}), Err("configmap \"none\" not found")),
         (json!({"configMap": {"name": "none", "optional": true}}), Ok(vec![])),
         (json!({"secret": {"secretName": "none"}}), Err("secret \"none\" not found")),
-        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "../x"}]}}), Err("leave the volume")),
-        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "/etc/x"}]}}), Err("leave the volume")),
-        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "a/../../x"}]}}), Err("leave the volume")),
+        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "../x"}]}}), Err("outside the volume")),
+        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "/etc/x"}]}}), Err("outside the volume")),
+        (json!({"configMap": {"name": "cm", "items": [{"key": "k", "path": "a/../../x"}]}}), Err("outside the volume")),
         (
             json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t", "expirationSeconds": 601}}]}}),
             Err("failed to fetch token"),
         ),
-        (json!({"projected": {"sources": [{"serviceAccountToken": {"path": "../t"}}]}}), Err("leave the volume")),
+        (json!({"projected": {"sources": [{"serviceAccountToken": {"path": "../t"}}]}}), Err("outside the volume")),
         (json!({"downwardAPI": items}), Ok(vec!["d/cpu=1", "labels=app=\"web\""])),
         (json!({"projected": projected}), Ok(vec!["k=v", "l=w", "name=p", "token=t0", "x/y=v"])),
     ];

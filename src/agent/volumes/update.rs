@@ -35,7 +35,7 @@ impl FilesLock {
             return;
         };
         if let Err(reason) = context.tokens.add_to(&mut bundle, pod).await {
-            tracing::warn!(pod = %pod_ref, reason, "a mounted token could not be renewed, retrying");
+            tracing::warn!(pod = %pod_ref, reason, "failed to renew projected token, retrying");
         }
         // Volumes cannot refer to the pod's addresses.
         let (folder, pod, downward) = (context.data_folder.clone(), pod.clone(), context.downward_values(None, None));

@@ -71,7 +71,7 @@ impl Bearer {
         let value = match given.as_slice() {
             [] => return Ok(None),
             [value] => value.to_str().map_err(|_| "the Authorization header is not text")?,
-            _ => return Err("there are several Authorization headers"),
+            _ => return Err("multiple Authorization headers"),
         };
         let (scheme, rest) = value.trim().split_once(' ').unwrap_or_default();
         let token = rest.trim_start().split(' ').next().unwrap_or("");
@@ -95,10 +95,11 @@ impl Bearer {
                 let encoded = token.strip_prefix(PROTOCOL_PREFIX).unwrap_or_default();
                 let bytes = URL_SAFE_NO_PAD.decode(encoded).ok();
                 let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty());
-                text.map(|text| Some(Self(text))).ok_or("the token among the WebSocket protocols is not base64url")
+                text.map(|text| Some(Self(text)))
+                    .ok_or("the bearer token in the WebSocket protocols is not valid base64url")
             }
-            ([_], _) => Err("there is a token and no protocol to speak among the WebSocket protocols"),
-            _ => Err("there are several tokens among the WebSocket protocols"),
+            ([_], _) => Err("the WebSocket protocols contain a bearer token but no other protocol"),
+            _ => Err("multiple bearer tokens in the WebSocket protocols"),
         }
     }
 }
@@ -147,7 +148,7 @@ impl Authenticator {
         outcome.map_err(|rejection| match rejection {
             Rejection::Unavailable(status) => status,
             Rejection::Invalid(reason) => {
-                self.refused_tokens.line(|left_out| warn!(%from, reason, left_out, "a bearer token was refused"));
+                self.refused_tokens.line(|left_out| warn!(%from, reason, left_out, "rejected bearer token"));
                 Status::unauthorized()
             }
         })
@@ -172,7 +173,7 @@ impl Authenticator {
             _ => Rejection::Invalid("it cannot be read"),
         };
         let ring = self.signing_keys.ring(&state);
-        let ring = ring.ok_or(Rejection::Invalid("this master knows no signing keys yet"))?;
+        let ring = ring.ok_or(Rejection::Invalid("this master has no token signing keys yet"))?;
         let claims = ring.verify(text).map_err(refused)?;
         let (claims, audiences) = Claims::read(&claims, audiences, now).map_err(refused)?;
         if check_bound_objects(&state, claims.bound(), now).is_err() {
@@ -197,7 +198,7 @@ fn bootstrap(
     if !audiences.contains(&ISSUER) {
         return Err(Rejection::Invalid("bootstrap tokens are for the API only"));
     }
-    let unknown = Rejection::Invalid("no bootstrap token has this id and secret");
+    let unknown = Rejection::Invalid("unknown bootstrap token ID or secret");
     let Some(stored) = state.get(&Key::new("secrets", token::NAMESPACE, &token.secret_name())) else {
         return Err(unknown);
     };

@@ -171,7 +171,7 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
             if wanted.selected_node == Some(node) {
                 NodeDecision::Allow
             } else {
-                none("can only list and watch pods with the field selector spec.nodeName of its own")
+                none("can only list and watch pods with a spec.nodeName field selector for its own node")
             }
         }
         ("", "pods", "", "get" | "delete") | ("", "pods", "status", "get" | "update" | "patch") => {

@@ -56,7 +56,7 @@ pub fn take(headers: &mut HeaderMap) -> Result<Option<Impersonation>, Status> {
         for value in values {
             parts += 1;
             let value = std::str::from_utf8(value.as_bytes())
-                .map_err(|_| Status::bad_request(format!("the header {name} is no UTF-8")))?
+                .map_err(|_| Status::bad_request(format!("header {name} is not valid UTF-8")))?
                 .to_owned();
             match name.as_str() {
                 USER => {
@@ -76,7 +76,7 @@ pub fn take(headers: &mut HeaderMap) -> Result<Option<Impersonation>, Status> {
     }
     match (parts, users) {
         (0, _) => Ok(None),
-        (PARTS_MAX.., _) => Err(Status::bad_request("too many things to impersonate in one request")),
+        (PARTS_MAX.., _) => Err(Status::bad_request("too many impersonation headers")),
         (_, 1) if !wanted.user.is_empty() => Ok(Some(wanted)),
         (_, 2..) => Err(twice(&HeaderName::from_static(USER))),
         _ => Err(Status::bad_request("requested uid, groups or extra values without impersonating a user name")),
@@ -88,7 +88,7 @@ fn twice(name: &HeaderName) -> Status {
 }
 
 fn unknown(name: &HeaderName) -> Status {
-    Status::bad_request(format!("the header {name} names nothing that can be impersonated"))
+    Status::bad_request(format!("unknown impersonation header {name}"))
 }
 
 impl Impersonation {

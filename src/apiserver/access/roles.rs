@@ -91,7 +91,7 @@ fn insert(index: &mut Index, stored: &Stored) {
         }
     };
     if let Err(reason) = inserted {
-        warn!(key = %stored.key, reason, "a role or binding cannot be read and counts as absent");
+        warn!(key = %stored.key, reason, "failed to decode role or binding, ignoring it");
     }
 }
 

@@ -32,7 +32,7 @@ impl SigningKeys {
             Ok(ring) if !ring.is_empty() => Some(Arc::new(ring)),
             Ok(_) => None,
             Err(error) => {
-                tracing::error!(%error, "signing keys cannot be decrypted; tokens are refused");
+                tracing::error!(%error, "failed to decrypt token signing keys, rejecting tokens");
                 None
             }
         });
@@ -43,5 +43,5 @@ impl SigningKeys {
 
 /// 503: there are no keys.
 pub fn no_keys() -> Status {
-    Status::unavailable("the cluster has no keys for signing tokens yet; the leader makes them, try again soon")
+    Status::unavailable("the cluster has no token signing keys yet; try again shortly")
 }

@@ -46,7 +46,7 @@ pub async fn list(context: &RequestContext) -> Result<Response, Status> {
 pub async fn retire(context: &RequestContext, body: Incoming) -> Result<Response, Status> {
     let bytes = body::read(body, BYTES_MAX).await?;
     let Wanted { number } = serde_json::from_slice(&bytes)
-        .map_err(|error| Status::bad_request(format!("the body names the number of a data key: {error}")))?;
+        .map_err(|error| Status::bad_request(format!("the body must contain a data key number: {error}")))?;
     let key = sealing::record_key(number);
     let state = context.api.store.fresh(context.store_deadline()).await.map_err(|error| errors::status(error, &key))?;
     if let Some(record) = state.get(&key).filter(|record| !record.meta().deleting) {

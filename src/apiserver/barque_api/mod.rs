@@ -115,7 +115,7 @@ pub async fn join(api: &Api, from: SocketAddr, method: &Method, body: body::Inco
     if let Err(status) = &outcome {
         let (Joiner { role, name, token }, reason) = (joiner, for_log(&status.message));
         api.refused_joins.line(|left_out| {
-            warn!(%from, role, name, token, code = status.code, reason, left_out, "a join was refused");
+            warn!(%from, role, name, token, code = status.code, reason, left_out, "rejected join request");
         });
     }
     outcome
@@ -185,7 +185,7 @@ async fn change<T: DeserializeOwned>(
 ) -> Result<Response, Status> {
     let bytes = body::read(body, CHANGE_BYTES_MAX).await?;
     let wanted = serde_json::from_slice(&bytes)
-        .map_err(|error| Status::bad_request(format!("the body does not name the change: {error}")))?;
+        .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
     Ok(reply::value(200, &context.api.cluster.change(change(wanted)).await?))
 }
 
@@ -218,7 +218,7 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
             .store
             .heartbeat(NodeHeartbeat { node, uid, probes }, Instant::now() + HEARTBEAT_DEADLINE)
             .await
-            .map_err(|error| Status::unavailable(format!("no leader took the heartbeat: {error}")))?;
+            .map_err(|error| Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}")))?;
     }
     let mut answer = json!({"masters": context.api.cluster.masters()});
     if !to_probe.is_empty() {

@@ -100,7 +100,7 @@ pub fn value(headers: &HeaderMap, bytes: &[u8]) -> Result<Value, Status> {
     match encoding(headers)? {
         Encoding::Json => canonical::parse(bytes)
             .map(|(value, _)| value)
-            .map_err(|reason| Status::bad_request(format!("the body does not decode: {reason}"))),
+            .map_err(|reason| Status::bad_request(format!("failed to decode the request body: {reason}"))),
         Encoding::Yaml => yaml::parse(bytes).map(|(value, _)| value),
         Encoding::Protobuf => match protobuf::decode(bytes)? {
             (value, unknown) if unknown.is_empty() => Ok(value),

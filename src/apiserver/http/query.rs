@@ -32,7 +32,7 @@ impl Query {
     pub fn parse(text: Option<&str>) -> Result<Self, Status> {
         let text = text.unwrap_or("");
         if text.split('&').filter(|pair| !pair.is_empty()).count() > PARAMETERS_MAX {
-            return Err(Status::bad_request(format!("over {PARAMETERS_MAX} query parameters")));
+            return Err(Status::bad_request(format!("more than {PARAMETERS_MAX} query parameters")));
         }
         if decode(text).is_none() {
             return Err(Status::bad_request("the query is not properly encoded"));
@@ -64,7 +64,7 @@ impl Query {
         self.get(key)
             .map(|text| {
                 duration(text)
-                    .ok_or_else(|| Status::bad_request(format!("the query parameter {key}={text:?} is no duration")))
+                    .ok_or_else(|| Status::bad_request(format!("query parameter {key}={text:?} is not a duration")))
             })
             .transpose()
     }

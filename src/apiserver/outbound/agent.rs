@@ -73,7 +73,7 @@ impl AgentAddress {
             (Some(address), Some(port)) if port > 0 => {
                 Ok(Self { node: node.to_owned(), address: SocketAddr::new(address, port) })
             }
-            _ => Err(Status::internal(format!("node {node} has not said yet where its agent listens"))),
+            _ => Err(Status::internal(format!("node {node} has not reported its agent's address yet"))),
         }
     }
 
@@ -108,7 +108,7 @@ impl AgentAddress {
         headers: HeaderMap,
     ) -> Result<Response<Incoming>, Status> {
         let response =
-            within(HEAD_DEADLINE, "the agent's answer", self.send(cluster.agent_tls(), method, path, headers));
+            within(HEAD_DEADLINE, "the agent's response", self.send(cluster.agent_tls(), method, path, headers));
         response.await.map_err(Status::internal)?
     }
 
@@ -139,13 +139,13 @@ impl AgentAddress {
 /// 500 when the agent cannot be reached or does not answer in time, and the agent's own error.
 pub async fn ask(node: &Value, tls: Arc<ClientConfig>, path: &str) -> Result<Value, Status> {
     let agent = AgentAddress::of_node(node)?;
-    let response = within(HEAD_DEADLINE, "the agent's answer", agent.send(tls, Method::GET, path, HeaderMap::new()));
+    let response = within(HEAD_DEADLINE, "the agent's response", agent.send(tls, Method::GET, path, HeaderMap::new()));
     let response = response.await.map_err(Status::internal)??;
     if response.status() != http::StatusCode::OK {
         return Err(read_error(response).await);
     }
     let body =
-        within(HEAD_DEADLINE, "the agent's answer", Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect());
+        within(HEAD_DEADLINE, "the agent's response", Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect());
     let bytes = body.await.map_err(Status::internal)?.map_err(Status::internal)?.to_bytes();
     serde_json::from_slice(&bytes).map_err(Status::internal)
 }
@@ -171,8 +171,11 @@ pub async fn dial(cluster: &dyn Cluster, state: &State, pod: &Value, port: u16) 
 /// The error in an agent's response: its own Status, or its text in one of ours.
 pub async fn read_error(response: Response<Incoming>) -> Status {
     let code = response.status().as_u16();
-    let read =
-        within(HEAD_DEADLINE, "the agent's refusal", Limited::new(response.into_body(), ERROR_BYTES_MAX).collect());
+    let read = within(
+        HEAD_DEADLINE,
+        "the agent's error response",
+        Limited::new(response.into_body(), ERROR_BYTES_MAX).collect(),
+    );
     let bytes = match read.await {
         Ok(Ok(collected)) => collected.to_bytes(),
         _ => Bytes::new(),
@@ -193,6 +196,6 @@ pub fn parse_error(code: u16, bytes: &[u8]) -> Status {
         404 => Status::new(404, "NotFound", text),
         429 | 503 => Status::unavailable(text),
         // Any other response, a redirect included, is an error of the agent.
-        _ => Status::internal(format!("the agent answered {code}: {text}")),
+        _ => Status::internal(format!("the agent returned {code}: {text}")),
     }
 }

@@ -87,7 +87,7 @@ pub fn trusted(ca_bundle: &[u8]) -> Result<CaBundle, Fault> {
                       caBundle, and masters trust no public authorities";
         return Err(Fault::new(reason));
     }
-    let pem = std::str::from_utf8(ca_bundle).map_err(|_| Fault::new("the caBundle is no PEM"))?;
+    let pem = std::str::from_utf8(ca_bundle).map_err(|_| Fault::new("the caBundle is not valid PEM"))?;
     CaBundle::from_pem(pem).map_err(|error| Fault::new(format!("the caBundle cannot be used: {error}")))
 }
 
@@ -123,7 +123,7 @@ impl Outbound {
             let (parts, body) = exchange(stream, request.map(Full::new)).await?.into_parts();
             let body = Limited::new(body, limit).collect().await.map_err(|error| {
                 let too_long = error.is::<http_body_util::LengthLimitError>();
-                Fault::new(if too_long { format!("the answer is over {limit} bytes") } else { error.to_string() })
+                Fault::new(if too_long { format!("the response exceeds {limit} bytes") } else { error.to_string() })
             })?;
             Ok(Response::from_parts(parts, body.to_bytes()))
         });

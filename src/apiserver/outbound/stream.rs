@@ -63,7 +63,7 @@ where
     });
     let response = sender.send_request(request).await.map_err(broken)?;
     if response.status() == 101 && !upgrades {
-        return Err(Fault::new("the server changed the protocol unasked"));
+        return Err(Fault::new("the server switched protocols without an upgrade request"));
     }
     Ok(response)
 }

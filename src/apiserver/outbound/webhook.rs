@@ -46,7 +46,7 @@ pub async fn call(
 fn place(client: &Value) -> Result<(Backend, String), String> {
     let text = |value: &Value| value.as_str().unwrap_or("").to_owned();
     if let Some(url) = client["url"].as_str() {
-        let url: Uri = url.parse().map_err(|error| format!("the URL of the webhook cannot be read: {error}"))?;
+        let url: Uri = url.parse().map_err(|error| format!("invalid webhook URL: {error}"))?;
         let path = url.path().to_owned();
         return Ok((Backend::Url(url), path));
     }
@@ -92,6 +92,6 @@ mod tests {
         ] {
             assert_eq!(place(&client), Ok((backend, path.to_owned())));
         }
-        assert!(place(&json!({"url": "https://h h"})).unwrap_err().contains("cannot be read"));
+        assert!(place(&json!({"url": "https://h h"})).unwrap_err().contains("invalid webhook URL"));
     }
 }

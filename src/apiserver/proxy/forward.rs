@@ -58,7 +58,7 @@ pub async fn forward(
     }
     headers.insert(HOST, HeaderValue::from_str(host).map_err(Status::internal)?);
     let request = Request::builder().method(context.method.clone()).uri(uri).body(stream.body);
-    let mut request = request.map_err(|_| Status::bad_request(format!("{uri:?} cannot be asked for")))?;
+    let mut request = request.map_err(|_| Status::bad_request(format!("invalid request URI {uri:?}")))?;
     *request.headers_mut() = headers;
     let answer = tokio::time::timeout(HEAD_DEADLINE, exchange(connection, request)).await;
     let response = answer.unwrap_or_else(|_| Err(Fault::timeout())).map_err(Fault::into_status)?;

@@ -84,7 +84,7 @@ pub fn join(
             Ok::<(), hyper::Error>(())
         };
         if let Some(Err(error)) = stopping.unless(joined).await {
-            debug!(%error, "cannot join upgraded connections");
+            debug!(%error, "failed to proxy upgraded connection");
         }
     });
     Ok(answer)
@@ -103,7 +103,7 @@ pub fn requested_protocol(headers: &HeaderMap) -> Result<&'static str, Status> {
     };
     let empty = headers.get_all(CONTENT_LENGTH).iter().all(|length| length == "0");
     if !empty || headers.contains_key(TRANSFER_ENCODING) {
-        return Err(Status::bad_request("a request to upgrade has no body: leave it out"));
+        return Err(Status::bad_request("an upgrade request must not have a body"));
     }
     Ok(protocol)
 }
@@ -131,10 +131,10 @@ mod tests {
             (&[("upgrade", "SPDY/3.1"), ("content-length", "0")], Ok("SPDY/3.1")),
             (&[("upgrade", "h2c")], Err("Upgrade request required")),
             (&[], Err("Upgrade request required")),
-            (&[("upgrade", "SPDY/3.1"), ("content-length", "5")], Err("has no body")),
-            (&[("upgrade", "SPDY/3.1"), ("content-length", "0"), ("content-length", "7")], Err("has no body")),
-            (&[("upgrade", "websocket"), ("transfer-encoding", "chunked")], Err("has no body")),
-            (&[("upgrade", "websocket"), ("transfer-encoding", "identity")], Err("has no body")),
+            (&[("upgrade", "SPDY/3.1"), ("content-length", "5")], Err("must not have a body")),
+            (&[("upgrade", "SPDY/3.1"), ("content-length", "0"), ("content-length", "7")], Err("must not have a body")),
+            (&[("upgrade", "websocket"), ("transfer-encoding", "chunked")], Err("must not have a body")),
+            (&[("upgrade", "websocket"), ("transfer-encoding", "identity")], Err("must not have a body")),
         ];
         for (given, expected) in rows {
             let mut headers = HeaderMap::new();

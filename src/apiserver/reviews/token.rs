@@ -19,7 +19,7 @@ pub async fn status(context: &RequestContext, spec: &Value) -> Result<Value, Sta
     let text = text.ok_or_else(|| Status::bad_request("token is required for TokenReview in authentication"))?;
     let asked: Vec<&str> = spec["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if asked.len() > AUDIENCES_MAX {
-        return Err(Status::bad_request(format!("at most {AUDIENCES_MAX} audiences are looked at")));
+        return Err(Status::bad_request(format!("at most {AUDIENCES_MAX} audiences are allowed")));
     }
     let audiences = if asked.is_empty() { vec![ISSUER] } else { asked };
     match context.api.authenticator.authenticate(&Bearer::new(text), &audiences, context.store_deadline()).await {

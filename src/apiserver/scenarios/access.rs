@@ -209,7 +209,7 @@ async fn pods_that_cannot_be_reached_say_why() {
         "addresses": [{"type": "InternalIP", "address": "example.com"}], "daemonEndpoints": {"kubeletEndpoint": {"Port": 1}}}});
     world.post("/api/v1/nodes", &node).await.expect(201);
     let answer = world.get(&format!("{PODS}/two/log?container=a")).await;
-    assert!(answer.text.contains("has not said yet where its agent listens"), "names are not dialed: {}", answer.text);
+    assert!(answer.text.contains("has not reported its agent's address yet"), "names are not dialed: {}", answer.text);
 }
 
 #[tokio::test]
@@ -223,7 +223,10 @@ async fn only_administrators_change_the_cluster() {
         send(Caller::authenticated("u", Vec::new()), body).await.expect(403);
         send(node("n1"), body).await.expect(403);
         let refused = send(admin(), "{}").await.expect(400);
-        assert!(refused["message"].as_str().is_some_and(|message| message.contains("does not name")), "{refused}");
+        assert!(
+            refused["message"].as_str().is_some_and(|message| message.contains("invalid request body")),
+            "{refused}"
+        );
         send(admin(), body).await.expect(200);
         world.send(admin(), "GET", path, &[], b"").await.expect(405);
     }

@@ -265,8 +265,7 @@ async fn kinds_that_nothing_acts_upon_say_so() {
     let world = World::new().await;
     let policies = "/apis/networking.k8s.io/v1/namespaces/d/networkpolicies";
     let policy = json!({"metadata": {"name": "n"}, "spec": {"podSelector": {}}});
-    let told =
-        "299 - \"this version of Barque stores networkpolicies.networking.k8s.io and nothing acts upon them yet\"";
+    let told = "299 - \"this version of Barque stores networkpolicies.networking.k8s.io but does not act on them\"";
     for query in ["?dryRun=All", ""] {
         let answer = world.post(&format!("{policies}{query}"), &policy).await;
         answer.expect(201);

@@ -37,7 +37,7 @@ async fn a_full_cluster_is_read_and_emptied_and_takes_writes_again() {
     // Whoever asks: this is an administrator.
     let refused = full.post(CM, &config_map("more")).await.expect(500);
     let message = refused["message"].as_str().unwrap();
-    assert!(message.starts_with("the cluster is full") && message.contains("Delete what is not needed"), "{message}");
+    assert!(message.starts_with("the cluster is full") && message.contains("Delete unused objects"), "{message}");
     full.post(&format!("{CM}?dryRun=All"), &config_map("more")).await.expect(500);
     full.patch(&at("more?fieldManager=m"), "apply-patch", &config_map("more")).await.expect(500);
     full.put(&at("small"), &holding("small", 5_000)).await.expect(500);

@@ -188,7 +188,7 @@ async fn the_log_names_both() {
     world.send(user("ann"), "GET", PODS, &[("Impersonate-User", "bob")], b"").await.expect(403);
     drop(kept);
     let lines = lines.lock().unwrap();
-    for message in ["a request was refused", "answered"] {
+    for message in ["request denied", "answered"] {
         let line = lines.iter().find(|line| line.contains(&format!("message={message}"))).expect(message);
         assert!(line.contains("user=ann ") && line.contains("impersonated=\"bob\" "), "{line}");
     }

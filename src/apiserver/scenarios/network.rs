@@ -265,7 +265,7 @@ async fn logs_and_exec_reach_the_agent_of_the_pods_node() {
         text(served.over_http1(true, exec("/api/v1/namespaces/d/pods/p/exec?command=other")).await).await;
     assert!(code == 400 && body.contains("the container is not running"), "{body}");
     let (code, body) = text(served.over_http1(true, exec("/api/v1/namespaces/d/pods/p/attach?stdin=true")).await).await;
-    assert!(code == 500 && body.contains("the agent answered 302"), "redirects are not followed: {body}");
+    assert!(code == 500 && body.contains("the agent returned 302"), "redirects are not followed: {body}");
     let plain = request("GET", path, &Value::Null);
     let (code, body) = text(served.over_http1(true, plain).await).await;
     assert!(code == 400 && body.contains("Upgrade request required"), "{body}");

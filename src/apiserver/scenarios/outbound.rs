@@ -211,9 +211,9 @@ async fn a_services_server_is_called_through_its_pods_agent_and_believed_within_
     // Where it points is not asked.
     assert_eq!(ask(&world, &here, "/moved", ca, DEADLINE).await, Ok((307, String::new())));
     for (path, words) in [
-        ("/endless", "the answer is over 1000 bytes"),
+        ("/endless", "the response exceeds 1000 bytes"),
         ("/short", "Post \"https://s.d.svc:443/short\": "),
-        ("/switch", "changed the protocol unasked"),
+        ("/switch", "switched protocols without an upgrade request"),
         ("/garbage", "Post \"https://s.d.svc:443/garbage\": "),
     ] {
         let fault = ask(&world, &here, path, ca, DEADLINE).await.unwrap_err();

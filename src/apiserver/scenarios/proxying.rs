@@ -106,7 +106,7 @@ async fn redirects_are_left_to_the_client_and_upgrades_happen_only_when_asked() 
         assert_eq!((response.status().as_u16(), found), (code, location.as_str()), "{path}");
     }
     let (code, body) = text(served.over_http1(true, ask("GET", &format!("{pod}/unasked"))).await).await;
-    assert!(code == 503 && body.contains("unasked"), "{code} {body}");
+    assert!(code == 503 && body.contains("without an upgrade request"), "{code} {body}");
     let upgrading = |path: &str| {
         let mut request = ask("GET", &format!("{pod}/{path}"));
         request.headers_mut().insert("connection", HeaderValue::from_static("Upgrade"));
@@ -149,16 +149,16 @@ async fn what_is_no_honest_request_reaches_nobody() {
     let good = format!("namespaces/d/pods/p:{port}/proxy");
     for (path, expected, words) in [
         ("namespaces/d/pods/none/proxy/", 404, "pods \"none\" not found"),
-        ("namespaces/d/pods/p:0/proxy/", 400, "\"0\" is no port"),
+        ("namespaces/d/pods/p:0/proxy/", 400, "invalid port \"0\""),
         ("namespaces/d/pods/ftp:p:1/proxy/", 400, "invalid pod request \"ftp:p:1\""),
         ("namespaces/d/services/none/proxy/", 404, "services \"none\" not found"),
         ("namespaces/d/services/a:b:c:d/proxy/", 400, "invalid service request \"a:b:c:d\""),
         ("namespaces/d/services/plain/proxy/", 503, "no endpoints available for service \"plain\""),
         ("namespaces/d/services/plain:1/proxy/", 503, "no service port 1 found for service \"plain\""),
         ("namespaces/d/services/by-hand:https/proxy/", 503, "no endpoints available for service \"by-hand\""),
-        (&format!("{good}/../../../../nodes"), 400, "steps that climb"),
-        (&format!("{good}/%2e%2e/x"), 400, "steps that climb"),
-        (&format!("{good}/a%00"), 400, "steps that climb"),
+        (&format!("{good}/../../../../nodes"), 400, "must not contain '.' or '..'"),
+        (&format!("{good}/%2e%2e/x"), 400, "must not contain '.' or '..'"),
+        (&format!("{good}/a%00"), 400, "must not contain '.' or '..'"),
         (&format!("namespaces/d/pods/p%2f..%2fq:{port}/proxy/"), 404, "could not find"),
         (&format!("namespaces/d/pods/p:{port}//proxy/"), 404, "could not find"),
         ("nodes/none/proxy/healthz", 404, "nodes \"none\" not found"),

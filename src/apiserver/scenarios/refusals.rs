@@ -241,8 +241,8 @@ async fn bad_requests_are_refused_in_upstreams_words() {
             "forbidden unless resourceVersion is provided",
         ),
         row("GET", c("?watch=1&sendInitialEvents=true"), JSON, b"", INVALID, "resourceVersionMatch"),
-        row("GET", c("?watch=maybe"), JSON, b"", BAD, "no boolean"),
-        row("GET", c("?timeout=soon"), JSON, b"", BAD, "no duration"),
+        row("GET", c("?watch=maybe"), JSON, b"", BAD, "not a boolean"),
+        row("GET", c("?timeout=soon"), JSON, b"", BAD, "not a duration"),
         row("GET", c("?includeObject=Half"), JSON, b"", BAD, "includeObject"),
         row("GET", c("?a=%zz"), JSON, b"", BAD, "not properly encoded"),
     ];
@@ -283,7 +283,7 @@ async fn a_cluster_without_a_leader_says_so() {
     world.direct.fail(Some(Error::Unknown("the leader has changed".into())));
     let status = world.post(CM, &config_map("b")).await.expect(504);
     assert_eq!(status["reason"], "Timeout");
-    assert!(status["message"].as_str().unwrap().contains("may or may not have taken place"), "{status}");
+    assert!(status["message"].as_str().unwrap().contains("may or may not have been applied"), "{status}");
     world.direct.fail(Some(Error::TooLarge { size: 9, max: 8 }));
     world.post(CM, &config_map("b")).await.expect(413);
 }

@@ -84,8 +84,8 @@ async fn agents_that_do_not_upgrade_are_refused_alike_and_not_believed() {
     let rows = [
         ("other", 500, "the other server switched to Some(\"h2c\")"),
         ("silent", 500, "the other server switched to None"),
-        ("plain", 500, "the agent answered 200: here you are"),
-        ("moved", 500, "the agent answered 307"),
+        ("plain", 500, "the agent returned 200: here you are"),
+        ("moved", 500, "the agent returned 307"),
         ("twice", 500, "unable to upgrade connection: it is not running"),
         ("none", 404, "pods \"none\" not found"),
     ];
@@ -155,7 +155,7 @@ async fn an_upgrade_with_a_body_reaches_nobody() {
         parts.method = http::Method::POST;
         let request = Request::from_parts(parts, Full::from("POST /exec/d/good/main HTTP/1.1\r\n\r\n"));
         let (code, body) = text(served.over_http1(true, request).await).await;
-        assert!(code == 400 && body.contains("has no body"), "{code} {body}");
+        assert!(code == 400 && body.contains("must not have a body"), "{code} {body}");
     }
     assert!(heads.lock().unwrap().is_empty());
 }

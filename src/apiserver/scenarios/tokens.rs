@@ -487,7 +487,7 @@ async fn no_token_reaches_a_log_a_metric_or_another_answer() {
     }
     shown.push_str(&world.get("/metrics").await.text);
     shown.push_str(&log.0.lock().unwrap());
-    assert!(shown.contains("a bearer token was refused"), "the refusals are logged");
+    assert!(shown.contains("rejected bearer token"), "the refusals are logged");
     let secrets = [good.rsplit('.').next().unwrap(), bad.rsplit('.').next().unwrap(), "0123456789abcdef"];
     assert!(secrets.iter().all(|secret| !shown.contains(secret)));
     assert!(!shown.contains(good.split('.').nth(1).unwrap()), "nor its claims");

@@ -145,7 +145,7 @@ async fn a_webhook_that_cannot_be_asked_shuts_the_door_or_is_passed_over() {
         (None, "connect"),
         (Some(Hook::start(move |_| Reply::Say(wrong.clone())).await), "expected response.uid="),
         (Some(Hook::start(|_| Reply::Babble(200, b"<html>".to_vec())).await), "couldn't get version/kind"),
-        (Some(Hook::start(|_| Reply::Babble(200, vec![b' '; 4 << 20])).await), "is over"),
+        (Some(Hook::start(|_| Reply::Babble(200, vec![b' '; 4 << 20])).await), "response exceeds"),
         (Some(Hook::start(|_| Reply::Babble(302, vec![])).await), "status code 302"),
         (Some(Hook::start(|_| Reply::Babble(500, b"secret".to_vec())).await), "(\"unknown\") has prevented"),
         (Some(Hook::start(|_| Reply::Babble(200, "[".repeat(100_000).into_bytes())).await), "json parse error"),

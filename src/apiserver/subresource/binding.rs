@@ -72,7 +72,7 @@ fn of_pod(target: &Target, binding: &Value) -> Result<Target, Status> {
         Some(name) if !given.is_empty() && given != name => {
             Err(Status::bad_request("name in URL does not match name in Binding object"))
         }
-        None if given.is_empty() => Err(Status::bad_request("metadata.name has to say which pod is bound")),
+        None if given.is_empty() => Err(Status::bad_request("metadata.name must be the name of the pod to bind")),
         name => Ok(Target { name: Some(name.unwrap_or(given).to_owned()), ..target.clone() }),
     }
 }

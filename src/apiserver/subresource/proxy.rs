@@ -109,7 +109,7 @@ impl<'a> ProxyName<'a> {
 
     /// The port as a number; `None` where none is named.
     fn number(&self, kind: &str) -> Result<Option<u16>, Status> {
-        let invalid = || Status::bad_request(format!("invalid {kind} request: {:?} is no port", self.port));
+        let invalid = || Status::bad_request(format!("invalid {kind} request: invalid port {:?}", self.port));
         let number =
             (!self.port.is_empty()).then(|| self.port.parse().ok().filter(|port| *port > 0).ok_or_else(invalid));
         number.transpose()
@@ -201,7 +201,8 @@ fn first_port(pod: &Value) -> Option<u16> {
 /// # Errors
 /// 400 for `.`, `..` and control characters, encoded or not.
 fn forwarded_uri(path: &str, query: Option<&str>) -> Result<String, Status> {
-    let unsafe_path = || Status::bad_request("the path behind /proxy has steps that climb, or characters that hide");
+    let unsafe_path =
+        || Status::bad_request("the proxy path must not contain '.' or '..' segments or control characters");
     let decoded = query::decode(path).ok_or_else(unsafe_path)?;
     if decoded.contains(char::is_control) || decoded.split(['/', '\\']).any(|step| matches!(step, "." | "..")) {
         return Err(unsafe_path());

@@ -98,7 +98,7 @@ impl Page {
             if ended {
                 return Ok(None);
             }
-            let late = || io::Error::new(io::ErrorKind::TimedOut, "the list was not read within its deadline");
+            let late = || io::Error::new(io::ErrorKind::TimedOut, "timed out reading the list");
             let (bytes, last) = read.recv().await.ok_or_else(late)??;
             Ok(Some((bytes, (read, last))))
         });

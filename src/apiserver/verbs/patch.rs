@@ -37,7 +37,7 @@ impl Patch {
         let force = context.query.flag("force")?;
         let parsed = || {
             canonical::parse(bytes)
-                .map_err(|reason| Status::bad_request(format!("the patch does not decode: {reason}")))
+                .map_err(|reason| Status::bad_request(format!("failed to decode the patch: {reason}")))
         };
         let media = body::media_type(&context.headers);
         if media != "application/apply-patch+yaml" && force.is_some() {

@@ -94,7 +94,7 @@ pub async fn state(context: &RequestContext, wanted: Consistency, resource: &Res
     let outcome = match wanted {
         Consistency::Any => {
             let stale = context.api.cluster.staleness();
-            context.warn(stale.map(|reason| format!("this answer may be out of date: there is {reason}")));
+            context.warn(stale.map(|reason| format!("this response may be out of date: there is {reason}")));
             Ok(store.current())
         }
         Consistency::Latest => store.fresh(context.store_deadline()).await,

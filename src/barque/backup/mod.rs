@@ -51,11 +51,11 @@ pub async fn run(args: BackupArgs) -> Result<(), Error> {
             backups::export_keys(&args.dir, &args.to)?;
             if let Err(error) = master::health::record_saved_keys(&args.dir, &args.to) {
                 eprintln!(
-                    "barque: failed to record that the keys were saved, so `barque status` still asks for it: {error}"
+                    "barque: failed to record the key export, so `barque status` will keep asking for one: {error}"
                 );
             }
             println!(
-                "The keys of the cluster are in {}. With them and a backup anybody can read every Secret: keep them apart.",
+                "Saved the cluster's keys to {}. Store them separately from backups: together they expose every Secret.",
                 args.to.display()
             );
             Ok(())
@@ -70,24 +70,24 @@ async fn create(args: BackupCreateArgs) -> Result<(), Error> {
     }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
     let mut progress = Progress::new();
-    progress.begin("making a backup");
+    progress.begin("creating a backup");
     // Two of them do no harm.
     let call = Call::new(Method::POST, PATH).deadline(DEADLINE).repeatable();
     let made = quorum::guard(&client, client.request(call)).await?;
     let name = made.json("the backup")?["name"].as_str().unwrap_or_default().to_owned();
     if let Some(to) = &to {
-        progress.begin("fetching it");
+        progress.begin("downloading the backup");
         let call = Call::get(format!("{PATH}?name={name}")).deadline(DEADLINE);
         let content = client.request_to(&made.master, call).await?;
         if !content.status.is_success() {
             content.json("the backup")?;
         }
-        progress.begin("checking it");
+        progress.begin("verifying the backup");
         // Before it takes the place of an earlier one.
         let (head, _) =
             master::consensus_backup::read(&*content.body, to, None).map_err(|error| master::Error::Backup {
                 path: name.clone().into(),
-                reason: format!("it has arrived damaged, and was not saved: {error}"),
+                reason: format!("it was corrupted during the download and was not saved: {error}"),
             })?;
         identity::files::write_private(&backups::check_backup_target(to, Some(&head))?, &content.body)?;
     }
@@ -95,8 +95,8 @@ async fn create(args: BackupCreateArgs) -> Result<(), Error> {
     match options.output {
         Output::Json => println!("{}", json!({"name": name, "master": made.master, "to": to})),
         Output::Text => match to {
-            Some(to) => println!("{name} lies on {} and in {}.", made.master, to.display()),
-            None => println!("{name} lies on {}.", made.master),
+            Some(to) => println!("{name} is stored on {} and in {}.", made.master, to.display()),
+            None => println!("{name} is stored on {}.", made.master),
         },
     }
     Ok(())
@@ -111,10 +111,14 @@ fn verify(args: &BackupVerifyArgs) -> Result<(), Error> {
         println!("{}", json!({"backup": head, "secrets": secrets, "opened": opened}));
         return Ok(());
     }
-    let opening = if opened { "all of which open with these keys" } else { "which were not opened: give --keys" };
+    let opening = if opened {
+        "all of which can be decrypted with these keys"
+    } else {
+        "which were not checked: pass --keys to check them"
+    };
     println!(
-        "It can be restored: {} objects of cluster {} as of {}, by master {} with release {}. Among them are {secrets} Secrets, \
-         {opening}.",
+        "The backup can be restored: {} objects of cluster {} as of {}, created by master {} with release {}. It \
+         includes {secrets} Secrets, {opening}.",
         head.objects, head.cluster, head.made, head.master, head.release
     );
     Ok(())

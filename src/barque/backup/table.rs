@@ -19,9 +19,9 @@ pub fn render(masters: &[Value]) -> String {
             let _ = writeln!(out, "{name:<16} {:<22} {kib:>9}  {}", text("made"), text("name"));
         }
         if let Some(error) = master["error"].as_str() {
-            notes.push(format!("! {name} does not say: {error}"));
+            notes.push(format!("! Failed to list the backups on {name}: {error}"));
         } else if backups.is_empty() {
-            notes.push(format!("! {name} has none yet."));
+            notes.push(format!("! {name} has no backups yet."));
         }
     }
     for note in notes {
@@ -43,7 +43,11 @@ mod tests {
             json!({"master": "m2", "backups": []}),
             json!({"master": "m3", "error": "refused"}),
         ]);
-        for part in ["2026-01-02T03:04:05Z           3  b1", "! m2 has none yet", "! m3 does not say: refused"] {
+        for part in [
+            "2026-01-02T03:04:05Z           3  b1",
+            "! m2 has no backups yet",
+            "! Failed to list the backups on m3: refused",
+        ] {
             assert!(shown.contains(part), "{part}: {shown}");
         }
     }

@@ -26,8 +26,8 @@ pub async fn run(args: AdministratorOptions) -> Result<(), Error> {
     }
     match report.faults.len() {
         0 => Ok(()),
-        1 => Err(Error::Network("the network has a fault".to_owned())),
-        count => Err(Error::Network(format!("the network has {count} faults"))),
+        1 => Err(Error::Network("found 1 network problem".to_owned())),
+        count => Err(Error::Network(format!("found {count} network problems"))),
     }
 }
 

@@ -79,40 +79,40 @@ fn pod<'a>(facts: &'a Facts, out: &mut Explanation) -> Option<(&'a str, &'a WayF
     let Facts { namespace, pod, .. } = facts;
     let name = format!("{namespace}/{pod}");
     if !facts.exists {
-        let remedy = "see `kubectl get pods -A` for its name, and give its namespace with -n.";
-        out.bad("pod", format!("There is no pod {name}."), remedy);
+        let remedy = "find its name with `kubectl get pods -A`, and pass its namespace with -n.";
+        out.bad("pod", format!("Pod {name} was not found."), remedy);
         return None;
     }
-    let describe = format!("`kubectl describe pod -n {namespace} {pod}` says why.");
+    let describe = format!("see `kubectl describe pod -n {namespace} {pod}`.");
     let Some((node, way)) = &facts.way else {
-        out.bad("pod", format!("{name} is not on a node yet."), describe);
+        out.bad("pod", format!("{name} is not scheduled yet."), describe);
         return None;
     };
     let way = match way {
         Ok(way) => way,
         Err(reason) => {
-            let text = format!("{name} is on {node}, whose agent does not say how it is linked: {reason}.");
-            out.bad("pod", text, "see `barque net check`, which names nodes that do not answer.");
+            let text = format!("Failed to get the network state of {name} from the agent on {node}: {reason}.");
+            out.bad("pod", text, "run `barque net check` to list unreachable nodes.");
             return None;
         }
     };
     let on = format!("{name} on {node}");
     match &way.pod {
         PodLink::Routed => {
-            out.good("pod", format!("{on} has the cluster's network."));
+            out.good("pod", format!("{on} is attached to the cluster network."));
             return Some((node.as_str(), way));
         }
         PodLink::Bridged => out.bad(
             "pod",
-            format!("{on} is older than the cluster's network, and reaches pods of the same machine only."),
-            "replace the pod: `kubectl rollout restart` for one of a Deployment, else delete and create it again.",
+            format!("{on} was created before the cluster network, and can only reach pods on the same machine."),
+            "recreate the pod: use `kubectl rollout restart` if it belongs to a Deployment, otherwise delete and create it.",
         ),
         PodLink::NoRouter(reason) => out.bad(
             "pod",
-            format!("{on} reaches pods of the same machine only, because the node has no router: {reason}."),
-            "mend what is named here, restart the node's agent, and then replace the pod.",
+            format!("{on} can only reach pods on the same machine, because the node has no router: {reason}."),
+            "fix the cause above, restart the node's agent, and recreate the pod.",
         ),
-        PodLink::NotRunning => out.bad("pod", format!("{on} does not run."), describe),
+        PodLink::NotRunning => out.bad("pod", format!("{on} is not running."), describe),
     }
     None
 }
@@ -123,29 +123,32 @@ fn service<'a>(facts: &'a Facts, out: &mut Explanation) -> Option<&'a Value> {
     let full = format!("{namespace}/{name}");
     let Some(service) = &facts.service else {
         let remedy = match &facts.hint {
-            Some(hint) => format!("use {hint}, if that is what you mean; `kubectl get services -A` shows all."),
-            None => "see `kubectl get services -A` for its name.".to_owned(),
+            Some(hint) => format!("did you mean {hint}? `kubectl get services -A` lists all Services."),
+            None => "find its name with `kubectl get services -A`.".to_owned(),
         };
-        out.bad("service", format!("There is no Service {full}."), remedy);
+        out.bad("service", format!("Service {full} was not found."), remedy);
         return None;
     };
     let spec = &service["spec"];
     if spec["type"] == "ExternalName" {
         let other = spec["externalName"].as_str().unwrap_or_default();
-        out.good("service", format!("{full} is another name for {other}, and has neither address nor endpoints."));
+        out.good(
+            "service",
+            format!("{full} is an ExternalName alias for {other}, and has no cluster IP or endpoints."),
+        );
         return None;
     }
     match spec["clusterIP"].as_str().unwrap_or_default() {
         "None" => out.good(
             "service",
-            format!("{full} is headless: its name leads to the addresses of its pods, at their own ports."),
+            format!("{full} is headless: its name resolves to the pod IPs, and ports are not translated."),
         ),
         "" => {
-            let remedy = format!("`kubectl describe service -n {namespace} {name}` says why.");
-            out.bad("service", format!("{full} has no address yet."), remedy);
+            let remedy = format!("see `kubectl describe service -n {namespace} {name}`.");
+            out.bad("service", format!("{full} has no cluster IP yet."), remedy);
             return None;
         }
-        address => out.good("service", format!("{full} has the address {address}.")),
+        address => out.good("service", format!("{full} has cluster IP {address}.")),
     }
     Some(service)
 }
@@ -153,8 +156,8 @@ fn service<'a>(facts: &'a Facts, out: &mut Explanation) -> Option<&'a Value> {
 /// The endpoints of the port that was named, or of all.
 fn ports(facts: &Facts, node: &str, way: &WayFindings, service: &Value, out: &mut Explanation) {
     let Some(ports) = &way.ports else {
-        let text = format!("{node} does not know the Service yet.");
-        out.bad("service", text, "see `barque status`: the node's agent has to reach a master.");
+        let text = format!("{node} has not received the Service yet.");
+        out.bad("service", text, "check with `barque status` that the node's agent can reach a master.");
         return;
     };
     let is_wanted = |port: &&PortFindings| {
@@ -170,7 +173,7 @@ fn ports(facts: &Facts, node: &str, way: &WayFindings, service: &Value, out: &mu
         let number = format!("{}/{}", port.port, port.protocol);
         if port.endpoints.is_empty() {
             let (text, remedy) = without_endpoints(port, service);
-            out.bad("endpoint", format!("Port {number} leads nowhere: {text}."), remedy);
+            out.bad("endpoint", format!("Port {number} has no usable endpoints: {text}."), remedy);
         }
         for endpoint in &port.endpoints {
             try_endpoint(&number, endpoint, out);
@@ -188,26 +191,26 @@ fn without_endpoints(port: &PortFindings, service: &Value) -> (&'static str, Str
     let is_local = service["spec"]["internalTrafficPolicy"] == "Local";
     match (labels.is_empty(), port.known) {
         (true, 0) => {
-            ("the Service has neither selector nor endpoints", "give it a selector, or an EndpointSlice.".to_owned())
+            ("the Service has no selector and no endpoints", "add a selector, or create an EndpointSlice.".to_owned())
         }
         (false, 0) => (
-            "no pod has the labels that the Service selects",
-            format!("compare the Service's selector with the labels of its pods: {pods} has to find them."),
+            "no pod matches the Service's selector",
+            format!("compare the Service's selector with the pods' labels: {pods} must list them."),
         ),
         _ if is_local => (
-            "none of its endpoints on this node is ready, and `internalTrafficPolicy: Local` allows no others",
+            "it has `internalTrafficPolicy: Local` and no ready endpoint on this node",
             "run a pod of the Service on this node, or set the policy to Cluster.".to_owned(),
         ),
         (true, _) => (
-            "none of its endpoints is ready, has this port, and is at an address to which Services may lead",
+            "no endpoint is ready, exposes this port and has an allowed address",
             format!(
-                "see `kubectl get endpointslices -n {namespace} -o yaml`. Masters, loopback and link-local addresses are \
-                 left out."
+                "see `kubectl get endpointslices -n {namespace} -o yaml`. Master, loopback and link-local addresses \
+                 are excluded."
             ),
         ),
         (false, _) => (
-            "none of its pods is ready, or none has this port",
-            format!("see {pods}, and `kubectl describe pod` for what their readiness probes say."),
+            "none of its pods is ready and exposes this port",
+            format!("see {pods}, and `kubectl describe pod` for failing readiness probes."),
         ),
     }
 }
@@ -215,22 +218,22 @@ fn without_endpoints(port: &PortFindings, service: &Value) -> (&'static str, Str
 fn try_endpoint(port: &str, endpoint: &EndpointFindings, out: &mut Explanation) {
     let pod = endpoint.pod.as_ref().map(|pod| format!(", pod {pod}")).unwrap_or_default();
     let node = endpoint.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-    let place = format!("Port {port} leads to {}{pod}{node}", endpoint.address);
+    let place = format!("Port {port} routes to {}{pod}{node}", endpoint.address);
     match &endpoint.connection {
-        None => out.good("endpoint", format!("{place}; no connection was tried.")),
+        None => out.good("endpoint", format!("{place}; no connection was attempted.")),
         Some(Probe::Micros(micros)) => {
             out.good("endpoint", format!("{place}, which accepts connections ({}).", milliseconds(*micros)));
         }
         Some(Probe::Refused) => out.bad(
             "endpoint",
             format!("{place}, which refuses connections."),
-            "have the program there listen on this port at all addresses (0.0.0.0), not at 127.0.0.1 alone, or correct \
-             the Service's targetPort.",
+            "make the application listen on this port on 0.0.0.0 rather than 127.0.0.1, or correct the Service's \
+             targetPort.",
         ),
         Some(failed @ Probe::Failed(_)) => out.bad(
             "endpoint",
             format!("{place}, which cannot be reached: {}.", reason(failed).unwrap_or_default()),
-            "see `barque net check` for the way between the nodes.",
+            "run `barque net check` to test connectivity between nodes.",
         ),
     }
 }
@@ -291,7 +294,7 @@ mod tests {
         }
         let text = explain(&facts()).render();
         assert!(
-            text.contains("  endpoint  Port 80/tcp leads to 10.1.3.2:8080, pod d/api-1 on n2, which accepts"),
+            text.contains("  endpoint  Port 80/tcp routes to 10.1.3.2:8080, pod d/api-1 on n2, which accepts"),
             "{text}"
         );
     }
@@ -301,20 +304,20 @@ mod tests {
         type Change = fn(&mut Facts);
         let rows: [(Change, usize, &str, &str); 14] = [
             (|facts| facts.exists = false, 1, "no pod d/web", "kubectl get pods"),
-            (|facts| facts.way = None, 1, "not on a node yet", "kubectl describe pod -n d web"),
+            (|facts| facts.way = None, 1, "not scheduled yet", "kubectl describe pod -n d web"),
             (|facts| facts.way = Some(("n1".into(), Err("it is away".into()))), 1, "it is away", "barque net check"),
-            (|facts| way(facts).pod = PodLink::Bridged, 1, "older than the cluster's network", "replace the pod"),
-            (|facts| way(facts).pod = PodLink::NoRouter("no nft".into()), 1, "no router: no nft", "mend"),
-            (|facts| way(facts).pod = PodLink::NotRunning, 1, "does not run", "kubectl describe pod"),
-            (|facts| facts.service = None, 2, "no Service d/api", "kubectl get services"),
+            (|facts| way(facts).pod = PodLink::Bridged, 1, "before the cluster network", "recreate the pod"),
+            (|facts| way(facts).pod = PodLink::NoRouter("no nft".into()), 1, "no router: no nft", "fix the cause"),
+            (|facts| way(facts).pod = PodLink::NotRunning, 1, "is not running", "kubectl describe pod"),
+            (|facts| facts.service = None, 2, "Service d/api was not found", "kubectl get services"),
             (
                 |facts| (facts.service, facts.hint) = (None, Some("api.shop".into())),
                 2,
-                "no Service d/api",
-                "use api.shop",
+                "Service d/api was not found",
+                "did you mean api.shop",
             ),
-            (|facts| facts.service = Some(json!({"spec": {}})), 2, "no address yet", "kubectl describe service"),
-            (|facts| way(facts).ports = None, 3, "n1 does not know the Service", "barque status"),
+            (|facts| facts.service = Some(json!({"spec": {}})), 2, "no cluster IP yet", "kubectl describe service"),
+            (|facts| way(facts).ports = None, 3, "n1 has not received the Service", "barque status"),
             (|facts| facts.target.port = Some("81".into()), 3, "no port 81", "one of its ports: 80"),
             (
                 |facts| {
@@ -322,7 +325,7 @@ mod tests {
                     port(facts).known = 0;
                 },
                 3,
-                "no pod has the labels",
+                "no pod matches",
                 "-l app=api",
             ),
             (|facts| port(facts).endpoints.clear(), 3, "none of its pods is ready", "readiness"),
@@ -352,6 +355,6 @@ mod tests {
         let mut facts = facts();
         facts.service = Some(json!({"spec": {"type": "ExternalName", "externalName": "db.example"}}));
         let found = explain(&facts);
-        assert!(found.remedy.is_none() && found.steps[1].text.contains("another name for db.example"), "{found:?}");
+        assert!(found.remedy.is_none() && found.steps[1].text.contains("alias for db.example"), "{found:?}");
     }
 }

@@ -13,8 +13,8 @@ pub async fn ask<T: DeserializeOwned>(client: &Client, node: &str, path: &str) -
     let call = Call::get(format!("/api/v1/nodes/{node}/proxy/network/{path}")).deadline(DEADLINE);
     match client.json(call).await {
         Ok(answer) => serde_json::from_value(answer)
-            .map_err(|error| format!("its answer cannot be read, so it may be of another release ({error})")),
-        Err(error) if error.is_not_found() => Err(format!("it, or a master, may be of an earlier release: {error}")),
+            .map_err(|error| format!("failed to decode its response; it may run a different release ({error})")),
+        Err(error) if error.is_not_found() => Err(format!("the agent or a master may run an older release: {error}")),
         Err(error) => Err(error.to_string()),
     }
 }

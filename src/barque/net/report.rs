@@ -88,7 +88,7 @@ impl Report {
         };
         out += &list("! ", &self.faults);
         if self.faults.is_empty() {
-            out += "No faults: all nodes reach each other, their name servers and the API.\n\n";
+            out += "No problems found: all nodes can reach each other, cluster DNS and the API.\n\n";
         }
         out += &list("- ", &self.warnings);
         let shown = |name: &str| -> String { name.chars().take(NAME_WIDTH).collect() };
@@ -124,7 +124,7 @@ pub fn milliseconds(micros: u64) -> String {
 pub fn reason(probe: &Probe) -> Option<&str> {
     match probe {
         Probe::Micros(_) => None,
-        Probe::Refused => Some("nothing listens there"),
+        Probe::Refused => Some("connection refused"),
         Probe::Failed(reason) => Some(reason.as_str()),
     }
 }
@@ -172,8 +172,8 @@ fn without_findings(nodes: &[Node]) -> Vec<Fault> {
     let mut faults = Vec::new();
     if !away.is_empty() {
         faults.push(Fault {
-            problem: format!("Not Ready, and not checked: {}.", names(&away)),
-            remedy: "start the agent there, or delete the Node if the machine is gone for good.".to_owned(),
+            problem: format!("Not Ready, so not checked: {}.", names(&away)),
+            remedy: "start the agent, or delete the Node if the machine is permanently gone.".to_owned(),
         });
     }
     let silent = nodes.iter().filter(|node| node.ready).filter_map(|node| {
@@ -181,19 +181,17 @@ fn without_findings(nodes: &[Node]) -> Vec<Fault> {
         Some((node.name.as_str(), reason.as_str()))
     });
     faults.extend(by_reason(silent).into_iter().map(|(nodes, reason)| Fault {
-        problem: format!("No findings from the agent of {nodes}: {reason}."),
+        problem: format!("Failed to get results from the agent on {nodes}: {reason}."),
         remedy:
-            "let masters connect to the agent's port, and bring all masters and agents to the same release.".to_owned(),
+            "allow connections from masters to the agent's port, and run the same release on all masters and agents.".to_owned(),
     }));
     let bare = nodes.iter().filter_map(|node| match &node.findings {
         Ok(NodeFindings::NoRouter(reason)) => Some((node.name.as_str(), reason.as_str())),
         Ok(NodeFindings::Router(_)) | Err(_) => None,
     });
     faults.extend(by_reason(bare).into_iter().map(|(nodes, reason)| Fault {
-        problem: format!(
-            "No router on {nodes}: {reason}. Pods there reach pods of the same machine only, and no Services."
-        ),
-        remedy: "mend what is named here, then restart the agent.".to_owned(),
+        problem: format!("No router on {nodes}: {reason}. Pods there cannot reach Services or pods on other machines."),
+        remedy: "fix the cause above, then restart the agent.".to_owned(),
     }));
     faults
 }
@@ -220,25 +218,24 @@ fn between_nodes(routers: &Routers) -> Vec<Fault> {
     let lost = sum_up(&lost, routers.len()).into_iter().map(|cut| {
         let (who, addresses) = involved(cut, routers);
         let remedy = if on_one_machine(&addresses) {
-            "these nodes share a machine: have its firewall forward packets between links whose names begin with bq."
-                .to_owned()
+            "these nodes share a machine: allow forwarding between bq* interfaces in its firewall.".to_owned()
         } else {
             let ports: BTreeSet<String> = routers.values().map(|found| found.vxlan_port.to_string()).collect();
             let ports = Vec::from_iter(ports).join(", ");
             format!("open UDP port {ports} in both directions between {}.", machines(cut, routers))
         };
-        Fault { problem: format!("No packets pass between {who}: their pods do not reach each other."), remedy }
+        Fault { problem: format!("No connectivity between {who}: their pods cannot reach each other."), remedy }
     });
     let cut = sum_up(&cut, routers.len()).into_iter().map(|cut| {
         let bytes = routers.values().flat_map(|found| &found.peers).map(|peer| peer.full_bytes).max().unwrap_or(0);
         Fault {
             problem: format!(
-                "Small packets pass between {}, but not those of {bytes} bytes: connections begin, and then hang.",
+                "Small packets pass between {}, but packets of {bytes} bytes are dropped: connections open and then hang.",
                 involved(cut, routers).0
             ),
             remedy: format!(
-                "the way between {} carries less than its interfaces say: lower their MTU (`ip link set dev NAME mtu \
-                 1400`). The pods' links follow by themselves.",
+                "the path MTU between {} is lower than the interface MTU: lower the latter (`ip link set dev NAME mtu \
+                 1400`). Pod interfaces adjust automatically.",
                 machines(cut, routers)
             ),
         }
@@ -275,20 +272,21 @@ fn within_nodes(routers: &Routers) -> Vec<Fault> {
         by_reason(routers.iter().filter_map(move |(node, found)| Some((*node, reason(probe(found))?))))
     };
     let dns = failed(|found| &found.dns).into_iter().map(|(nodes, reason)| Fault {
-        problem: format!("The name server does not answer on {nodes}: {reason}. Pods there find no Services."),
-        remedy: "restart the agent there; its log says more.".to_owned(),
+        problem: format!("Cluster DNS is not responding on {nodes}: {reason}. Pods there cannot resolve Services."),
+        remedy: "check the agent's log, and restart the agent.".to_owned(),
     });
     let api = failed(|found| &found.api).into_iter().map(|(nodes, reason)| Fault {
-        problem: format!("Pods on {nodes} do not reach the API at the Service `kubernetes`: {reason}."),
-        remedy: "see `barque status`: a master has to run, and this node's agent has to reach it.".to_owned(),
+        problem: format!("Pods on {nodes} cannot reach the API through the Service `kubernetes`: {reason}."),
+        remedy: "check with `barque status` that a master is running and that this node's agent can reach it."
+            .to_owned(),
     });
     let bridged = routers.iter().filter(|(_, found)| !found.bridged.is_empty()).map(|(node, found)| Fault {
         problem: format!(
-            "On {node} these pods are older than the cluster's network, and reach pods of the same machine only: {}.",
+            "These pods on {node} were created before the cluster network, and can only reach pods on the same machine: {}.",
             found.bridged.join(", ")
         ),
-        remedy: "replace them: `kubectl rollout restart` for those of a Deployment, StatefulSet or DaemonSet, else \
-                 delete and create them again."
+        remedy: "recreate them: use `kubectl rollout restart` for a Deployment, StatefulSet or DaemonSet, otherwise \
+             delete and create them."
             .to_owned(),
     });
     dns.chain(api).chain(bridged).collect()
@@ -349,7 +347,7 @@ mod tests {
         assert!(report.faults.is_empty(), "{:?}", report.faults);
         let text = report.render();
         assert!(
-            text.starts_with("No faults") && text.contains("\na     yes     1 of 1    1 of 1     yes  yes  1.2 ms\n")
+            text.starts_with("No problems") && text.contains("\na     yes     1 of 1    1 of 1     yes  yes  1.2 ms\n")
         );
     }
 
@@ -371,12 +369,12 @@ mod tests {
         ]);
         let expected = [
             ("not checked: g.", "start the agent"),
-            ("agent of f: connection refused", "connect to the agent's port"),
+            ("agent on f: connection refused", "from masters to the agent's port"),
             ("No router on d and e: install nftables", "restart the agent"),
             ("between a and b:", "UDP port 4789 in both directions between 192.0.2.1 and 192.0.2.2"),
-            ("between b and c, but not those of 1450 bytes", "MTU"),
-            ("name server does not answer on b: nothing listens", "restart the agent"),
-            ("On c these pods are older than the cluster's network", "kubectl rollout restart"),
+            ("between b and c, but packets of 1450 bytes", "MTU"),
+            ("DNS is not responding on b: connection refused", "restart the agent"),
+            ("pods on c were created before the cluster network", "kubectl rollout restart"),
         ];
         assert_eq!(report.faults.len(), expected.len(), "{:#?}", report.faults);
         for (fault, (problem, remedy)) in report.faults.iter().zip(expected) {
@@ -396,7 +394,7 @@ mod tests {
         }
         let report = Report::new(&nodes);
         let text = report.render();
-        assert!(report.faults.is_empty() && text.starts_with("No faults"), "{text}");
+        assert!(report.faults.is_empty() && text.starts_with("No problems"), "{text}");
         assert!(text.contains("- On a and b, port 80 is taken.\n  What to do: free it.\n\nNODE"), "{text}");
     }
 

@@ -14,10 +14,12 @@ use crate::{Error, kubeconfig, quorum};
 pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
     let (namespace, pod) = (args.namespace, args.pod);
     let target = Target::read(&args.service, &namespace).ok_or_else(|| {
-        Error::Usage(format!("{:?} is no Service: write NAME or NAME.NAMESPACE, with or without :PORT", args.service))
+        Error::Usage(format!("invalid Service {:?}: use NAME or NAME.NAMESPACE, optionally with :PORT", args.service))
     })?;
     if !is_label(&namespace) || !pod.split('.').all(is_label) {
-        return Err(Error::Usage(format!("{namespace}/{pod} is no pod: write its name, and its namespace with -n")));
+        return Err(Error::Usage(format!(
+            "invalid pod {namespace}/{pod}: pass only its name, and its namespace with -n"
+        )));
     }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
     let explanation = explain(&quorum::guard(&client, gather(&client, namespace, pod, target)).await?);
@@ -26,7 +28,7 @@ pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
         Output::Text => print!("{}", explanation.render()),
     }
     if explanation.remedy.is_some() {
-        return Err(Error::Network("the pod does not reach the Service".to_owned()));
+        return Err(Error::Network("the pod cannot reach the Service".to_owned()));
     }
     Ok(())
 }

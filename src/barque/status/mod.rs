@@ -73,9 +73,11 @@ pub fn missing_quorum(masters: Vec<View>) -> Option<String> {
     let (reachable, voters, needed) = (seen.reachable(), seen.voters().count(), seen.needed());
     seen.lacks_quorum().then(|| {
         if reachable >= needed {
-            return format!("{reachable} of {voters} masters answer, but fewer than {needed} reach each other");
+            return format!(
+                "{reachable} of {voters} masters are reachable, but fewer than {needed} can reach each other"
+            );
         }
-        let verb = if reachable == 1 { "answers" } else { "answer" };
+        let verb = if reachable == 1 { "is reachable" } else { "are reachable" };
         format!("{reachable} of {voters} masters {verb}, {needed} are needed ({})", seen.reasons())
     })
 }
@@ -88,7 +90,7 @@ pub async fn live(dir: &Path) -> Result<(), Error> {
     loop {
         let text = local(dir).await?.render();
         if terminal {
-            print!("\x1b[2J\x1b[H{text}\nCtrl-C leaves; the cluster goes on. `barque down` stops it.\n");
+            print!("\x1b[2J\x1b[H{text}\nPress Ctrl-C to exit; the cluster keeps running. `barque down` stops it.\n");
         } else if text != shown {
             println!("{text}");
         }
@@ -145,8 +147,8 @@ fn founder(dir: &Path, layout: &Layout) -> PathBuf {
     folders.into_iter().find(|folder| folder.join("master.json").exists()).unwrap_or_default()
 }
 
-/// A client as of the folder's kubeconfig. When that is too old, the founder's authority, which lies in the folder too,
-/// is asked.
+/// Builds a client from the local cluster's kubeconfig. If its certificate is not valid now, falls back to a credential
+/// issued by the CA in the first master's data directory.
 fn administrator(dir: &Path, layout: &Layout) -> Result<Client, Error> {
     match kubeconfig::administrator(&[layout::kubeconfig_path(dir)]) {
         Err(Error::Dates { .. }) => {

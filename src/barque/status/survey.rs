@@ -94,7 +94,7 @@ async fn ask(client: &Client, masters: Vec<(Option<String>, Address)>) -> Vec<Vi
                 let call = Call::get("/barque/v1/status").deadline(DEADLINE);
                 let view = match client.request_to(&address, call).await.and_then(|answer| decode(&answer)) {
                     Ok(Some(view)) => Ok(view),
-                    Ok(None) => Err(format!("{address}: it is no master")),
+                    Ok(None) => Err(format!("{address}: not a master")),
                     Err(client::Error::Unreachable { reasons, .. }) => Err(reasons),
                     Err(error) => Err(format!("{address}: {error}")),
                 };
@@ -130,7 +130,7 @@ fn reject_foreign(views: &mut [View], newest: &Epoch) {
     let epoch = |view: &Value| view[EPOCH].as_str().unwrap_or_default().parse::<Epoch>().unwrap_or_default();
     for (_, address, view) in views.iter_mut() {
         if view.as_ref().is_ok_and(|view| epoch(view) != *newest) {
-            *view = Err(format!("{address}: it belongs to the cluster as it was before it was {OTHER_EPOCH}"));
+            *view = Err(format!("{address}: it belongs to the cluster from before it was {OTHER_EPOCH}"));
         }
     }
     // The cluster that most addresses lead to; of equal ones, the first.
@@ -153,8 +153,8 @@ fn by_member(views: &[View]) -> Vec<View> {
         let view = answers(views).find(|view| view["id"] == member["id"]).cloned().ok_or_else(|| {
             match views.iter().find(|(_, asked, _)| *asked == address) {
                 Some((_, _, Err(reason))) => reason.clone(),
-                Some((_, _, Ok(other))) => format!("{address}: another master answers there, with id {}", other["id"]),
-                None => format!("{address}: it was not asked"),
+                Some((_, _, Ok(other))) => format!("{address}: a different master responded, with ID {}", other["id"]),
+                None => format!("{address}: not queried"),
             }
         });
         Some((member["name"].as_str().map(str::to_owned), address, view))

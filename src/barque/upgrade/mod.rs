@@ -44,8 +44,8 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
     match obstacles.len() {
         0 => Ok(()),
         _ => Err(match status::missing_quorum(status::masters(&client).await) {
-            Some(reason) => Error::Upgrade(format!("no master may be restarted now; no quorum: {reason}")),
-            None => Error::Upgrade("no master may be restarted now: see above".to_owned()),
+            Some(reason) => Error::Upgrade(format!("it is not safe to restart a master; no quorum: {reason}")),
+            None => Error::Upgrade("it is not safe to restart a master: see above".to_owned()),
         }),
     }
 }
@@ -61,7 +61,7 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
     let lacks = |master: &&Master| master.role == "leader" && master.release.level < own.level;
     if let Some(leader) = cluster.masters.iter().find(lacks) {
         return Err(Error::Upgrade(format!(
-            "{} leads, and runs a release that knows levels up to {}: upgrade it first (barque upgrade check)",
+            "the leader, {}, runs a release that supports levels up to {}: upgrade it first (barque upgrade check)",
             leader.name, leader.release.level
         )));
     }
@@ -75,7 +75,7 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
     match options.output {
         Output::Json => println!("{answer}"),
         Output::Text if level == before => println!(
-            "The cluster is at level {level}, the newest that this release knows: there is nothing to finish. {}",
+            "The cluster is already at level {level}, the highest that this release supports: there is nothing to finish. {}",
             if cluster.downgrade_limits.is_empty() {
                 format!("Releases that know level {level} can come back.")
             } else {
@@ -83,7 +83,8 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
             }
         ),
         Output::Text => println!(
-            "The cluster went from level {before} to {level}. Masters of releases that do not know it cannot come back."
+            "The cluster was raised from level {before} to {level}. Masters can no longer be downgraded to releases \
+             that do not support it."
         ),
     }
     Ok(())
@@ -94,7 +95,7 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
     let views = status::masters(client).await;
     let Some(best) = status::best(&views) else {
         let reasons: Vec<String> = views.into_iter().filter_map(|(_, _, view)| view.err()).collect();
-        return Err(Error::Upgrade(format!("no master answers ({})", reasons.join("; "))));
+        return Err(Error::Upgrade(format!("no master is reachable ({})", reasons.join("; "))));
     };
     let newest = views.iter().filter_map(|(_, _, view)| view.as_ref().ok()?["last_applied"].as_u64()).max();
     let mut masters = Vec::new();

@@ -104,7 +104,7 @@ impl Cluster {
         let mut found = Vec::new();
         if self.level > release.level {
             found.push(format!(
-                "The cluster is at level {}, and this release knows up to {}: take a newer one.",
+                "The cluster is at level {}, but this release only supports up to {}: use a newer release.",
                 self.level, release.level
             ));
         }
@@ -116,12 +116,12 @@ impl Cluster {
         for master in &self.masters {
             let name = &master.name;
             if master.role == "unreachable" {
-                found.push(format!("Master {name} does not answer: start it, or have another one join under its name if it is gone for good."));
+                found.push(format!("Master {name} is unreachable: start it, or join another master under its name if it is permanently lost."));
             } else if master.lag > LAG_MAX {
                 let lag = master.lag;
-                found.push(format!("Master {name} lacks {lag} entries of the log: wait until it has caught up."));
+                found.push(format!("Master {name} is {lag} log entries behind: wait until it has caught up."));
             } else if waits_for_vote(&master) {
-                found.push(format!("Master {name} has no vote yet: wait until it has one."));
+                found.push(format!("Master {name} is still a learner: wait until it is a voter."));
             }
         }
         found
@@ -194,11 +194,11 @@ mod tests {
             cluster.obstacles(&two).join(" ")
         };
         assert_eq!(with(|_| ()), "");
-        assert!(with(|cluster| cluster.masters[1].role = "unreachable".into()).contains("m2 does not answer"));
-        assert!(with(|cluster| cluster.masters[2].lag = 5_000).contains("m3 lacks 5000 entries"));
-        assert!(with(|cluster| cluster.masters[2].role = "learner".into()).contains("m3 has no vote yet"));
+        assert!(with(|cluster| cluster.masters[1].role = "unreachable".into()).contains("m2 is unreachable"));
+        assert!(with(|cluster| cluster.masters[2].lag = 5_000).contains("m3 is 5000 log entries behind"));
+        assert!(with(|cluster| cluster.masters[2].role = "learner".into()).contains("m3 is still a learner"));
         assert!(with(|cluster| cluster.quorum = false).contains("no leader"));
-        assert!(with(|cluster| cluster.level = 3).contains("take a newer one"));
+        assert!(with(|cluster| cluster.level = 3).contains("use a newer release"));
         let pair = |cluster: &mut Cluster| {
             cluster.masters.truncate(2);
             cluster.masters[1].role = "learner".into();

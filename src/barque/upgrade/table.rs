@@ -9,7 +9,11 @@ pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String]) -> String 
     let mut out = String::new();
     let version = own.version.as_deref().unwrap_or_default();
     // Writing to a string cannot fail.
-    let _ = writeln!(out, "To release {version} (level {}); the cluster is at level {}.\n", own.level, cluster.level);
+    let _ = writeln!(
+        out,
+        "Upgrading to release {version} (level {}); the cluster is at level {}.\n",
+        own.level, cluster.level
+    );
     let _ = writeln!(out, "{:<20} {:<12} {:>5}  {:<12} {:>6}  UPGRADED", "MASTER", "RELEASE", "LEVEL", "ROLE", "LAG");
     let left = cluster.masters_left(own);
     for master in &cluster.masters {
@@ -52,17 +56,16 @@ fn next(cluster: &Cluster, own: &Release) -> String {
              command again."
         ),
         Step::Node(name) => format!(
-            "install release {version} on {name} and restart its agent (systemctl restart barque-node);\nits pods run \
-             on. Then run this command again."
+            "install release {version} on {name} and restart its agent (systemctl restart barque-node);\n\
+             its pods keep running. Then run this command again."
         ),
         Step::Finish if !cluster.nodes_left(own).is_empty() => format!(
-            "find out why the nodes that are not upgraded are away. If this release is not the reason, barque\nupgrade finish \
-             begins what level {} adds. Masters that do not know it cannot come back after that.",
+            "find out why the remaining nodes are unreachable. If this release is not the cause, barque\n\
+             upgrade finish enables level {}. Masters cannot be downgraded below it afterwards.",
             own.level
         ),
         Step::Finish => format!(
-            "barque upgrade finish, which begins what level {} adds. Masters that do not know it cannot\ncome back \
-             after that.",
+            "barque upgrade finish, which enables level {}. Masters cannot be downgraded below it\nafterwards.",
             own.level
         ),
         Step::Done => "nothing, every master and node runs this release.".to_owned(),
@@ -94,8 +97,8 @@ mod tests {
         let text = render(&cluster, &own, &[]);
         assert!(text.contains("Next: install release 0.2.0 on master-1"), "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
-        let text = render(&cluster, &own, &["Master master-2 does not answer.".into()]);
-        assert!(text.ends_with("! Master master-2 does not answer.\n") && !text.contains("Next"), "{text}");
+        let text = render(&cluster, &own, &["Master master-2 is unreachable.".into()]);
+        assert!(text.ends_with("! Master master-2 is unreachable.\n") && !text.contains("Next"), "{text}");
         let text = render(&cluster, &release("0.1.0", 1), &[]);
         assert!(text.contains("Next: install release 0.1.0 on master-2"), "the way back: {text}");
     }

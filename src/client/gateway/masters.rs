@@ -283,7 +283,9 @@ impl State {
         for entry in self.masters.iter_mut().filter(|entry| &entry.address != leader) {
             let led = matches!(entry.health, Health::Ready { leads: true });
             if led && entry.probe_sent.is_some_and(|sent| sent.elapsed() > DEPOSED_ANSWERS_WITHIN) {
-                let reason = format!("another master leads, and it has not answered for {DEPOSED_ANSWERS_WITHIN:?}");
+                let reason = format!(
+                    "another master is the leader, and this one has not responded for {DEPOSED_ANSWERS_WITHIN:?}"
+                );
                 entry.health = Health::Down { reason };
                 entry.reset_connections();
                 any_reset = true;
@@ -312,17 +314,17 @@ impl State {
             return;
         }
         let because = match &self.current {
-            None => "it was the first to answer".to_owned(),
+            None => "it was the first to respond".to_owned(),
             Some(old) => match self.masters.iter().find(|entry| &entry.address == old).map(|entry| &entry.health) {
                 Some(Health::Down { reason } | Health::NotReady { reason } | Health::Suspect { reason, .. }) => {
                     format!("{old}: {reason}")
                 }
-                Some(_) => "it leads now".to_owned(),
+                Some(_) => "it is the new leader".to_owned(),
                 None => format!("{old} is no longer a master"),
             },
         };
         if let Some(best) = &best {
-            tracing::info!(master = %best, reason = because, "new connections go to another master");
+            tracing::info!(master = %best, reason = because, "routing new connections to another master");
         }
         self.switched = Some((base::clock::now(), because));
         self.current = best;

@@ -155,7 +155,7 @@ impl Gateway {
             let client = match accepted {
                 Ok((client, _)) => client,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept connection");
+                    tracing::warn!(%error, "failed to accept connection");
                     stopping.unless(trouble.wait()).await;
                     continue;
                 }
@@ -266,7 +266,7 @@ async fn connect(shared: &Shared) -> Option<(TcpStream, masters::CountedConnecti
                     let _ = stream.set_nodelay(true);
                     return Some((stream, used));
                 }
-                Ok(Err(error)) => tracing::debug!(%error, master = %address, "cannot connect to master"),
+                Ok(Err(error)) => tracing::debug!(%error, master = %address, "failed to connect to master"),
                 Err(_) => tracing::debug!(master = %address, "connecting to master timed out"),
             }
             tried.push(address);
@@ -280,6 +280,6 @@ async fn connect(shared: &Shared) -> Option<(TcpStream, masters::CountedConnecti
 /// Makes dropping the socket send a reset, which clients cannot mistake for an orderly end.
 fn abort(stream: &TcpStream) {
     if let Err(error) = stream.set_zero_linger() {
-        tracing::debug!(%error, "cannot reset connection, closing it");
+        tracing::debug!(%error, "failed to reset connection, closing it");
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(shared: &Shared, address: &Address) {
         let finding = match tokio::time::timeout(options.probe_deadline, probing).await {
             Ok(finding) => finding,
             Err(_) if started.elapsed() > options.probe_deadline + OWN_STALL => ProbeResult::Void,
-            Err(_) => ProbeResult::Missed(format!("it did not answer within {:?}", options.probe_deadline)),
+            Err(_) => ProbeResult::Missed(format!("no response within {:?}", options.probe_deadline)),
         };
         if matches!(finding, ProbeResult::Ready(_) | ProbeResult::NotReady(_)) {
             answered = Instant::now();
@@ -103,7 +103,7 @@ async fn probe(shared: &Shared, address: &Address, kept: &mut Option<Connection>
         Ok(mut connection) => {
             let finding = ask(shared, address, &mut connection).await;
             *kept = Some(connection);
-            finding.unwrap_or_else(|| ProbeResult::Missed("it broke the connection off".to_owned()))
+            finding.unwrap_or_else(|| ProbeResult::Missed("it closed the connection".to_owned()))
         }
         Err(failure) if failure.refused => ProbeResult::Refused(failure.reason),
         Err(failure) => ProbeResult::Missed(failure.reason),

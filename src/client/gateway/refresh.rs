@@ -19,7 +19,7 @@ pub fn from_cluster(client: Client) -> Refresh {
             let status = match client.json(Call::get(STATUS)).await {
                 Ok(status) => status,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot read list of masters");
+                    tracing::debug!(%error, "failed to read list of masters");
                     return None;
                 }
             };

@@ -166,7 +166,7 @@ fn read_text(path: &Path) -> Result<Option<String>, Error> {
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| unreadable(path, &error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(unusable(&format!("{} is far too large", path.display())));
+        return Err(unusable(&format!("{} is too large", path.display())));
     }
     decode(bytes).map(Some).ok_or_else(|| unusable(&format!("{} is not text", path.display())))
 }

@@ -59,7 +59,7 @@ async fn a_master_frozen_before_the_first_call_is_noticed_too() {
     let client = client(&[&one, &two]);
     assert_eq!(client.create("/x", &value!({})).await.unwrap()["master"], "two");
     let view = client.endpoints().view();
-    assert!(view.switched_because.unwrap().contains("does not answer"));
+    assert!(view.switched_because.unwrap().contains("connected, but no response"));
 }
 
 #[tokio::test]

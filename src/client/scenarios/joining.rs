@@ -60,7 +60,7 @@ async fn errors_say_what_to_do() {
     let impostor = FakeMaster::start_with(server_tls_of(&other), |_| None).await;
     let masters = endpoints(&[&impostor]);
     let error = join(&masters, &token(), &value!({}), Duration::from_millis(400)).await.unwrap_err();
-    assert!(error.to_string().contains("not the one that the token names"), "{error}");
+    assert!(error.to_string().contains("does not match the join token"), "{error}");
     let outcome = join(&masters, &token(), &value!([]), DEADLINE).await;
     assert!(matches!(outcome, Err(Error::Request(_))));
 }

@@ -176,7 +176,7 @@ async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
     let payload = match Payload::new(command) {
         Ok(payload) => payload,
         Err(error) => {
-            warn!(%error, "the first entry of a tenure cannot be encoded");
+            warn!(%error, "failed to encode the leader's first log entry");
             return None;
         }
     };
@@ -188,7 +188,7 @@ async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
             written = written => match written {
                 Ok(Ok(written)) => Some(Token(written.log_id.index)),
                 Ok(Err(error)) => {
-                    debug!(%error, "leadership was lost before the tenure began");
+                    debug!(%error, "lost leadership before the first log entry was committed");
                     None
                 }
                 Err(_) => None,
@@ -201,7 +201,7 @@ async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
     }
     let begun = timeout(BEGIN_DEADLINE, begun).await;
     if begun.is_err() {
-        step_down(inner, vote, "the first entry of its tenure was not committed in time").await;
+        step_down(inner, vote, "timed out committing the leader's first log entry").await;
     }
     begun.ok().flatten()
 }
@@ -253,7 +253,7 @@ async fn watch_tenure(inner: &Inner, vote: Vote) -> &'static str {
         {
             let seen = metrics.borrow_and_update();
             if leads(&seen) != Some(vote) {
-                return "openraft no longer leads in this term";
+                return "openraft is no longer the leader in this term";
             }
             if is_only_voter(&seen) {
                 lease.restart(now);

@@ -45,7 +45,7 @@ pub async fn run(inner: &Arc<Inner>, deadline: Instant) -> Result<(), Error> {
             info!(successor, "leadership transferred");
             Ok(())
         }
-        Err(_) => Err(Error::Unavailable("no other master became the leader in time".into())),
+        Err(_) => Err(Error::Unavailable("timed out waiting for another master to become the leader".into())),
     }
 }
 
@@ -69,7 +69,7 @@ pub async fn step_aside(inner: &Arc<Inner>) -> Result<(), Error> {
         // The caller may have been dropped.
         let _ = outcome.send(transferred);
     });
-    done.await.unwrap_or_else(|_| Err(Error::Unavailable("the leadership was not transferred".into())))
+    done.await.unwrap_or_else(|_| Err(Error::Unavailable("failed to transfer leadership".into())))
 }
 
 /// Pauses heartbeats, also those of openraft, or resumes them.

@@ -43,7 +43,7 @@ pub fn encode<T: Serialize>(kind: Kind, number: u64, message: &T) -> io::Result<
     let body = codec::encode("a message to a peer", message).map_err(invalid)?;
     let length = HEAD_BYTES + body.len();
     if length > FRAME_BYTES_MAX {
-        return Err(invalid(format!("a message of {length} bytes is too long for a peer")));
+        return Err(invalid(format!("a peer message of {length} bytes exceeds the size limit")));
     }
     let mut bytes = Vec::with_capacity(4 + length);
     bytes.extend_from_slice(&u32::try_from(length).map_err(invalid)?.to_le_bytes());
@@ -65,13 +65,13 @@ pub async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Fra
         Err(error) => return Err(error),
     };
     if !(HEAD_BYTES..=FRAME_BYTES_MAX).contains(&length) {
-        return Err(invalid(format!("a frame of {length} bytes")));
+        return Err(invalid(format!("invalid frame length {length}")));
     }
     let kind = match input.read_u8().await? {
         0 => Kind::Hello,
         1 => Kind::Request,
         2 => Kind::Response,
-        other => return Err(invalid(format!("a frame of kind {other}"))),
+        other => return Err(invalid(format!("unknown frame type {other}"))),
     };
     let number = input.read_u64_le().await?;
     let mut body = vec![0; length - HEAD_BYTES];

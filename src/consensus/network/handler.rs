@@ -95,7 +95,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
                 // The read index must be on disk here, like all that is applied.
                 let deadline = Instant::now() + inner.timers.election_max;
                 let there = inner.applied_at_least(at.index, deadline).await;
-                if there { Ok(at) } else { Err("the leader has not applied the read index in time".to_owned()) }
+                if there { Ok(at) } else { Err("the leader timed out applying the read index".to_owned()) }
             };
             read.await.map_or_else(Response::Unavailable, Response::ReadIndex)
         }
@@ -154,7 +154,7 @@ async fn timeout_now(inner: &Inner, from: u64) -> Response {
 
 async fn announcement(inner: &Inner, from: u64, message: Vec<u8>) -> Response {
     if inner.raft.metrics().borrow().current_leader != Some(from) {
-        return Response::Refused("only the leader may announce something".into());
+        return Response::Refused("only the leader may send announcements".into());
     }
     let announced = Arc::clone(&inner.announced);
     match tokio::task::spawn_blocking(move || announced(&message)).await {

@@ -46,10 +46,10 @@ pub enum CallError {
     #[error("not sent: {0}")]
     NotSent(String),
     /// The connection broke after the request was sent.
-    #[error("the connection broke before the response")]
+    #[error("the connection was lost before the response")]
     Lost,
     /// There was no response in time.
-    #[error("no response in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
 }
 
@@ -304,13 +304,13 @@ impl Link {
         let (reply, answer) = oneshot::channel();
         match self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             Some(waiting) => waiting.insert(number, reply),
-            None => return Err(CallError::NotSent("the connection just broke".into())),
+            None => return Err(CallError::NotSent("the connection was just lost".into())),
         };
         let pending = PendingResponse { answer, deadline, waiting: Arc::clone(&self.waiting), number };
         match timeout_at(deadline, self.frames.send(bytes)).await {
             Ok(Ok(())) => Ok(pending),
-            Ok(Err(_)) => Err(CallError::NotSent("the connection just broke".into())),
-            Err(_) => Err(CallError::NotSent("the connection does not accept data".into())),
+            Ok(Err(_)) => Err(CallError::NotSent("the connection was just lost".into())),
+            Err(_) => Err(CallError::NotSent("the connection is not accepting data".into())),
         }
     }
 }
@@ -361,7 +361,7 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
                 info!(peer = id, %address, "connected to peer");
                 last_failure.clear();
                 let error = serve_link(stream, remote, (id, &*caller.monitor), &shared).await;
-                format!("the connection broke: {error}")
+                format!("connection lost: {error}")
             }
             Err(error) => format!("cannot connect: {error}"),
         };

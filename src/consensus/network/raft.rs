@@ -106,7 +106,7 @@ impl RaftPeer {
             return Err(unavailable("the peer has diverged, or this master was rolled back"));
         }
         if followers.is_refilling(self.target, vote) {
-            return Err(unavailable("the peer is being sent the entries that it has lost"));
+            return Err(unavailable("lost entries are being resent to the peer"));
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ impl RaftPeer {
         base::task::spawn("refill", async move {
             let refill = Refill { handles: &handles, peer: &peer, vote };
             match network.stopping.unless(refill.run(target)).await {
-                Some(Ok(())) => info!(peer = id, "the follower has its lost entries again"),
+                Some(Ok(())) => info!(peer = id, "follower recovered its lost entries"),
                 Some(Err(error)) => warn!(peer = id, %error, "failed to send a follower its lost entries"),
                 None => {}
             }
@@ -175,7 +175,7 @@ impl RaftPeer {
         match answer {
             Some(Ok(answer)) => Ok(answer),
             Some(Err(error)) => Err(RPCError::RemoteError(RemoteError::new(self.target, error))),
-            None => Err(RPCError::Network(NetworkError::new(&super::frame::invalid("a response to another request")))),
+            None => Err(RPCError::Network(NetworkError::new(&super::frame::invalid("mismatched response")))),
         }
     }
 }

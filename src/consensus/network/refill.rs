@@ -125,7 +125,7 @@ impl Refill<'_> {
             return Err("this master is no longer the leader".into());
         }
         if entries.first().is_none_or(|first| first.log_id.index != start) {
-            return Err("the entries were purged meanwhile".into());
+            return Err("the entries have been purged".into());
         }
         Ok(entries)
     }

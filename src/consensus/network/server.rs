@@ -59,13 +59,13 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
                 let (server, refusals) = (Arc::clone(&server), Arc::clone(&refusals));
                 connections.spawn(async move {
                     if let Err(error) = connection(server, &refusals, tcp, from).await {
-                        debug!(%from, %error, "peer connection ended");
+                        debug!(%from, %error, "peer connection closed");
                     }
                 });
             }
             Err(error) => {
                 // Out of file descriptors, for example; an immediate retry would only use the processor.
-                warn!(%error, "accepting a peer connection failed");
+                warn!(%error, "failed to accept peer connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -77,14 +77,14 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
     let accepted = identity::handshake::accept(Arc::clone(&server.tls), tcp).await;
     let (stream, caller) = accepted.map_err(|error| {
         if !error.is_hangup() {
-            refusals.line(|left_out| warn!(%from, %error, left_out, "a caller of the peer port was refused"));
+            refusals.line(|left_out| warn!(%from, %error, left_out, "rejected peer connection"));
         }
         io::Error::other(error)
     })?;
     let (input, mut output) = io::split(stream);
     let mut input = BufReader::with_capacity(READ_BYTES, input);
     let hello = timeout(HELLO_DEADLINE, frame::read(&mut input)).await??;
-    let hello = hello.filter(|frame| frame.kind == Kind::Hello).ok_or_else(|| frame::invalid("no hello"))?;
+    let hello = hello.filter(|frame| frame.kind == Kind::Hello).ok_or_else(|| frame::invalid("no hello received"))?;
     let process = hello.message::<(Hello, Process)>().ok().map(|(_, process)| process);
     let hello: Hello = hello.message()?;
     let checked = check_hello(&hello, &server.cluster, server.id, caller.master());
@@ -96,7 +96,7 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
     if let Err(reason) = checked {
         refusals.line(|left_out| {
             let (id, user) = (hello.from, &caller.user);
-            warn!(%from, id, %user, %reason, left_out, "a caller of the peer port was refused");
+            warn!(%from, id, %user, %reason, left_out, "rejected peer connection");
         });
         output.write_all(&frame::encode(Kind::Hello, 0, &Response::Refused(reason.clone()))?).await?;
         output.shutdown().await?;
@@ -141,7 +141,7 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
 /// Checks a caller: it must be a master of this cluster, have the id of its certificate, and mean this master.
 fn check_hello(hello: &Hello, cluster: &str, id: u64, certified: Option<u64>) -> Result<(), String> {
     if certified != Some(hello.from) {
-        return Err(format!("the certificate is not that of master {}", hello.from));
+        return Err(format!("the certificate does not belong to master {}", hello.from));
     }
     if founded_as(&hello.cluster) == founded_as(cluster)
         && Epoch::of_cluster(cluster).is_after(&Epoch::of_cluster(&hello.cluster))

@@ -39,7 +39,7 @@ impl Forwarder {
     pub fn submit(&self, transaction: Transaction) -> Result<oneshot::Receiver<ProposeOutcome>, String> {
         let (reply, outcome) = oneshot::channel();
         let pending = Pending { transaction, reply };
-        self.waiting.try_send(pending).map_err(|_| "too many writes wait on this master".to_owned())?;
+        self.waiting.try_send(pending).map_err(|_| "too many pending writes on this master".to_owned())?;
         Ok(outcome)
     }
 }

@@ -52,16 +52,16 @@ async fn propose(inner: &Inner, transaction: Transaction, deadline: Instant) -> 
         let outcome = match submit(inner, view, &transaction)? {
             Ok(receiver) => tokio::select! {
                 outcome = receiver => {
-                    outcome.unwrap_or_else(|_| ProposeOutcome::Unknown("the leader changed meanwhile".into()))
+                    outcome.unwrap_or_else(|_| ProposeOutcome::Unknown("the leader changed".into()))
                 }
-                () = tokio::time::sleep_until(deadline) => ProposeOutcome::Unknown("the deadline passed".into()),
+                () = tokio::time::sleep_until(deadline) => ProposeOutcome::Unknown("deadline exceeded".into()),
             },
             Err(reason) => ProposeOutcome::NotDone(reason),
         };
         let reason = match outcome {
             ProposeOutcome::Answered { at, answer } => {
                 if !inner.applied_at_least(at.index, deadline).await {
-                    return Err(Error::Unknown("it was applied by the leader, but not on this master in time".into()));
+                    return Err(Error::Unknown("the leader applied it, but this master timed out catching up".into()));
                 }
                 return answer.map_err(Error::from);
             }
@@ -93,7 +93,7 @@ fn submit(inner: &Inner, view: Leadership, transaction: &Transaction) -> Result<
         (Some(tenure), _) => match tenure.coalescer.submit(transaction.clone()) {
             Ok(receiver) => Ok(Ok(receiver)),
             Err(Rejected::Closed) => Ok(Err("this master is losing leadership".into())),
-            Err(Rejected::Full) => Err(Error::Unavailable("too many writes wait on the leader".into())),
+            Err(Rejected::Full) => Err(Error::Unavailable("too many pending writes on the leader".into())),
         },
         // Scheduler and controllers run on the leader: without a tenure here, theirs is over.
         (None, Origin::Leader(token)) => Err(Refusal::Fenced(*token).into()),
@@ -121,7 +121,7 @@ pub async fn propose_for_peer(inner: &Inner, transactions: Vec<Transaction>, dea
             } else {
                 tenure.coalescer.submit(transaction).map_err(|rejected| match rejected {
                     Rejected::Closed => "the leader is losing leadership",
-                    Rejected::Full => "too many writes wait on the leader",
+                    Rejected::Full => "too many pending writes on the leader",
                 })
             }
         })
@@ -131,8 +131,8 @@ pub async fn propose_for_peer(inner: &Inner, transactions: Vec<Transaction>, dea
         outcomes.push(match waiting {
             Ok(receiver) => match timeout_at(deadline, receiver).await {
                 Ok(Ok(outcome)) => outcome,
-                Ok(Err(_)) => ProposeOutcome::Unknown("the leader changed meanwhile".into()),
-                Err(_) => ProposeOutcome::Unknown("the leader's deadline passed".into()),
+                Ok(Err(_)) => ProposeOutcome::Unknown("the leader changed".into()),
+                Err(_) => ProposeOutcome::Unknown("deadline exceeded on the leader".into()),
             },
             Err(reason) => ProposeOutcome::NotDone(reason.into()),
         });
@@ -155,13 +155,13 @@ async fn report_heartbeat(inner: &Inner, heartbeat: NodeHeartbeat, deadline: Ins
                     Ok(_) => "unexpected response from the leader".into(),
                     Err(error) => error.to_string(),
                 },
-                None => "the leader's address is not known here".into(),
+                None => "the leader's address is unknown".into(),
             },
             Leadership::Follower { leader: None } => inner.why_no_leader(),
         };
         let pause = Instant::now() + RETRY_AFTER;
         if pause >= deadline || inner.stopping.is_stopping() {
-            return Err(Error::Unavailable(format!("the heartbeat did not reach the leader: {reason}")));
+            return Err(Error::Unavailable(format!("failed to forward the heartbeat to the leader: {reason}")));
         }
         // As in `propose`.
         let _ = timeout_at(pause, leadership.changed()).await;

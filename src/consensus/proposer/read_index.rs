@@ -41,7 +41,7 @@ impl Reads {
     /// The read index, from a request that is sent after this call.
     pub async fn index(&self) -> Result<LogId, String> {
         let (reply, answer) = oneshot::channel();
-        self.waiting.try_send(reply).map_err(|_| "too many reads wait on this master".to_owned())?;
+        self.waiting.try_send(reply).map_err(|_| "too many pending reads on this master".to_owned())?;
         answer.await.map_err(|_| "this master is stopping".to_owned())?
     }
 }
@@ -65,12 +65,12 @@ async fn request_index(inner: &Inner) -> Result<LogId, String> {
     match view {
         Leadership::Leader { .. } => local(inner).await,
         Leadership::Follower { leader: Some(leader) } => {
-            let peer = inner.peer(leader).ok_or("the leader's address is not known here")?;
+            let peer = inner.peer(leader).ok_or("the leader's address is unknown")?;
             // The leader asks the other masters in turn.
             let deadline = Instant::now() + 2 * inner.timers.election_max;
             let answer = tokio::select! {
                 answer = peer.call(&Request::ReadIndex, deadline) => answer,
-                _ = leadership.changed() => return Err("the leader changed meanwhile".into()),
+                _ = leadership.changed() => return Err("the leader changed".into()),
             };
             match answer {
                 Ok(Response::ReadIndex(at)) => {
@@ -79,7 +79,7 @@ async fn request_index(inner: &Inner) -> Result<LogId, String> {
                 }
                 Ok(Response::Unavailable(reason)) => Err(reason),
                 Ok(_) => Err("unexpected response from the leader".into()),
-                Err(error) => Err(format!("the leader did not answer: {error}")),
+                Err(error) => Err(format!("no response from the leader: {error}")),
             }
         }
         Leadership::Follower { leader: None } => Err(inner.why_no_leader()),
@@ -94,33 +94,33 @@ async fn local(inner: &Inner) -> Result<LogId, String> {
     let asked = tokio::time::timeout(quorum_deadline, inner.raft.get_read_log_id()).await;
     match asked {
         Ok(Ok((read, _))) => {
-            read.filter(|at| at.index >= token.0).ok_or_else(|| "the read index is older than the tenure".into())
+            read.filter(|at| at.index >= token.0).ok_or_else(|| "the read index predates this leader's term".into())
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the other masters did not confirm the leader in time".into()),
+        Err(_) => Err("timed out confirming leadership with the other masters".into()),
     }
 }
 
 /// Waits until this master has applied everything that any master acknowledged before the call.
 pub async fn barrier(inner: &Inner, deadline: Instant) -> Result<(), store::Error> {
     let began = Instant::now();
-    let mut reason = String::from("no response in time");
+    let mut reason = String::from("timed out waiting for a response");
     loop {
         match timeout_at(deadline, inner.reads.index()).await {
             Ok(Ok(at)) => {
                 if inner.applied_at_least(at.index, deadline).await {
                     return Ok(());
                 }
-                reason = format!("this master did not apply entry {} in time", at.index);
+                reason = format!("this master timed out applying entry {}", at.index);
             }
             Ok(Err(refused)) => reason = refused,
             Err(_) => {}
         }
         if let Some(missing) = inner.missing_quorum().filter(|_| began.elapsed() > QUORUM_PATIENCE) {
-            return Err(store::Error::NoQuorum(format!("reads cannot be answered: {missing}")));
+            return Err(store::Error::NoQuorum(format!("cannot serve reads: {missing}")));
         }
         if Instant::now() + RETRY_AFTER >= deadline || inner.stopping.is_stopping() {
-            return Err(store::Error::Unavailable(format!("reads cannot be answered: {reason}")));
+            return Err(store::Error::Unavailable(format!("cannot serve reads: {reason}")));
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }

@@ -137,7 +137,7 @@ mod tests {
         tokio::pin!(wait);
         assert!(futures::poll!(&mut wait).is_pending());
         durability.end();
-        assert!(wait.await.unwrap_err().to_string().contains("the log writer has ended"));
+        assert!(wait.await.unwrap_err().to_string().contains("the log writer has stopped"));
         durability.settled(9).await.expect("it is on disk");
     }
 

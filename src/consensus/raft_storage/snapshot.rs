@@ -93,7 +93,7 @@ impl AsyncWrite for SnapshotFile {
         let checked = ready!(Pin::new(checking).poll(context));
         self.checking = None;
         Poll::Ready(checked.map_err(io::Error::other)?.map_err(|error| {
-            warn!(%error, "a snapshot from the leader arrived damaged, requesting it again");
+            warn!(%error, "received corrupted snapshot from the leader, requesting it again");
             io::Error::other(error)
         }))
     }
@@ -138,9 +138,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<PathBuf, Error> {
     let mut writer = storage.snapshots().create()?;
-    writer.write(&codec::encode("the head of a snapshot", meta)?)?;
+    writer.write(&codec::encode("the snapshot header", meta)?)?;
     for row in state.rows() {
-        writer.write(&codec::encode("a row of a snapshot", &row?)?)?;
+        writer.write(&codec::encode("a snapshot row", &row?)?)?;
     }
     Ok(storage.snapshots().commit(&writer.finish()?)?)
 }
@@ -150,11 +150,11 @@ pub fn read_meta(path: &Path) -> Result<Meta, Error> {
     let head = Reader::open(path)?.next().unwrap_or_else(|| {
         Err(storage::Error::Damaged { place: path.to_owned(), reason: "the snapshot is empty".into() })
     })?;
-    codec::decode("the head of a snapshot", &head)
+    codec::decode("the snapshot header", &head)
 }
 
 /// Reads the rows of the snapshot at `path` and checks each.
 pub fn read_rows(path: &Path) -> Result<impl Iterator<Item = Result<Row, Error>> + use<>, Error> {
     let records = Reader::open(path)?.skip(1);
-    Ok(records.map(|record| codec::decode("a row of a snapshot", &record?)))
+    Ok(records.map(|record| codec::decode("a snapshot row", &record?)))
 }

@@ -193,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             None => return Ok(None),
             Some(Ok(snapshot)) => snapshot,
             Some(Err(error)) => {
-                warn!(%error, "the newest snapshot cannot be used, building another one");
+                warn!(%error, "failed to load the latest snapshot, building a new one");
                 return self.get_snapshot_builder().await.build_snapshot().await.map(Some);
             }
         };

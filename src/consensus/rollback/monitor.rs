@@ -136,7 +136,7 @@ impl Monitor {
             (known, ledger.has_diverged(from), ledger.is_outvoted(&own, now))
         };
         if diverged && !known {
-            warn!(peer = from, "the log of this peer contradicts the local one; no entries or votes are exchanged");
+            warn!(peer = from, "peer's log has diverged from the local log, suspending replication and voting with it");
         }
         if outvoted {
             let went_back = self.ledger().went_back(&own);
@@ -164,7 +164,7 @@ impl Monitor {
                 entry = last.map(|id| id.index),
                 seen_term = seen.term,
                 seen_entry = seen.committed.map(|id| id.index),
-                "this master was rolled back: a peer has seen it further on. It does not vote until it has caught up"
+                "this master was rolled back: a peer has seen a later state of it. It does not vote until it has caught up"
             );
         }
         // Queued before any entry that it receives from now on.
@@ -210,7 +210,7 @@ impl Monitor {
             if !self.ledger().record_contradiction(from, Instant::now()) {
                 self.halt(Halt::Diverged);
             }
-            return Err("the entries contradict those that this master has applied");
+            return Err("the entries conflict with those that this master has applied");
         }
         // Once this master is back in that term, openraft refuses the leader and tells it why.
         if self.lost_term().is_some_and(|lost| term.max(own_term) < lost) {

@@ -226,7 +226,10 @@ fn removal_keeps_the_quorum() {
         members.iter().any(|member| member.id == dead_id && member.last_contact_ms.is_none_or(|ms| ms > 2_100))
     });
     let refused = remove(&cluster, alive_id);
-    assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("only 1 answer")), "{refused:?}");
+    assert!(
+        matches!(&refused, Err(Error::Refused(reason)) if reason.contains("only 1 of the 2 remaining masters")),
+        "{refused:?}"
+    );
     remove(&cluster, dead_id).unwrap();
     wait_until("it is gone", || cluster.voters(alive).len() == 2);
     cluster.nodes[alive].write("a", "1").unwrap();

@@ -81,9 +81,9 @@ pub(super) async fn update_condition(context: &Context, key: &Key) -> Result<Req
     if let Ok(resources) = requests.discover(&server).await {
         let plurals: Vec<String> = resources.into_iter().map(|one| one.plural).collect();
         let (status, reason, message) = if plurals.is_empty() {
-            ("False", "NothingToDelete", "no namespace waits for this server".to_owned())
+            ("False", "NothingToDelete", "no namespace deletion is waiting for this server".to_owned())
         } else {
-            let message = format!("a namespace ends only when this server has deleted its {}", listed(&plurals));
+            let message = format!("namespace deletion is waiting for this server to delete its {}", listed(&plurals));
             ("True", "ObjectsInNamespaces", message)
         };
         let condition = json!({"type": KEEPS, "status": status, "reason": reason, "message": message});
@@ -199,7 +199,7 @@ struct Requests<'a> {
 impl Requests<'_> {
     async fn send(&self, server: &Server, method: &'static str, path: String) -> Result<Value, Status> {
         let response = self.context.registry.extensions.request(&server.api_service, method, &path);
-        timeout_at(self.until, response).await.unwrap_or_else(|_| Err(Status::timeout("there was no answer in time")))
+        timeout_at(self.until, response).await.unwrap_or_else(|_| Err(Status::timeout("the request timed out")))
     }
 
     /// The namespaced resources of a server.
@@ -229,7 +229,7 @@ impl Requests<'_> {
             Ok(left) if !items(&left).is_empty() => (left, refused),
             // There are no objects, whatever the response to the deletion was.
             Ok(left) if left["kind"].as_str().is_some_and(|kind| kind.ends_with("List")) => (Value::Null, None),
-            Ok(_) => (Value::Null, Some(Status::unavailable("the server does not say what is left"))),
+            Ok(_) => (Value::Null, Some(Status::unavailable("the server did not return a list of remaining objects"))),
             Err(status) if is_unsupported(&status) => (Value::Null, refused),
             Err(status) => (Value::Null, Some(status)),
         }
@@ -286,7 +286,7 @@ fn namespaced_resources(list: &Value) -> Result<Vec<NamespacedResource>, Discove
         return Err(DiscoveryError::Unparsed(format!("unexpected GroupVersion string: {group_version}")));
     }
     let resources = list["resources"].as_array();
-    let resources = resources.ok_or_else(|| DiscoveryError::Failed("the answer is no APIResourceList".into()))?;
+    let resources = resources.ok_or_else(|| DiscoveryError::Failed("the response is not an APIResourceList".into()))?;
     let read = |entry: &Value| {
         let can = |verb: &str| entry["verbs"].as_array().is_some_and(|verbs| verbs.iter().any(|one| one == verb));
         let plural = entry["name"].as_str().filter(|name| !name.contains('/') && entry["namespaced"] == true)?;

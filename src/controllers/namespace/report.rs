@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 const LISTED_MAX: usize = 20;
 const CHARACTERS_MAX: usize = 1000;
 /// Advice about groups whose servers are unavailable, which upstream does not give.
-const ADVICE: &str = "they may keep objects in this namespace, which have to go first: bring their servers back, or delete \
-                      their APIServices to give these objects up";
+const ADVICE: &str = "they may have objects in this namespace that must be deleted first: restore their servers, or delete their \
+     APIServices to abandon those objects";
 
 /// What remains of a namespace that is being deleted.
 #[derive(Debug, Default)]

@@ -131,10 +131,10 @@ impl NodeLifecycle {
         let (reason, message) = if held {
             (
                 "EvictionsHeld",
-                "Too many nodes became unreachable at once: no pod is evicted until half of them are back",
+                "Too many nodes became unreachable at once: evictions are paused until half of them are back",
             )
         } else {
-            ("EvictionsResumed", "Half of the nodes are back: pods are evicted from unreachable nodes again")
+            ("EvictionsResumed", "Half of the nodes are back: evictions from unreachable nodes are resumed")
         };
         tracing::warn!(reason, "{message}");
         self.context.record_event(COMPONENT, node, held, reason, message.into());

@@ -49,8 +49,8 @@ impl NodeRanges {
         let mut all = known.clone();
         for family in ranges.families().skip(known.len()) {
             let Some(range) = ranges.free(family, name) else {
-                let of = if family == Family::V6 { " of IPv6" } else { " of pod" };
-                let message = format!("All ranges{of} addresses are taken: delete Nodes whose machines are gone");
+                let of = if family == Family::V6 { " IPv6 pod" } else { " pod" };
+                let message = format!("All{of} CIDRs are allocated: delete Nodes whose machines no longer exist");
                 self.context.record_event(COMPONENT, node, true, "CIDRNotAvailable", message);
                 break;
             };
@@ -65,7 +65,7 @@ impl NodeRanges {
                     }
                 }
                 (Some(_), holder) => {
-                    let message = format!("Node {} has the range {range}, too", holder.unwrap_or_default());
+                    let message = format!("Node {} also has the CIDR {range}", holder.unwrap_or_default());
                     self.context.record_event(COMPONENT, node, true, "CIDRAlreadyAllocated", message);
                 }
                 (None, _) => {

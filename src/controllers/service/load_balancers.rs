@@ -63,8 +63,8 @@ impl LoadBalancers {
             Decision::Addresses(addresses) => addresses,
             Decision::Wait { port, holder } => {
                 let message = format!(
-                    "The nodes' port {port} belongs to the Service {}/{}, which is older: this Service gets addresses \
-                     when that one does without the port",
+                    "Port {port} on the nodes is already used by the older Service {}/{}: this Service gets its \
+                     addresses once that port is released",
                     holder.namespace, holder.name
                 );
                 self.context.record_event(COMPONENT, stored, true, "PortInUse", message);

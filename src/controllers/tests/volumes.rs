@@ -198,7 +198,7 @@ async fn w20_a_pod_on_a_silent_node_says_where_its_data_are_until_that_is_out_of
     let pod = pod_with_local_volumes(&world, &["data"]).await;
     let node = Key::new("nodes", "", "n1");
     world.edit(&node, |value| value["metadata"]["labels"]["dead"] = json!("true"));
-    let tells = |event: &Value| event["message"].to_string().contains("on n1 only, which has not answered since");
+    let tells = |event: &Value| event["message"].to_string().contains("only on n1, which has been unreachable since");
     world.until("a word about its data", |world| world.list("events", "default").iter().any(tells)).await;
     assert!(world.value(&pod).is_some(), "it may still run");
     let taint = json!({"key": ::claims::OUT_OF_SERVICE, "effect": "NoExecute"});

@@ -124,7 +124,7 @@ impl VolumeAttachments {
             let one = wanted.get(name);
             if let Some((one, pod)) = one.and_then(|one| Some((one, state.get(&one.pod)?))) {
                 let message =
-                    format!("Multi-Attach error for volume {:?}: {other} has not let go of it yet", one.volume);
+                    format!("Multi-Attach error for volume {:?}: it is still attached to {other}", one.volume);
                 self.context.record(COMPONENT, pod, EventText::new(true, "FailedAttachVolume", message));
             }
         }

@@ -79,7 +79,7 @@ impl Claims {
         match &step {
             Step::Nothing | Step::Growing | Step::Unlimited(_) => {}
             Step::Grown => {
-                let message = "The file system has the size that the claim asks for";
+                let message = "The file system has been expanded to the requested size";
                 told = Some(EventText::new(false, "FileSystemResizeSuccessful", message));
             }
             Step::Bind(name) => volume = state.get(&Key::new(VOLUMES, "", name)),
@@ -91,8 +91,11 @@ impl Claims {
                 ));
             }
             Step::AssignClass(class) => {
-                told =
-                    Some(EventText::new(false, "DefaultStorageClass", format!("It gets the default class {class:?}")));
+                told = Some(EventText::new(
+                    false,
+                    "DefaultStorageClass",
+                    format!("Assigned the default storage class {class:?}"),
+                ));
             }
             Step::Request(provisioner) => {
                 let message = format!(
@@ -128,7 +131,7 @@ impl Claims {
                 }
                 Step::Growing => {
                     let message =
-                        "The volume has its room; the file system grows at the latest when a pod starts with it";
+                        "The volume has been expanded; its file system is resized no later than the next pod start";
                     let condition = json!({"type": GROWS, "status": "True", "message": message});
                     if !conditions::is_true(&value["status"], GROWS) {
                         conditions::set(&mut value["status"], condition, now);
@@ -237,9 +240,9 @@ fn unlimited(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
     let used = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(::claims::USED));
     let Some(used) = used.and_then(|used| used.parse::<i64>().ok()) else { return Step::Nothing };
     let (wanted, used) = (::claims::requested_bytes(claim), used >> 20 << 20);
-    let more = if used > wanted { ", more than it asked for" } else { "" };
+    let more = if used > wanted { ", more than requested" } else { "" };
     let message = format!(
-        "The volume is a plain folder, whose size nothing limits. It has {}{more}",
+        "The volume is a plain directory, so its size limit is not enforced. It uses {}{more}",
         objects::quantity::Quantity::from_bytes(used)
     );
     let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -392,7 +395,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        assert!(said("0").ends_with("It has 0"));
-        assert!(said("3221225472").ends_with("It has 3Gi, more than it asked for"));
+        assert!(said("0").ends_with("It uses 0"));
+        assert!(said("3221225472").ends_with("It uses 3Gi, more than requested"));
     }
 }

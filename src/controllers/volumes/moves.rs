@@ -40,7 +40,9 @@ fn decide(volume: &PersistentVolume, wanted: Option<&str>, exists: impl Fn(&str)
         // All data are there, and pods may have been told so.
         MoveState::Copied if exists(to) => Step::Give(to.to_owned()),
         _ if !exists(to) => Step::End(format!("{to} has left the cluster")),
-        _ if wanted.is_some() && wanted == own => Step::End("its claim asks for the node that has it".to_owned()),
+        _ if wanted.is_some() && wanted == own => {
+            Step::End("its claim requests the node that it is already on".to_owned())
+        }
         MoveState::Stopping => Step::Stop,
         MoveState::Copying | MoveState::Copied => Step::Nothing,
     }
@@ -94,7 +96,7 @@ impl VolumeMoves {
                         }
                     })?;
                 }
-                EventText::new(false, "VolumeMoved", format!("The data of the volume are on {to}"))
+                EventText::new(false, "VolumeMoved", format!("The volume was moved to {to}"))
             }
         };
         draft.commit(&self.context.store).await?;
@@ -112,7 +114,8 @@ impl VolumeMoves {
                 draft.delete(pod, &background(), base::clock::now())?;
             } else {
                 let name = &pod.key.name;
-                let message = format!("The volume moves once pod {name} is deleted: nothing would make that one anew");
+                let message =
+                    format!("The volume moves once pod {name} is deleted: no controller would recreate that pod");
                 self.context.record(COMPONENT, claim, EventText::new(true, "VolumeMoveWaits", message));
             }
         }
@@ -211,7 +214,7 @@ mod tests {
             (None, None, true, Step::Nothing),
             (Some("Copying"), Some("n2"), true, Step::Nothing),
             (Some("Copying"), None, true, Step::Nothing),
-            (Some("Copying"), Some("n1"), true, Step::End("its claim asks for the node that has it".into())),
+            (Some("Copying"), Some("n1"), true, Step::End("its claim requests the node that it is already on".into())),
             (Some("Stopping"), Some("n2"), true, Step::Stop),
             (Some("Stopping"), Some("n2"), false, Step::End("n2 has left the cluster".into())),
             (Some("Copied"), Some("n1"), true, Step::Give("n2".into())),

@@ -77,7 +77,7 @@ impl Volumes {
         let annotations = volume.metadata.annotations.as_ref();
         let failed = deletes && !annotations.is_some_and(|all| all.contains_key(PROVISIONED_BY));
         let message =
-            "its reclaim policy is Delete, and no program that made it could delete it: delete the volume by hand";
+            "its reclaim policy is Delete, but it has no provisioner to delete it: delete the volume manually";
         let phase = match usage {
             Use::Free => "Available",
             Use::Bound => "Bound",

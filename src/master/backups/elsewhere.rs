@@ -53,7 +53,7 @@ impl Elsewhere {
 async fn copy_on_thread(backup: &Path, folder: &Path, kept: Retention, turn: &Arc<Mutex<()>>) -> Result<(), String> {
     let failed = |reason: &dyn std::fmt::Display| format!("copying it to {}: {reason}", folder.display());
     let turn = Arc::clone(turn).try_lock_owned();
-    let turn = turn.map_err(|_| failed(&"an earlier copy has not ended: does its server answer?"))?;
+    let turn = turn.map_err(|_| failed(&"an earlier copy is still running: check that the file server responds"))?;
     let (from, to, (done, copied)) = (backup.to_owned(), folder.to_owned(), oneshot::channel());
     // A thread of its own: one that hangs on a dead server must not keep the process from ending.
     let copying = move || {
@@ -66,7 +66,7 @@ async fn copy_on_thread(backup: &Path, folder: &Path, kept: Retention, turn: &Ar
     match timeout(DEADLINE, copied).await {
         Ok(Ok(outcome)) => outcome.map_err(|error| failed(&error)),
         Ok(Err(_)) => Err(failed(&"it was interrupted")),
-        Err(_) => Err(failed(&format!("it has not ended after {DEADLINE:?}"))),
+        Err(_) => Err(failed(&format!("timed out after {DEADLINE:?}"))),
     }
 }
 
@@ -85,7 +85,7 @@ async fn run_hook(hook: &Path, backup: &Path) -> Result<(), String> {
     command.arg(backup).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
     let failed = |reason: String| format!("{} {}: {reason}", hook.display(), backup.display());
     let ended = timeout(DEADLINE, command.output()).await;
-    let output = ended.map_err(|_| failed(format!("it has not ended after {DEADLINE:?}")))?;
+    let output = ended.map_err(|_| failed(format!("timed out after {DEADLINE:?}")))?;
     let output = output.map_err(|error| failed(error.to_string()))?;
     if output.status.success() {
         return Ok(());
@@ -93,18 +93,20 @@ async fn run_hook(hook: &Path, backup: &Path) -> Result<(), String> {
     let said = String::from_utf8_lossy(&output.stderr);
     let last = said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
     let last: String = last.trim().chars().filter(|letter| !letter.is_control()).take(200).collect();
-    Err(failed(format!("it ended with {}: {last}", output.status)))
+    Err(failed(format!("it failed with {}: {last}", output.status)))
 }
 
 fn copy(from: &Path, folder: &Path, kept: Retention) -> std::io::Result<()> {
     let name = from.file_name().unwrap_or_default();
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev());
     if device(folder)? == device(from)? {
-        return Err(std::io::Error::other("it is on the disk of the data: is the share mounted?"));
+        return Err(std::io::Error::other(
+            "it is on the same disk as the data directory: check that the share is mounted",
+        ));
     }
     let (to, draft) = (folder.join(name), folder.join(format!("{}{PART}", name.to_string_lossy())));
     if to.exists() {
-        return Err(std::io::Error::other("a file of its name is there already, and was not overwritten"));
+        return Err(std::io::Error::other("a file with that name already exists and was not overwritten"));
     }
     let own = maker(&name.to_string_lossy()).to_owned();
     // What is left of copies that were interrupted.
@@ -168,7 +170,7 @@ mod tests {
         assert!(refused.contains("missing"), "{refused}");
         let unmounted = Elsewhere { folder: Some(own.path().to_owned()), hook: None };
         let refused = send(&unmounted, &own.path().join(format!("20260101T000000Z-m{SUFFIX}")), 2).await.unwrap_err();
-        assert!(refused.contains("is the share mounted?"), "{refused}");
+        assert!(refused.contains("check that the share is mounted"), "{refused}");
     }
 
     #[tokio::test]

@@ -53,12 +53,12 @@ pub fn check_backup_target(path: &Path, new: Option<&Head>) -> Result<PathBuf, E
         FileKind::Vacant => None,
         FileKind::Backup(old) => match new {
             Some(new) if new.cluster != old.cluster => {
-                Some("holds a backup of another cluster, or from before a rebuild or restore")
+                Some("contains a backup of another cluster, or from before a rebuild or restore")
             }
-            Some(new) if new.revision < old.revision => Some("holds a backup with newer data than the cluster has"),
+            Some(new) if new.revision < old.revision => Some("contains a backup with newer data than the cluster has"),
             _ => None,
         },
-        FileKind::Keys(_) => Some("holds the keys of a cluster, not a backup"),
+        FileKind::Keys(_) => Some("is a key file, not a backup"),
         FileKind::Other => Some("exists and is not a readable backup"),
     };
     target(path, present)
@@ -71,10 +71,10 @@ pub fn check_keys_target(path: &Path, new: &Authority) -> Result<PathBuf, Error>
         FileKind::Keys(old) => {
             let old = old.bundle();
             let is_same = old.current() == new.bundle().current() && old.next().is_none() && !old.is_replacing();
-            (!is_same).then_some("holds other keys, without which earlier backups do not open")
+            (!is_same).then_some("contains different keys, which earlier backups need")
         }
-        FileKind::Backup(_) => Some("holds a backup, not the keys of a cluster"),
-        FileKind::Other => Some("exists and is not a readable file of keys"),
+        FileKind::Backup(_) => Some("is a backup, not a key file"),
+        FileKind::Other => Some("exists and is not a readable key file"),
     };
     target(path, present)
 }
@@ -82,7 +82,7 @@ pub fn check_keys_target(path: &Path, new: &Authority) -> Result<PathBuf, Error>
 fn target(path: &Path, present: Option<&str>) -> Result<PathBuf, Error> {
     match present {
         Some(present) => {
-            Err(Error::Refused(format!("{} {present}. It was not overwritten: name another file", path.display())))
+            Err(Error::Refused(format!("{} {present}. It was not overwritten: choose another file", path.display())))
         }
         // The file that was checked is replaced, not the link to it.
         None if path.is_symlink() => path.canonicalize().map_err(Error::file("resolve", path)),

@@ -160,10 +160,10 @@ impl Backups {
         };
         match &made {
             Ok(name) => {
-                info!(name, "made a backup");
+                info!(name, "created backup");
                 self.newest.send_replace(name.clone());
             }
-            Err(reason) => warn!(reason, "no backup was made"),
+            Err(reason) => warn!(reason, "failed to create backup"),
         }
         self.failures().making = made.as_ref().err().cloned();
         made
@@ -199,7 +199,9 @@ impl Backups {
         self.disk.measure();
         if !room.suffices {
             let free = self.disk.seen().0 >> 20;
-            return Err(format!("the disk has {free} MiB left, which the log needs: free space there"));
+            return Err(format!(
+                "the disk has only {free} MiB free, which is reserved for the Raft log: free up disk space"
+            ));
         }
         let (path, draft) = (self.folder.join(&name), self.folder.join("making"));
         let keys = authorities::fingerprint(&remains.state, &self.authority).map_err(|error| error.to_string())?;
@@ -229,7 +231,7 @@ impl Backups {
             }
             std::thread::sleep(Duration::from_millis(250));
         }
-        Err(format!("{} has backups of the present time already: check the clock", self.folder.display()))
+        Err(format!("{} already has backups with the current timestamp: check the clock", self.folder.display()))
     }
 
     /// The backups that masters of this cluster have made here, ordered by age. No other file is ever deleted.
@@ -241,7 +243,7 @@ impl Backups {
 
     fn remove(&self, name: &str) -> Result<(), String> {
         let path = self.folder.join(name);
-        fs::remove_file(&path).map_err(|error| format!("removing {}: {error}", path.display()))
+        fs::remove_file(&path).map_err(|error| format!("failed to remove {}: {error}", path.display()))
     }
 
     /// The name of the backup that is made at this time.
@@ -300,7 +302,7 @@ impl Backups {
         let reasons: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
         let failure = (!reasons.is_empty()).then(|| reasons.join("; "));
         if let Some(reason) = &failure {
-            warn!(reason, "a backup was not copied to every place that it is to go to");
+            warn!(reason, "failed to copy backup to an external destination");
         }
         self.failures().sending = failure;
     }
@@ -355,7 +357,7 @@ struct Bounded {
 impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.disk.seen().0 < self.disk.reserve() {
-            return Err(io::Error::other("the disk has only the room left that the log needs"));
+            return Err(io::Error::other("the remaining disk space is reserved for the Raft log"));
         }
         self.file.write(bytes)
     }

@@ -14,7 +14,7 @@ use super::file_kind::{FileKind, check_keys_target};
 use crate::{Error, record};
 
 /// What to do about a damaged backup.
-const OTHER_BACKUP: &str = "Copy it again, or take the one before it; `barque backup verify` checks each";
+const OTHER_BACKUP: &str = "Copy it again, or use an earlier backup; check each with `barque backup verify`";
 
 /// The likely reason for a file of the wrong kind.
 const SWAPPED: &str = "are the backup and --keys swapped?";
@@ -51,13 +51,13 @@ pub fn verify(path: &Path, keys: Option<&Path>) -> Result<Verified, Error> {
 pub fn read_keys(path: &Path) -> Result<Authority, Error> {
     let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
     if let FileKind::Backup(_) = FileKind::of(path)? {
-        return Err(refused(format!("it is a backup, not a file of keys: {SWAPPED}")));
+        return Err(refused(format!("it is a backup, not a key file: {SWAPPED}")));
     }
     match Authority::read(path) {
         Err(identity::Error::Damaged { reason, .. }) => {
-            Err(refused(format!("it is not a file of `barque backup keys`, or it is damaged: {reason}")))
+            Err(refused(format!("it is corrupted, or not a key file from `barque backup keys`: {reason}")))
         }
-        keys => keys?.ok_or_else(|| refused("there is no such file of keys".into())),
+        keys => keys?.ok_or_else(|| refused("key file not found".into())),
     }
 }
 
@@ -79,21 +79,21 @@ pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Er
     let refused = |reason: String| Error::Backup { path: path.to_owned(), reason };
     let open = || File::open(path).map_err(|error| refused(error.to_string()));
     if let FileKind::Keys(_) = FileKind::of(path)? {
-        return Err(refused(format!("it is a file of keys, not a backup: {SWAPPED}")));
+        return Err(refused(format!("it is a key file, not a backup: {SWAPPED}")));
     }
     let head = backup::read_head(open()?, path).map_err(|error| refused(reason(error)))?;
     if head.level > state::level::known() {
         let Head { release, level, .. } = &head;
         return Err(refused(format!(
-            "the cluster is at level {level}, which this release does not know: use release {release}"
+            "the cluster is at level {level}, which this release does not support: use release {release}"
         )));
     }
     if let Some(keys) = keys
         && keys.fingerprint()? != head.keys
     {
         return Err(refused(format!(
-            "the keys are those of another cluster, or were replaced since it was made: use the file of its time, which masters \
-             keep as {}/{} after a replacement",
+            "the keys belong to another cluster, or were replaced after the backup: use the key file from that time, \
+             which masters keep as {}/{} after a replacement",
             record::AUTHORITY,
             record::replaced_keys(&head.keys)
         )));
@@ -106,10 +106,10 @@ pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Er
 fn reason(error: consensus::Error) -> String {
     match error {
         consensus::Error::Storage(storage::Error::Damaged { reason, .. } | storage::Error::Disk { reason, .. }) => {
-            format!("it is damaged: {reason}. {OTHER_BACKUP}")
+            format!("it is corrupted: {reason}. {OTHER_BACKUP}")
         }
         consensus::Error::Record { what, reason } => {
-            format!("it is damaged: {what} cannot be read ({reason}). {OTHER_BACKUP}")
+            format!("it is corrupted: failed to decode {what} ({reason}). {OTHER_BACKUP}")
         }
         error => error.to_string(),
     }

@@ -33,12 +33,16 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
     gauges.one("nodes_not_ready", "Nodes that are not Ready", nodes(|node| !node.ready));
     gauges.one("nodes_disk_pressure", "Nodes with disk pressure", nodes(|node| node.disk_pressure.is_some()));
     let unknown = nodes(|node| node.unknown_pods.is_some());
-    gauges.one("nodes_unknown_pods", "Nodes that run pods which the cluster does not know", unknown);
+    gauges.one("nodes_unknown_pods", "Nodes running pods that are unknown to the cluster", unknown);
     let went_back = nodes(|node| node.went_back.is_some());
     gauges.one("nodes_cluster_went_back", "Nodes that saw writes which the cluster has lost", went_back);
     let offsets = health.node_clock_offsets.len() as u64;
     gauges.one("nodes_clock_offset", "On the leader: nodes whose clocks are off by more than a minute", offsets);
-    gauges.one("evictions_paused", "Whether evictions are paused because most nodes are away", facts.evictions_held);
+    gauges.one(
+        "evictions_paused",
+        "Whether evictions are paused because most nodes are unreachable",
+        facts.evictions_held,
+    );
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode_registry(&mut text, &gauges.0);
@@ -51,12 +55,12 @@ impl Gauges {
     fn replication(&mut self, facts: &Facts, health: &Health) {
         let count = |counts: fn(&MemberFacts) -> bool| facts.members.iter().filter(|it| counts(it)).count() as u64;
         self.one("raft_has_leader", "Whether this master knows a leader with a quorum", facts.quorum);
-        self.one("raft_voters", "Masters with a vote", count(|member| member.voter));
+        self.one("raft_voters", "Voting masters", count(|member| member.voter));
         let reachable = count(|member| member.voter && member.is_connected());
         self.one("raft_voters_reachable", "Voters that this master reaches, itself included", reachable);
-        self.one("raft_learners", "Masters without a vote", count(|member| !member.voter));
+        self.one("raft_learners", "Non-voting masters (learners)", count(|member| !member.voter));
         self.one("raft_rolled_back", "Whether this master was rolled back and has not caught up", facts.rolled_back);
-        self.one("raft_members_diverged", "Members whose log contradicts this master's", count(|it| it.diverged));
+        self.one("raft_members_diverged", "Members whose log has diverged from this master's", count(|it| it.diverged));
         let cloned = count(|member| member.refused_clone.is_some());
         self.one("raft_members_cloned", "Members of which a clone was refused in the last ten minutes", cloned);
         let by_member = |value: &dyn Fn(&MemberFacts) -> Option<u64>| -> Vec<(Labels, u64)> {
@@ -65,9 +69,13 @@ impl Gauges {
         };
         let connected = by_member(&|member| Some(u64::from(member.is_connected())));
         self.family("raft_member_reachable", "Whether this master reaches a member", connected);
-        self.family("raft_member_lag_entries", "On the leader: entries that a member lacks", by_member(&|it| it.lag));
+        self.family(
+            "raft_member_lag_entries",
+            "On the leader: log entries that a member is behind",
+            by_member(&|it| it.lag),
+        );
         let seconds = by_member(&|it| it.lag.map(|_| health.lag_seconds.get(&it.id).copied().unwrap_or(0)));
-        self.family("raft_member_lag_seconds", "On the leader: for how long a member has lacked an entry", seconds);
+        self.family("raft_member_lag_seconds", "On the leader: seconds that a member is behind", seconds);
     }
 
     fn certificates(&mut self, health: &Health) {
@@ -90,8 +98,8 @@ impl Gauges {
         let copied = unix(backups.elsewhere);
         self.one("backup_last_copy_seconds", "Unix time of the last copy off this master's disk, or 0", copied);
         self.one("backup_failed", "Whether this master's last backup or its copy failed", backups.failure.is_some());
-        self.one("keys_saved", "Whether the present keys were saved with barque backup keys", health.keys_saved);
-        self.one("keys_replacing", "Whether a replacement of the keys is unfinished", facts.replaces_keys);
+        self.one("keys_saved", "Whether the current keys were saved with barque backup keys", health.keys_saved);
+        self.one("keys_replacing", "Whether a key replacement is in progress", facts.replaces_keys);
     }
 
     fn one(&mut self, name: &str, help: &str, value: impl Into<u64>) {

@@ -21,9 +21,8 @@ pub async fn check_free(store: &Store, name: &str) -> Result<(), Status> {
             409,
             "Conflict",
             format!(
-                "the name {name:?} is taken: a node of that name is alive at {address}. Give this machine \
-                 a name of its own \
-                 (--name); if it is that node, installed anew, stop the old agent and wait until the node is NotReady"
+                "the name {name:?} is taken by a running node at {address}. Give this machine a different name \
+                 (--name); if it is a reinstall of that node, stop the old agent and wait until the node is NotReady"
             ),
         )),
     }

@@ -42,7 +42,7 @@ pub async fn use_up(store: &Store, token: &JoinToken, role: JoinRole, joiner: &s
     loop {
         let Some((stored, record)) = read_record(store, token, role, joiner, deadline).await? else { return Ok(()) };
         let object =
-            rewritten(&stored, &record).ok_or_else(|| Status::internal("the token's record cannot be rewritten"))?;
+            rewritten(&stored, &record).ok_or_else(|| Status::internal("failed to update the token's record"))?;
         let unchanged = Precondition::Unchanged { key: stored.key.clone(), revision: stored.revision };
         let changes = vec![Change::Put { key: stored.key.clone(), object }];
         let origin = Origin::Client("system:join".into());
@@ -164,7 +164,7 @@ mod tests {
         check(&world.store, &world.token, JoinRole::Node, "one").await.unwrap();
         assert_eq!(world.record().uses_left, Some(1));
         let refused = check(&world.store, &world.token, JoinRole::Master, "one").await.unwrap_err();
-        assert!(refused.message.contains("lets a node join, not a master"), "{}", refused.message);
+        assert!(refused.message.contains("is for a node, not a master"), "{}", refused.message);
     }
 
     #[tokio::test]

@@ -129,36 +129,28 @@ impl Counters {
                 }
             }
         }
-        text.counters("coredns_dns_requests_total", "Questions to the node's name server", requests);
+        text.counters("coredns_dns_requests_total", "DNS queries received", requests);
         let responses = all().zip(["kubernetes", "forward"]).flat_map(|((labels, zone), plugin)| {
             let row = move |code| format!("{{{labels},rcode=\"{code}\",plugin=\"{plugin}\"}}");
             CODES.iter().map(row).zip(zone.responses.iter().map(count)).filter(|(_, number)| *number > 0)
         });
-        text.counters("coredns_dns_responses_total", "Answers by their code", responses);
+        text.counters("coredns_dns_responses_total", "DNS responses by response code", responses);
         let took = all().map(|(labels, zone)| (labels.clone(), &zone.took));
-        text.histograms("coredns_dns_request_duration_seconds", "How long answers took", took);
+        text.histograms("coredns_dns_request_duration_seconds", "Time taken to answer DNS queries", took);
 
         let cache = format!("{SERVER},zones=\".\",view=\"\"");
         let hits = ["success", "denial"].map(|kind| format!("{{{SERVER},type=\"{kind}\",zones=\".\",view=\"\"}}"));
-        text.counters(
-            "coredns_cache_hits_total",
-            "Kept answers that were given",
-            hits.into_iter().zip(self.hits.iter().map(count)),
-        );
+        text.counters("coredns_cache_hits_total", "DNS cache hits", hits.into_iter().zip(self.hits.iter().map(count)));
         let searched = self.hits.iter().chain([&self.misses]).map(count).sum::<u64>();
-        text.counters(
-            "coredns_cache_requests_total",
-            "Searches among kept answers",
-            [(format!("{{{cache}}}"), searched)],
-        );
+        text.counters("coredns_cache_requests_total", "DNS cache lookups", [(format!("{{{cache}}}"), searched)]);
         text.counters(
             "coredns_cache_misses_total",
-            "Searches that found nothing",
+            "DNS cache misses",
             [(format!("{{{cache}}}"), count(&self.misses))],
         );
         let servers = locked(&self.servers).clone().into_iter();
         let servers = servers.map(|(server, number)| (format!("{{to=\"{server}\"}}"), number));
-        text.counters("coredns_forward_requests_total", "Questions to the node's own name servers", servers);
+        text.counters("coredns_forward_requests_total", "DNS queries forwarded upstream", servers);
     }
 }
 

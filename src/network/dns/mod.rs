@@ -29,7 +29,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The cluster's zone is no domain name.
-    #[error("the cluster's DNS zone {0:?} is not a domain name: use one like cluster.local")]
+    #[error("invalid cluster DNS zone {0:?}: use a domain name such as cluster.local")]
     Zone(String),
 }
 

@@ -70,7 +70,7 @@ impl Outside {
             Some(_) => PATIENCE,
         };
         let answered = match self.flight(key, question) {
-            Some(mut flight) => within(patience, "an answer", landed(&mut flight)).await.ok().flatten(),
+            Some(mut flight) => within(patience, "a DNS response", landed(&mut flight)).await.ok().flatten(),
             None => None,
         };
         let answered = answered.map(|message| Kept { message, age: Duration::ZERO, fresh: true });
@@ -95,7 +95,7 @@ impl Outside {
         flights.insert(Arc::clone(&key), flight.clone());
         let (outside, question) = (Arc::clone(self), question.clone());
         // It goes on when the client has gone: the answer is kept for the next one.
-        task::spawn("question to a name server", async move {
+        task::spawn("upstream DNS query", async move {
             let outcome = outside.ask(&key, &question).await;
             locked(&outside.flights).remove(&key);
             landing.send_replace(Some(outcome));

@@ -69,7 +69,7 @@ pub(super) async fn datagrams(resolver: Arc<Resolver>, socket: Arc<UdpSocket>, s
                 Ok((length, from)) => queue.push(from.ip(), (from, buffer[..length].to_vec())),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    debug!(%error, "a DNS message cannot be read");
+                    debug!(%error, "failed to read DNS message");
                     stopping.sleep(PAUSE).await;
                     break;
                 }
@@ -86,7 +86,7 @@ fn datagram(resolver: &Arc<Resolver>, socket: &Arc<UdpSocket>, from: SocketAddr,
     let send = |answer: &[u8]| {
         // A client whose answer is lost asks again.
         if let Err(error) = socket.try_send_to(answer, from) {
-            debug!(%error, client = %from, "a DNS answer cannot be sent");
+            debug!(%error, client = %from, "failed to send DNS response");
         }
     };
     let request = match message::read(bytes) {
@@ -106,12 +106,12 @@ fn datagram(resolver: &Arc<Resolver>, socket: &Arc<UdpSocket>, from: SocketAddr,
                 return send(&request.datagram(Reply::code(ResponseCode::ServFail)));
             };
             let (resolver, socket) = (Arc::clone(resolver), Arc::clone(socket));
-            task::spawn("DNS question", async move {
+            task::spawn("DNS query", async move {
                 let _place = place;
                 let reply = resolver.ask(aliases, &question).await;
                 resolver.counters().answered(&counted, reply.code);
                 if let Err(error) = socket.send_to(&request.datagram(reply), from).await {
-                    debug!(%error, client = %from, "a DNS answer cannot be sent");
+                    debug!(%error, client = %from, "failed to send DNS response");
                 }
             });
         }
@@ -129,12 +129,12 @@ pub(super) async fn streams(resolver: Arc<Resolver>, listener: Arc<TcpListener>,
                 task::spawn("DNS connection", async move {
                     let served = stopping.unless(connection(&resolver, stream, from, place)).await;
                     if let Some(Err(error)) = served {
-                        debug!(%error, client = %from, "a DNS connection ended");
+                        debug!(%error, client = %from, "DNS connection closed");
                     }
                 });
             }
             Err(error) => {
-                debug!(%error, "a DNS connection cannot be accepted");
+                debug!(%error, "failed to accept DNS connection");
                 stopping.sleep(PAUSE).await;
             }
         }
@@ -164,7 +164,7 @@ async fn connection(resolver: &Resolver, mut stream: TcpStream, from: SocketAddr
         };
         let length = u16::try_from(answer.len()).map_err(Error::other)?;
         let answer = [length.to_be_bytes().as_slice(), answer.as_slice()].concat();
-        within(IDLE, "sending a DNS answer", stream.write_all(&answer)).await.map_err(Error::other)??;
+        within(IDLE, "sending a DNS response", stream.write_all(&answer)).await.map_err(Error::other)??;
     }
 }
 

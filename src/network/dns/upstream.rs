@@ -68,21 +68,21 @@ impl Upstream {
     /// Asks one server after the other, until one has an answer.
     pub(super) async fn ask(&self, question: &Query) -> Result<Message, Failure> {
         let mut left = self.servers();
-        let mut reason = format!("{} names no server that can be asked: add one", self.path.display());
+        let mut reason = format!("{} lists no usable nameserver: add one", self.path.display());
         let mut failure = Failure::Silence;
         for _ in 0..TRIES {
             let Some(server) = left.pop_front() else { break };
             self.counters.forwarded(server);
-            match within(PATIENCE, format!("asking {server}"), exchange(server, question)).await {
+            match within(PATIENCE, format!("querying {server}"), exchange(server, question)).await {
                 Ok(Ok(message)) if matches!(message.response_code, ResponseCode::NoError | ResponseCode::NXDomain) => {
                     self.remember(server);
                     return Ok(message);
                 }
                 Ok(Ok(message)) => {
                     failure = Failure::Refusal;
-                    reason = format!("{server} answered: {}", message.response_code);
+                    reason = format!("{server} returned {}", message.response_code);
                 }
-                Ok(Err(error)) => reason = format!("{server} cannot be asked: {error}"),
+                Ok(Err(error)) => reason = format!("failed to query {server}: {error}"),
                 // Packets get lost: a silent server is asked again, after the others.
                 Err(elapsed) => {
                     left.push_back(server);
@@ -92,9 +92,9 @@ impl Upstream {
         }
         let (name, kind) = (question.name(), question.query_type());
         if failure == Failure::Silence {
-            self.lines.line(|left_out| warn!(%name, %kind, %reason, left_out, "no name server answers"));
+            self.lines.line(|left_out| warn!(%name, %kind, %reason, left_out, "no upstream DNS server responded"));
         } else {
-            debug!(%name, %kind, %reason, "no name server has an answer");
+            debug!(%name, %kind, %reason, "upstream DNS query failed");
         }
         Err(failure)
     }
@@ -113,7 +113,7 @@ impl Upstream {
                 }
             }
             Err(error) => self.lines.line(|_| {
-                warn!(path = %self.path.display(), %error, "the name servers cannot be read: the last ones are asked");
+                warn!(path = %self.path.display(), %error, "failed to read resolver configuration, keeping the previous nameservers");
             }),
         }
         let mut servers = VecDeque::from(known.servers.clone());
@@ -185,7 +185,7 @@ async fn exchange_whole(server: SocketAddr, question: &Query) -> Result<Message,
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut answer).await?;
     matching(&answer, id, question)
-        .ok_or_else(|| Error::new(ErrorKind::InvalidData, "the answer is to another question"))
+        .ok_or_else(|| Error::new(ErrorKind::InvalidData, "the response does not match the query"))
 }
 
 /// A question with a random id.

@@ -83,8 +83,7 @@ impl Network {
         };
         if network.pods.overlaps(&network.services) {
             return Err(format!(
-                "podRange {pods} and serviceRange {services} have addresses in common, so that a pod and a Service \
-                 could get the same one: take two that are apart, such as {} and {}",
+                "podRange {pods} and serviceRange {services} overlap: use separate ranges, such as {} and {}",
                 default.pods, default.services
             ));
         }
@@ -103,10 +102,7 @@ impl Network {
             (given, _) => {
                 let (given, missing) =
                     if given.is_some() { (pods_key, services_key) } else { (services_key, pods_key) };
-                return Err(format!(
-                    "{given} is set, and {missing} is not: pods and Services have IPv6 addresses together or not at \
-                     all. Set both keys or neither"
-                ));
+                return Err(format!("{given} is set, but {missing} is not: set both keys or neither"));
             }
         };
         let example = Ipv6Ranges::of_site(Ipv6Addr::new(0xfd5f, 0x2c1a, 0x9be4, 0, 0, 0, 0, 0));
@@ -116,8 +112,7 @@ impl Network {
         };
         if ipv6.pods.overlaps(&ipv6.services) {
             return Err(format!(
-                "{pods_key} {pods} and {services_key} {services} have addresses in common, so that a pod and a \
-                 Service could get the same one: take two that are apart, such as {} and {}",
+                "{pods_key} {pods} and {services_key} {services} overlap: use separate ranges, such as {} and {}",
                 example.pods, example.services
             ));
         }
@@ -201,20 +196,19 @@ impl Default for Network {
 fn checked(key: &str, text: &str, bits: RangeInclusive<u8>, example: AddressRange) -> Result<AddressRange, String> {
     let family = example.family();
     let range = text.parse::<AddressRange>().ok().filter(|range| range.family() == family);
-    let range = range.ok_or_else(|| {
-        format!("{key} is {text:?}: write a range of {} addresses, such as {example}", family.as_str())
-    })?;
+    let range =
+        range.ok_or_else(|| format!("{key} is {text:?}: use an {} CIDR, such as {example}", family.as_str()))?;
     if !bits.contains(&range.bits()) {
         let (most, least) = (bits.start(), bits.end());
-        return Err(format!("{key} is {text}: write a prefix from /{most} to /{least}, such as {example}"));
+        return Err(format!("{key} is {text}: use a prefix length from /{most} to /{least}, such as {example}"));
     }
     let (allowed, fault): (&[AddressRange], _) = match family {
-        Family::V4 => (&PRIVATE, "has addresses of the Internet"),
+        Family::V4 => (&PRIVATE, "contains public addresses"),
         Family::V6 => (&UNICAST, "is neither unique local nor global unicast"),
     };
     if !allowed.iter().any(|allowed| allowed.includes(&range)) {
         let all: Vec<String> = allowed.iter().map(AddressRange::to_string).collect();
-        return Err(format!("{key} is {text}, which {fault}: take a part of one of {}", all.join(", ")));
+        return Err(format!("{key} is {text}, which {fault}: use a subnet of one of {}", all.join(", ")));
     }
     Ok(range)
 }

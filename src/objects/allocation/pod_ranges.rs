@@ -151,10 +151,10 @@ impl PodRanges<'_> {
             let family = families.next();
             let known = range.parse::<AddressRange>().ok();
             let known = known.filter(|range| Some(range.family()) == family && self.includes(range));
-            let range =
-                known.ok_or_else(|| refused("is no range of this cluster: leave it out, and a free one is chosen"))?;
+            let range = known
+                .ok_or_else(|| refused("is not a valid pod CIDR of this cluster: omit it to have one allocated"))?;
             if !self.is_free(&range, &name) {
-                return Err(refused("is another node's: leave it out, and a free one is chosen"));
+                return Err(refused("is already allocated to another node: omit it to have one allocated"));
             }
             ranges.push(range);
         }

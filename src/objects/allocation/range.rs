@@ -136,7 +136,7 @@ impl FromStr for AddressRange {
 
     /// Reads `ADDRESS/BITS`; bits of the address behind the prefix do not count.
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("{text:?} is not a range of addresses such as 10.96.0.0/16");
+        let refused = || format!("{text:?} is not a CIDR such as 10.96.0.0/16");
         let (address, bits) = crate::validation::cidr(text).ok_or_else(refused)?;
         let (number, v4) = number(address);
         Ok(Self { first: number & mask(v4, bits), bits, v4 })

@@ -327,12 +327,12 @@ fn a_node_has_one_range_of_its_own() {
         // The record of a deleted Node of this name is no obstacle.
         (&taken, None, json!({}), Ok(fourth.clone()), true),
         (&taken, None, json!({"podCIDR": "10.1.5.0/24"}), Ok(named("10.1.5.0/24", &["10.1.5.0/24"])), true),
-        (&taken, None, first.clone(), Err("is another node's"), false),
-        (&[], None, json!({"podCIDR": "10.1.4.0/25"}), Err("is no range of this cluster"), false),
-        (&[], None, json!({"podCIDR": "10.2.4.0/24"}), Err("is no range of this cluster"), false),
-        (&[], None, named("10.1.4.0/24", &["10.1.4.0/24", "fd00::/64"]), Err("is no range of this cluster"), false),
+        (&taken, None, first.clone(), Err("allocated to another node"), false),
+        (&[], None, json!({"podCIDR": "10.1.4.0/25"}), Err("is not a valid pod CIDR"), false),
+        (&[], None, json!({"podCIDR": "10.2.4.0/24"}), Err("is not a valid pod CIDR"), false),
+        (&[], None, named("10.1.4.0/24", &["10.1.4.0/24", "fd00::/64"]), Err("is not a valid pod CIDR"), false),
         (&taken, Some(json!({})), json!({}), Ok(json!({})), false),
-        (&taken, Some(json!({})), first.clone(), Err("is another node's"), false),
+        (&taken, Some(json!({})), first.clone(), Err("allocated to another node"), false),
         (&taken, Some(fourth.clone()), json!({"podCIDRs": ["10.1.7.0/24"]}), Ok(fourth.clone()), false),
         (&taken, Some(fourth.clone()), named("10.1.5.0/24", &["10.1.7.0/24"]), Err("may not change once set"), false),
         // As an older release stored it.
@@ -387,18 +387,14 @@ fn a_cluster_is_founded_with_ranges_that_can_work() {
     for (pods, services, wanted) in [
         ("10.244.0.0/15", "10.96.0.0/16", ""),
         ("192.168.0.0/20", "100.64.0.0/24", ""),
-        (
-            "10.244.0.0",
-            "10.96.0.0/16",
-            "podRange is \"10.244.0.0\": write a range of IPv4 addresses, such as 10.244.0.0/15",
-        ),
-        ("10.244.0.0/15", "fd00::/112", "serviceRange is \"fd00::/112\": write a range of IPv4"),
-        ("10.244.0.0/23", "10.96.0.0/16", "podRange is 10.244.0.0/23: write a prefix from /8 to /22"),
-        ("10.244.0.0/15", "10.96.0.0/28", "serviceRange is 10.96.0.0/28: write a prefix from /12 to /24"),
-        ("11.0.0.0/16", "10.96.0.0/16", "podRange is 11.0.0.0/16, which has addresses of the Internet"),
-        ("10.244.0.0/15", "172.0.0.0/12", "serviceRange is 172.0.0.0/12, which has addresses of the Internet"),
-        ("10.0.0.0/8", "10.96.0.0/16", "have addresses in common"),
-        ("10.96.4.0/22", "10.96.0.0/16", "have addresses in common"),
+        ("10.244.0.0", "10.96.0.0/16", "podRange is \"10.244.0.0\": use an IPv4 CIDR, such as 10.244.0.0/15"),
+        ("10.244.0.0/15", "fd00::/112", "serviceRange is \"fd00::/112\": use an IPv4 CIDR"),
+        ("10.244.0.0/23", "10.96.0.0/16", "podRange is 10.244.0.0/23: use a prefix length from /8 to /22"),
+        ("10.244.0.0/15", "10.96.0.0/28", "serviceRange is 10.96.0.0/28: use a prefix length from /12 to /24"),
+        ("11.0.0.0/16", "10.96.0.0/16", "podRange is 11.0.0.0/16, which contains public addresses"),
+        ("10.244.0.0/15", "172.0.0.0/12", "serviceRange is 172.0.0.0/12, which contains public addresses"),
+        ("10.0.0.0/8", "10.96.0.0/16", "overlap"),
+        ("10.96.4.0/22", "10.96.0.0/16", "overlap"),
     ] {
         match Network::founding(pods, services) {
             Ok(network) => {

@@ -28,7 +28,7 @@ pub(super) static PRIORITY_CLASS: Declaration = Declaration {
         Column::boolean("Global-Default", "Whether pods without a class get it.")
             .made(|object, _| json!(object["globalDefault"] == true)),
         AGE,
-        Column::text("PreemptionPolicy", "Whether the class's pods push others out.").showing("preemptionPolicy"),
+        Column::text("PreemptionPolicy", "Whether the class's pods preempt others.").showing("preemptionPolicy"),
     ],
     ..Declaration::cluster("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses")
 };

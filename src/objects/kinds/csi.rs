@@ -34,7 +34,7 @@ pub(super) static CSI_DRIVER: Declaration = Declaration {
             .made(|object, _| json!(object["spec"]["attachRequired"] != false)),
         Column::boolean("PodInfoOnMount", "Whether the driver is told about the pod.")
             .made(|object, _| json!(object["spec"]["podInfoOnMount"] == true)),
-        Column::boolean("StorageCapacity", "Whether room decides where pods go.")
+        Column::boolean("StorageCapacity", "Whether scheduling considers storage capacity.")
             .made(|object, _| json!(object["spec"]["storageCapacity"] == true)),
         Column::text("TokenRequests", "Audiences of the tokens the driver gets.")
             .made(|object, _| json!(audiences(object))),
@@ -65,8 +65,8 @@ pub(super) static CSI_STORAGE_CAPACITY: Declaration = Declaration {
     immutable: &["nodeTopology", "storageClassName"],
     columns: &[
         NAME,
-        Column::text("StorageClassName", "Class of the volumes that there is room for.").showing("storageClassName"),
-        Column::text("Capacity", "How much room there is.").showing_or("capacity", "<unset>"),
+        Column::text("StorageClassName", "Storage class that the capacity applies to.").showing("storageClassName"),
+        Column::text("Capacity", "Available capacity.").showing_or("capacity", "<unset>"),
     ],
     requires_resource_version: true,
     ..Declaration::plain("storage.k8s.io", "v1", "CSIStorageCapacity", "csistoragecapacities")

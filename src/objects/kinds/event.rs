@@ -146,7 +146,7 @@ const COLUMNS: &[Column] = &[
     Column::text("Object", "What the event is about."),
     Column::wide("Subobject", "Which part of the object the event is about."),
     Column::wide("Source", "Who reported the event."),
-    Column::text("Message", "What happened, for people."),
+    Column::text("Message", "Human-readable description of the event."),
     Column::wide("First Seen", "Time since the event was first seen."),
     Column::wide("Count", "How often the event was seen."),
     NAME.widened(),

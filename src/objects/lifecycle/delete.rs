@@ -105,7 +105,7 @@ impl DeleteOptions {
     pub fn from_query<'a>(query: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, Status> {
         let mut options = Self::default();
         for (key, value) in query {
-            let malformed = || Status::bad_request(format!("the query parameter {key}={value:?} does not parse"));
+            let malformed = || Status::bad_request(format!("invalid query parameter {key}={value:?}"));
             match key {
                 "gracePeriodSeconds" => options.grace = Some(value.parse().map_err(|_| malformed())?),
                 "propagationPolicy" if !value.is_empty() => options.propagation = Some(propagation(value)?),

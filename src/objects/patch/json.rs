@@ -103,7 +103,7 @@ fn carry_out(object: &Value, list: Vec<Value>) -> Result<Value, Refusal> {
         })?;
     }
     if !changed.is_object() {
-        return Err(unprocessable("the patch leaves no object").into());
+        return Err(unprocessable("the patch result is not an object").into());
     }
     check_depth(&changed)?;
     Ok(changed)
@@ -224,7 +224,7 @@ mod tests {
             (value!([{"op": "add", "path": "/list/9", "value": 1}]), 422, "add"),
             (value!([{"op": "copy", "from": "/none", "path": "/x"}]), 422, "copy"),
             (value!([{"op": "move", "from": "/metadata", "path": "/metadata/x"}]), 422, "move"),
-            (value!([{"op": "replace", "path": "", "value": 3}]), 422, "no object"),
+            (value!([{"op": "replace", "path": "", "value": 3}]), 422, "not an object"),
             (
                 value!([{"op": "add", "path": "/x", "value": 1}, {"op": "test", "path": "/x", "value": 2}]),
                 422,

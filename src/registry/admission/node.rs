@@ -127,7 +127,7 @@ fn of_node(node: &str, old: Option<&Value>, new: &Value) -> Option<String> {
             Some(format!("node {node:?} is not allowed to modify taints"))
         }
         Some(old) if is_alive_elsewhere(old, new) => Some(format!(
-            "node {node:?} is alive on another machine: this one needs a name of its own, and a token to join"
+            "node {node:?} is already running on another machine: join this one with a token and a different name"
         )),
         // With an owner that does not exist the Node would be garbage-collected, and recreated without the labels of
         // administrators.

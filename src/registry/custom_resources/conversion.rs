@@ -258,8 +258,7 @@ impl Conversions {
         let about = name(objects.first().and_then(|first| first["apiVersion"].as_str()).unwrap_or(""), kind);
         let outcome = async {
             let spoken = conversion::review_version(&converter.webhook);
-            let spoken =
-                spoken.ok_or_else(|| failed(&about, "it speaks no version of ConversionReview that is known here"))?;
+            let spoken = spoken.ok_or_else(|| failed(&about, "it supports no known ConversionReview version"))?;
             let review = conversion::review(spoken, &base::random::uid(), version, &objects);
             let (client, deadline) = (&converter.webhook["clientConfig"], deadline.min(Instant::now() + DEADLINE));
             let answer = self.extensions.call_webhook(client, &review, ANSWER_BYTES_MAX, deadline).await;
@@ -269,7 +268,7 @@ impl Conversions {
         let outcome = outcome.await;
         if let Err(status) = &outcome {
             let why = &status.message;
-            self.failures.line(|left_out| warn!(why, left_out, "custom resources could not be converted"));
+            self.failures.line(|left_out| warn!(why, left_out, "failed to convert custom resources"));
         }
         outcome
     }
@@ -287,7 +286,7 @@ fn name(api_version: &str, kind: &Kind) -> String {
 
 /// The only converted object.
 fn single<T>(all: Vec<T>) -> Result<T, Status> {
-    all.into_iter().next().ok_or_else(|| Status::internal("a conversion gave nothing"))
+    all.into_iter().next().ok_or_else(|| Status::internal("the conversion returned no object"))
 }
 
 /// The version in which an object's bytes are, without reading the rest.

@@ -133,7 +133,7 @@ impl Known {
         let value = match stored.to_value() {
             Ok(value) => value,
             Err(error) => {
-                warn!(%name, %error, "custom resource definition is damaged and not served");
+                warn!(%name, %error, "invalid custom resource definition, not serving it");
                 return known;
             }
         };
@@ -142,7 +142,7 @@ impl Known {
             None => match Definition::read(&value, Some(CEL)) {
                 Ok(read) => Some(Arc::new(read)),
                 Err(error) => {
-                    warn!(%name, %error, "custom resource definition cannot be parsed and is not served");
+                    warn!(%name, %error, "failed to parse custom resource definition, not serving it");
                     None
                 }
             },

@@ -205,7 +205,7 @@ fn security_options(spec: &ContainerSpec) -> Result<Vec<String>> {
         Seccomp::RuntimeDefault => {}
         Seccomp::Unconfined => options.push("seccomp=unconfined".to_owned()),
         Seccomp::Profile(profile) if profile.trim().is_empty() => {
-            return Err(Error::invalid("the seccomp profile is empty: name a profile, or unconfined"));
+            return Err(Error::invalid("the seccomp profile is empty: specify a profile, or unconfined"));
         }
         Seccomp::Profile(profile) => options.push(format!("seccomp={profile}")),
     }

@@ -78,7 +78,7 @@ impl Docker {
         let Some(socket) = host.strip_prefix("unix://").filter(|path| path.starts_with('/')) else {
             return Err(Error::invalid(format!(
                 "the Docker address {host:?} must be a Unix socket (unix:///path) of this machine: containers share \
-                 folders with the agent; correct or unset {HOST_VARIABLE}"
+                 directories with the agent; correct or unset {HOST_VARIABLE}"
             )));
         };
         Ok(Docker { scope: Arc::new(scope), socket: socket.into(), shared: Arc::default() })
@@ -115,7 +115,7 @@ impl Docker {
     }
 
     pub(super) async fn system_info(&self) -> Result<bollard::models::SystemInfo> {
-        self.call("reading the engine's description", QUERY_DEADLINE, |client| async move { client.info().await }).await
+        self.call("reading the engine's info", QUERY_DEADLINE, |client| async move { client.info().await }).await
     }
 
     /// Whether the engine's process is in this process' mount namespace. One that cannot be seen, as from a container,
@@ -176,7 +176,10 @@ impl Docker {
         let version = client.version().await.map_err(translate)?;
         let offered = version.api_version.unwrap_or_default();
         let api = choose_api(&offered).ok_or_else(|| Error::EngineUnreachable {
-            reason: format!("the engine speaks API {offered:?}, at least {}.{} is needed", API_MIN.0, API_MIN.1),
+            reason: format!(
+                "the engine supports API {offered:?}, but at least {}.{} is required",
+                API_MIN.0, API_MIN.1
+            ),
             remedy: "install Docker 19.03 or newer".to_owned(),
         })?;
         let prefix = format!("/v{}.{}", api.0, api.1);

@@ -15,8 +15,8 @@ pub(super) fn translate(socket: &str, what: &str, error: Bollard) -> Error {
         Bollard::DockerStreamError { error } => Error::Engine { what: what.to_owned(), status: 0, message: error },
         Bollard::SocketNotFoundError(_) => unreachable(socket, ErrorKind::NotFound, "no such socket".to_owned()),
         Bollard::RequestTimeoutError => Error::EngineUnreachable {
-            reason: "no answer".to_owned(),
-            remedy: "look at the engine's own log (journalctl -u docker)".to_owned(),
+            reason: "no response".to_owned(),
+            remedy: "check the engine's log (journalctl -u docker)".to_owned(),
         },
         other => match io_kind(&other) {
             Some(kind) => unreachable(socket, kind, other.to_string()),
@@ -50,7 +50,7 @@ fn refusal(what: &str, status: u16, message: String) -> Error {
         // The engine was replaced by one of another version while we were connected.
         return Error::EngineUnreachable {
             reason: message,
-            remedy: "try again: the version is negotiated anew".to_owned(),
+            remedy: "try again: the API version is renegotiated".to_owned(),
         };
     }
     if says("address pool") {
@@ -122,7 +122,7 @@ fn unreachable(socket: &str, kind: ErrorKind, reason: String) -> Error {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             "start Docker (systemctl start docker), or simulate containers with --runtime sim".to_owned()
         }
-        _ => "check that Docker runs (systemctl status docker); the call may be repeated".to_owned(),
+        _ => "check that Docker is running (systemctl status docker), then try again".to_owned(),
     };
     Error::EngineUnreachable { reason: format!("{socket}: {reason}"), remedy }
 }

@@ -62,7 +62,7 @@ impl Docker {
             });
             match outcome.await {
                 Drained::Done => Ok(()),
-                Drained::Silent => Err(failed(format!("nothing came for {PULL_SILENCE:?}"))),
+                Drained::Silent => Err(failed(format!("no progress for {PULL_SILENCE:?}"))),
                 Drained::Failed(error) => match self.handle_error("pulling an image", error).await {
                     error @ Error::EngineUnreachable { .. } => Err(error),
                     Error::Engine { message, .. } | Error::NotFound { what: message } => Err(failed(message)),
@@ -71,7 +71,7 @@ impl Docker {
             }
         };
         base::within(PULL_DEADLINE, "pulling an image", pulling).await??;
-        self.image(&spec.reference).await?.ok_or_else(|| failed("it is absent after the pull".to_owned()))
+        self.image(&spec.reference).await?.ok_or_else(|| failed("the image is missing after the pull".to_owned()))
     }
 
     /// Loads an image from an archive as made by [`crate::image::tar`]: for images of our own, without a registry.

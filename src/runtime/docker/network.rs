@@ -126,7 +126,7 @@ impl Docker {
         };
         base::within(QUERY_DEADLINE, "finding the cluster's network", appearing).await.unwrap_or_else(|_| {
             Err(Error::invalid(format!(
-                "a network {name} or a bridge {bridge} exists without our label: remove it (docker network rm)"
+                "network {name} or bridge {bridge} already exists without Barque's label: remove it (docker network rm)"
             )))
         })
     }

@@ -36,7 +36,7 @@ impl Docker {
             Ok(false)
         };
         self.call("reading a container's events", QUERY_DEADLINE, call).await.unwrap_or_else(|error| {
-            warn!(id, %error, "cannot find out whether a killed container was out of memory, assuming that it was not");
+            warn!(id, %error, "failed to check whether container was OOM-killed, assuming it was not");
             false
         })
     }

@@ -98,7 +98,7 @@ impl Docker {
             // One container that hangs in the engine must not hide the others. One that this process changed has no
             // cached item.
             (Err(error), Some(known)) => {
-                warn!(%id, %error, "cannot inspect container, using its last known state");
+                warn!(%id, %error, "failed to inspect container, using its last known state");
                 Ok(Some(known))
             }
             (outcome, _) => outcome,
@@ -183,7 +183,7 @@ impl Docker {
         let id = self.create_named(name, body).await?;
         if let Err(error) = self.start(&id).await {
             if let Err(left) = self.remove(&id).await {
-                warn!(%id, error = %left, "cannot remove sandbox that failed to start");
+                warn!(%id, error = %left, "failed to remove sandbox that did not start");
             }
             return Err(error);
         }
@@ -286,7 +286,7 @@ impl Docker {
             let mut answers = std::pin::pin!(client.stats(id, Some(options)));
             answers.next().await.transpose()
         };
-        let answer = self.call("measuring a container", QUERY_DEADLINE, call).await?;
+        let answer = self.call("reading a container's stats", QUERY_DEADLINE, call).await?;
         Ok(answer.and_then(|answer| answer.memory_stats?.usage).unwrap_or(0))
     }
 

@@ -40,8 +40,8 @@ impl Docker {
                     if !self.namespace_warned().swap(true, Ordering::Relaxed) {
                         tracing::warn!(
                             %error,
-                            "cannot enter the pods' network namespaces: port-forward reaches only ports on the pods' \
-                             addresses, not on their loopback address; run the agent as root, on the engine's host"
+                            "failed to enter pod network namespace, so port-forward cannot reach ports on a pod's \
+                             loopback address; run the agent as root on the engine's host"
                         );
                     }
                 }

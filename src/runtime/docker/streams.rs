@@ -234,7 +234,7 @@ impl Watch {
                 match self.connect().await {
                     Ok(()) => return Event::Resync,
                     Err(error) => {
-                        debug!(%error, "cannot watch engine events, retrying");
+                        debug!(%error, "failed to watch engine events, retrying");
                         self.backoff.wait().await;
                         continue;
                     }
@@ -259,7 +259,7 @@ impl Watch {
                 // Silence: a frozen engine keeps the stream open, so ask it for a sign of life.
                 Err(_) => {
                     if let Err(error) = self.docker.ping().await {
-                        debug!(%error, "engine does not answer, reconnecting its event stream");
+                        debug!(%error, "engine is not responding, reconnecting its event stream");
                         self.connected = None;
                     }
                 }

@@ -30,7 +30,7 @@ impl Disk {
             match serde_json::from_slice(&bytes) {
                 Ok(record) => records.push(record),
                 // Nothing real is lost with it.
-                Err(error) => warn!(path = %path.display(), %error, "ignoring simulated container that does not parse"),
+                Err(error) => warn!(path = %path.display(), %error, "failed to parse simulated container, ignoring it"),
             }
         }
         Ok((Disk { folder }, records))

@@ -214,7 +214,7 @@ impl Inner {
             if !self.records.contains_key(record.id()) {
                 return Err(error);
             }
-            tracing::warn!(%error, "cannot save simulated container");
+            tracing::warn!(%error, "failed to save simulated container");
         }
         self.records.insert(record.id().to_owned(), record);
         Ok(())

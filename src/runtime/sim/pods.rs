@@ -150,7 +150,7 @@ impl Shared {
             let mut record = record.clone();
             let sandbox = match inner.records.get(&record.spec.sandbox_id) {
                 Some(Record::Sandbox(sandbox)) if sandbox.ended.is_none() => Ok(()),
-                _ => Err(format!("its sandbox {} does not run", record.spec.sandbox_id)),
+                _ => Err(format!("its sandbox {} is not running", record.spec.sandbox_id)),
             };
             let now = self.clock.now();
             if let Err(reason) = sandbox.and_then(|()| record.program().map(drop)) {
@@ -252,7 +252,7 @@ fn free_address(first: Ipv4Addr, next: u32, used: &[IpAddr]) -> Result<(IpAddr, 
         }
     }
     Err(Error::Engine {
-        what: "giving the sandbox an address".to_owned(),
+        what: "allocating a sandbox IP address".to_owned(),
         status: 0,
         message: format!("all {usable} addresses are in use"),
     })

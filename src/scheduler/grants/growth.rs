@@ -27,8 +27,12 @@ pub(super) fn grow(snapshot: &mut Snapshot) -> Vec<Grant> {
         let more = if reserves { claims::requested_bytes(claim) - claims::capacity_bytes(volume) } else { 0 };
         let left = node.volume_room.unwrap_or(0);
         if more > left {
-            let message =
-                format!("the volume cannot grow by {}: {} has {} left for volumes", room(more), node.name, room(left));
+            let message = format!(
+                "the volume cannot grow by {}: {} has {} available for volumes",
+                room(more),
+                node.name,
+                room(left)
+            );
             decided.push(Grant::Refuse { about: claim_key(key), reason: "VolumeResizeFailed", message });
             continue;
         }

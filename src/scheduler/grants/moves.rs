@@ -28,7 +28,7 @@ pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
     for (key, wanted, volume) in wishes {
         let refuse = |message: String| Grant::Refuse { about: claim_key(&key), reason: "VolumeMoveRefused", message };
         if !claims::is_local(&volume) {
-            decided.push(refuse("only local volumes are moved: this one belongs to no node".to_owned()));
+            decided.push(refuse("only local volumes can be moved".to_owned()));
             continue;
         }
         let users = users(&key, snapshot);
@@ -54,20 +54,20 @@ pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
 /// The index of the node that is asked for, if volumes of this size and their pods can be there.
 fn target(wanted: &str, bytes: i64, users: &[Arc<PodInfo>], snapshot: &Snapshot) -> Result<usize, String> {
     let found = snapshot.nodes.iter().enumerate().find(|(_, node)| node.host() == wanted);
-    let (index, node) = found.ok_or_else(|| format!("there is no node {wanted:?} to move it to"))?;
+    let (index, node) = found.ok_or_else(|| format!("target node {wanted:?} not found"))?;
     let left = node.volume_room.unwrap_or(0);
     if node.volume_room.is_none() || node.condition("Ready") != "True" {
-        return Err(format!("{wanted} takes no volumes now: it is not ready, or its agent is of an older release"));
+        return Err(format!("{wanted} cannot accept volumes: it is not ready, or its agent runs an older release"));
     }
     if bytes > left {
-        return Err(format!("it needs {}, and {wanted} has {} left for volumes", room(bytes), room(left)));
+        return Err(format!("it needs {}, but {wanted} has {} available for volumes", room(bytes), room(left)));
     }
     for pod in users {
         // They have a node now, and get another.
         let mut free = (*pod.pod).clone();
         free.spec.iter_mut().for_each(|spec| spec.node_name = None);
         if let Err(reasons) = fits(&PodInfo::of(Arc::new(free)), node) {
-            return Err(format!("its pod {} could not run on {wanted}: {}", pod.name, reasons.join(", ")));
+            return Err(format!("its pod {} cannot run on {wanted}: {}", pod.name, reasons.join(", ")));
         }
     }
     Ok(index)

@@ -16,7 +16,7 @@ pub(super) fn keep(snapshot: &mut Snapshot) -> Vec<Grant> {
         if data.room > left {
             let (namespace, name, _) = &data.snapshot;
             let message = format!(
-                "the snapshot needs {}, and {} has {} left for volumes: delete snapshots or claims there",
+                "the snapshot needs {}, but {} has {} available for volumes: delete snapshots or claims on that node",
                 room(data.room),
                 node.name,
                 room(left)

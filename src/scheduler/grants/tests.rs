@@ -53,12 +53,12 @@ fn the_volumes_of_a_pod_move_together_if_there_is_room_for_all() {
     assert_eq!(plenty.nodes[1].volume_room, Some(GIB));
     assert!(grant(&mut world(to("n1"), 9)).is_empty(), "it is there");
     assert!(told(&grant(&mut world(to("n2"), 7))).contains("it needs 8Gi, and n2 has 7Gi left"));
-    assert!(told(&grant(&mut world(to("n9"), 9))).contains("no node \"n9\""));
-    assert!(told(&grant(&mut world(to("n3"), 9))).contains("takes no volumes now"));
+    assert!(told(&grant(&mut world(to("n9"), 9))).contains("node \"n9\" not found"));
+    assert!(told(&grant(&mut world(to("n3"), 9))).contains("cannot accept volumes"));
     let mut tainted = world(to("n2"), 9);
     let cordoned = node("n2", json!({}), json!({"unschedulable": true}));
     tainted.nodes[1] = NodeInfo { volume_room: Some(99 * GIB), ..cordoned };
-    assert!(told(&grant(&mut tainted)).contains("its pod db-0 could not run on n2"));
+    assert!(told(&grant(&mut tainted)).contains("its pod db-0 cannot run on n2"));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_snapshot_gets_room_once() {
     world.storage.contents = vec![data("a", 3), data("b", 3)];
     let grants = grant(&mut world);
     assert_eq!(grants[0], Grant::Snapshot { content: "a".into() });
-    assert!(told(&grants[1..]).contains("the snapshot needs 3Gi, and n2 has 2Gi left"));
+    assert!(told(&grants[1..]).contains("the snapshot needs 3Gi, but n2 has 2Gi available"));
 }
 
 #[test]

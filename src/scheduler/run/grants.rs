@@ -21,7 +21,7 @@ impl Scheduler {
                 Ok(()) => {}
                 Err(Error::Store(store::Error::Refused(Refusal::Fenced(_)))) => return Pass::Over,
                 Err(error) => {
-                    tracing::debug!(%error, "room could not be given, planning again");
+                    tracing::debug!(%error, "failed to allocate volume capacity, planning again");
                     pass = Pass::Again;
                 }
             }

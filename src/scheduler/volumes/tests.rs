@@ -110,13 +110,16 @@ fn a_pod_that_cannot_have_its_volumes_says_why() {
         ("fits", &[][..]),
         (
             "huge",
-            &["3 node(s) did not have enough free storage", "asks for 50Gi; the roomiest node, n1, has 12Gi left"],
+            &[
+                "3 node(s) did not have enough free storage",
+                "requests 50Gi; the node with the most capacity, n1, has 12Gi available",
+            ],
         ),
-        ("shared", &["ReadWriteMany", "belongs to one node"]),
+        ("shared", &["ReadWriteMany", "local to one node"]),
         ("unknown", &["storageclass.storage.k8s.io \"gp2\" not found"]),
         ("at-once", &["pod has unbound immediate PersistentVolumeClaims"]),
         ("by-hand", &["3 node(s) didn't find available persistent volumes to bind"]),
-        ("cloud", &["waiting for disks.example.com to make a volume for claim \"cloud\" on "]),
+        ("cloud", &["waiting for disks.example.com to provision a volume for claim \"cloud\" on "]),
         ("copying", &["persistentvolumeclaim \"other\" not found"]),
         ("restoring", &["volumesnapshot \"s\" not found"]),
         ("deleted", &["persistentvolumeclaim \"deleted\" is being deleted"]),
@@ -169,7 +172,7 @@ fn pods_go_where_their_data_are() {
     assert_eq!(place(vec![roomy("n1", 9), roomy("n2", 0)]), ("n2".to_owned(), String::new()));
     let (_, gone) = place(vec![roomy("n1", 9)]);
     assert!(
-        gone.contains("volume node affinity conflict") && gone.contains("on n2 only, which is not in the cluster"),
+        gone.contains("volume node affinity conflict") && gone.contains("only on n2, which is not in the cluster"),
         "{gone}"
     );
     let mut cordoned = node("n2", json!({}), json!({"unschedulable": true}));
@@ -182,7 +185,7 @@ fn pods_go_where_their_data_are() {
     silent["spec"]["taints"] = json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]);
     let silent = NodeInfo::of(Arc::new(serde_json::from_value(silent).unwrap()));
     let (_, told) = place(vec![roomy("n1", 9), silent]);
-    assert!(told.contains("which has not answered since 2026-01-01T14:03:00Z"), "{told}");
+    assert!(told.contains("which has been unreachable since 2026-01-01T14:03:00Z"), "{told}");
 }
 
 #[test]
@@ -233,7 +236,7 @@ fn a_pod_that_somebody_placed_gets_its_volume_there() {
     let first = plan(snapshot.clone(), &[], &[placed("n1")]);
     assert!(!first.bindings[0].binds_pod && first.bindings[0].claims.len() == 1);
     let second = plan(snapshot, &[], &[placed("n2")]);
-    assert!(message(&second).contains("n2, which the pod names: node(s) did not have enough free storage"));
+    assert!(message(&second).contains("n2 (the pod's nodeName): node(s) did not have enough free storage"));
 }
 
 #[test]
@@ -253,8 +256,8 @@ fn w21_a_claim_from_a_snapshot_is_of_its_size_and_mode() {
     for (is_ready, size, mode, words) in [
         (true, "2Gi", "Filesystem", ""),
         (false, "2Gi", "Filesystem", "volumesnapshot \"s\" is not ready yet"),
-        (true, "1Gi", "Filesystem", "asks for less than the 2147483648 bytes of volumesnapshot \"s\""),
-        (true, "2Gi", "Block", "has another volumeMode than volumesnapshot \"s\""),
+        (true, "1Gi", "Filesystem", "requests less than the 2147483648 bytes of volumesnapshot \"s\""),
+        (true, "2Gi", "Block", "has a different volumeMode than volumesnapshot \"s\""),
     ] {
         let mut wanted = claim("data", "local", size, ONCE);
         wanted["spec"]["volumeMode"] = json!(mode);

@@ -92,12 +92,12 @@ async fn receive<Io: AsyncRead>(shared: &Shared, mut reader: ReadHalf<Io>) -> Re
     loop {
         while let Some(frame) = decoder.decode(&mut buffer)? {
             let room = poll_fn(|context| shared.with(|state| state.poll_room(&frame, context.waker())));
-            within(limits.idle, "the reading of a full stream", room).await?;
+            within(limits.idle, "reading a full stream", room).await?;
             shared.with(|state| state.receive(frame))?;
         }
         buffer.reserve(READ_BYTES);
         let mut into = (&mut buffer).limit(READ_BYTES);
-        let taken = within(limits.idle, "a frame of the peer", reader.read_buf(&mut into)).await??;
+        let taken = within(limits.idle, "reading a frame", reader.read_buf(&mut into)).await??;
         if taken == 0 {
             return if decoder.is_between_frames(&buffer) { Ok(()) } else { Err(Error::Truncated) };
         }
@@ -136,7 +136,7 @@ impl<Io: AsyncWrite> Sender<'_, Io> {
             writer.write_all(buffer).await?;
             writer.flush().await
         };
-        within(deadline, "the peer's taking of bytes", write).await??;
+        within(deadline, "writing to the peer", write).await??;
         self.buffer.clear();
         self.partly_written = false;
         Ok(())

@@ -95,7 +95,7 @@ impl Connection {
         // Made at once, so that a wait which is given up takes the stream with it.
         let stream = Stream::new(Arc::clone(shared), id, headers);
         let answer = poll_fn(|context| shared.with(|state| state.poll_reply(id, context.waker())));
-        within(shared.limits.reply, format!("the peer's answer to stream {id}"), answer).await??;
+        within(shared.limits.reply, format!("the peer's reply to stream {id}"), answer).await??;
         Ok(stream)
     }
 

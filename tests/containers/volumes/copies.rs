@@ -33,7 +33,7 @@ fn snapshot(cluster: &Cluster, name: &str) {
     let state = wait(cluster, "a word about the snapshot", || {
         let path = "jsonpath={.status.readyToUse} {.status.error.message}";
         let seen = cluster.kubectl(&["get", "volumesnapshot", name, "-o", path])?;
-        Ok((seen.starts_with("true") || seen.contains("cannot copy a volume while pods use it")).then_some(seen))
+        Ok((seen.starts_with("true") || seen.contains("cannot snapshot a volume that is in use")).then_some(seen))
     });
     if !state.starts_with("true") {
         ok(cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
@@ -85,7 +85,7 @@ fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
     ask_for_snapshot(&cluster, "cut");
     wait(&cluster, "the refusal of the snapshot", || {
         let told = cluster.kubectl(&["get", "volumesnapshot", "cut", "-o", "jsonpath={.status.error.message}"])?;
-        Ok(told.contains("has 8388608 of its").then_some(()))
+        Ok(told.contains("is truncated to 8388608 of").then_some(()))
     });
 }
 
@@ -113,7 +113,7 @@ fn a_volume_moves_with_its_rows_and_lives_on_in_snapshots() {
     assert_eq!(inside(&cluster, "cat /data/row"), "two\n");
     let volume = ok(&cluster, &["get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}"]);
     assert_eq!(ok(&cluster, &["get", "pv", &volume, "-o", &format!("jsonpath={SETTLED}")]).trim(), other);
-    told(&cluster, "PersistentVolumeClaim", "data-db-0", &format!("The data of the volume are on {other}"));
+    told(&cluster, "PersistentVolumeClaim", "data-db-0", &format!("The volume was moved to {other}"));
 
     // With its pod, from a node that is drained.
     ok(&cluster, &["annotate", "node", other, "volumes.barque/move-on-drain=true"]);

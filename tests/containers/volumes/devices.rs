@@ -49,7 +49,8 @@ fn without_a_free_loop_device_a_pod_says_so_and_starts_later() {
 
     std::fs::write(&used_up, "").unwrap();
     ok(&cluster, &["scale", "statefulset", "db", "--replicas=2"]);
-    told(&cluster, "Pod", "db-1", "gets no loop device (losetup: cannot find an unused loop device)");
+    told(&cluster, "Pod", "db-1", "failed to attach a loop device");
+    told(&cluster, "Pod", "db-1", "(losetup: cannot find an unused loop device)");
     assert_eq!(inside(&cluster, "echo row >> /data/log; sync; cat /data/log"), "started\nrow\n");
     std::fs::remove_file(&used_up).unwrap();
     until(&cluster, "db-1", "{.status.phase}", "Running");

@@ -18,7 +18,7 @@ fn a_volume_is_never_made_twice() {
     ok(&cluster, &["wait", "--for=delete", "pod/db-0", "--timeout=60s"]);
     std::fs::rename(&image, &aside).unwrap();
     ok(&cluster, &["scale", "statefulset", "db", "--replicas=1"]);
-    told(&cluster, "Pod", "db-0", "is its disk mounted?");
+    told(&cluster, "Pod", "db-0", "check that its disk is mounted");
     assert!(!image.exists());
     std::fs::rename(&aside, &image).unwrap();
     starts(&cluster, 2);

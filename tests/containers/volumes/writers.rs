@@ -48,7 +48,7 @@ fn one_writer_at_a_time() {
     wait(&cluster, "a replacement that says whom it waits for", || {
         let path = "jsonpath={.items[*].status.conditions[?(@.type==\"PodScheduled\")].message}";
         let told = cluster.kubectl(&["get", "pods", "-l", "app=writer", "-o", path])?;
-        Ok(told.contains("were not that of the pods which use a ReadWriteOnce volume").then_some(()))
+        Ok(told.contains("the node where a ReadWriteOnce volume is in use").then_some(()))
     });
     let writers = || std::fs::read_to_string(path.join("writers")).map_or(0, |text| text.lines().count());
     assert_eq!(writers(), 1);

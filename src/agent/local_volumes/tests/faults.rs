@@ -67,7 +67,7 @@ async fn a_file_that_was_cut_is_not_used() {
         fs::File::options().write(true).open(world.volumes.image("one")).unwrap().set_len(8 << 20).unwrap();
         let known = from_api(&json!({claims::MADE: "then", claims::SIZE: (32 << 20).to_string()}), mode);
         let refused = world.volumes.mount(&known).await.unwrap_err();
-        assert!(refused.contains("one.img has 8388608 of its 33554432 bytes"), "{refused}");
+        assert!(refused.contains("one.img is truncated to 8388608 of 33554432 bytes"), "{refused}");
         let copy = LocalVolume { copy_of: Some("one".into()), copy_bytes: 32 << 20, ..volume("two", 32, true) };
         assert_eq!(world.volumes.make(&copy).await, Err(refused), "nor is it copied");
     }

@@ -76,5 +76,5 @@ async fn an_ext4_feature_that_e2fsck_does_not_know_is_not_damage() {
     release(volumes).await;
     edit("ssv state 2").await;
     let refused = volumes.mount(&one).await.unwrap_err();
-    assert!(refused.contains("(FEATURE_C30): upgrade e2fsprogs") && !refused.contains("damaged"), "{refused}");
+    assert!(refused.contains("(FEATURE_C30): upgrade e2fsprogs") && !refused.contains("corrupted"), "{refused}");
 }

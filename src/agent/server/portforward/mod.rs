@@ -83,7 +83,7 @@ async fn serve<Io: AsyncRead + AsyncWrite>(io: Io, target: String, ports: PodPor
         let idling = async { while tokio::time::timeout(idle, activity.notified()).await.is_ok() {} };
         tokio::select! {
             () = portforward::serve(&mut incoming, Options::new(target), dial) => {}
-            () = idling => tracing::debug!("the port-forward was idle for too long"),
+            () = idling => tracing::debug!("closing idle port-forward"),
         }
     })
     .await;

@@ -26,7 +26,7 @@ impl Stream for TunnelMessages {
             return Poll::Ready(match ready!(Pin::new(&mut self.socket).poll_next(context)) {
                 Some(Ok(Message::Binary(bytes))) => Some(Ok(bytes)),
                 Some(Ok(Message::Ping(_) | Message::Pong(_))) => continue,
-                Some(Ok(Message::Text(_))) => Some(Err(axum::Error::new("a text message in a SPDY tunnel"))),
+                Some(Ok(Message::Text(_))) => Some(Err(axum::Error::new("unexpected text message in SPDY tunnel"))),
                 Some(Err(error)) => Some(Err(error)),
                 Some(Ok(Message::Close(_))) | None => None,
             });

@@ -33,7 +33,8 @@ pub(super) fn requested_ports(query: &Query) -> Result<Vec<u16>, Status> {
     let mut ports = Vec::new();
     for text in named.flat_map(|list| list.split(',')).filter(|text| !text.is_empty()) {
         let port = text.parse::<u16>().ok().filter(|port| *port > 0);
-        ports.push(port.ok_or_else(|| Status::bad_request(format!("query parameter \"port\": {text:?} is no port")))?);
+        ports
+            .push(port.ok_or_else(|| Status::bad_request(format!("query parameter \"port\": invalid port {text:?}")))?);
     }
     match ports.len() {
         0 => Err(Status::bad_request("query parameter \"port\" is required")),
@@ -173,9 +174,9 @@ mod tests {
         let rows = [
             ("", "is required"),
             ("port=", "is required"),
-            ("port=0", "\"0\" is no port"),
-            ("port=80,-1", "\"-1\" is no port"),
-            ("port=70000", "\"70000\" is no port"),
+            ("port=0", "invalid port \"0\""),
+            ("port=80,-1", "invalid port \"-1\""),
+            ("port=70000", "invalid port \"70000\""),
             (&format!("port={many}"), "at most"),
         ];
         for (query, words) in rows {

@@ -23,7 +23,7 @@ impl SessionOptions {
         }
         match tokio::time::timeout(EXIT_CODE_DEADLINE, control.exit_code()).await {
             Ok(code) => code.map_err(|error| error.to_string()),
-            Err(_) => Err("the exit code is not known".to_owned()),
+            Err(_) => Err("the exit code is unknown".to_owned()),
         }
     }
 }

@@ -25,14 +25,14 @@ where
     serve_spdy(io, limits, async |mut incoming| {
         let mut streams = match wait_for_streams(&mut incoming, options.streams, version, STREAMS_DEADLINE).await {
             Ok(streams) => streams,
-            Err(error) => return tracing::debug!(%error, "the client did not open the streams of its session"),
+            Err(error) => return tracing::debug!(%error, "client did not open the session's streams"),
         };
         // Further streams are refused.
         drop(incoming);
         if let Some(code) = copy(session, &mut streams, options, SESSION_IDLE_MAX).await {
             let finished = streams.finish(version, &exit_status(code), SESSION_LINGER).await;
             if let Err(error) = finished {
-                tracing::debug!(%error, "the exit status could not be sent to the client");
+                tracing::debug!(%error, "failed to send exit status to client");
             }
         }
     })
@@ -56,7 +56,7 @@ async fn copy(
             Ok(()) => Some(options.exit_code(&control).await),
             Err(OutputError::Program(reason)) => Some(Err(reason)),
             Err(OutputError::Client(error)) => {
-                tracing::debug!(%error, "the client takes no more output");
+                tracing::debug!(%error, "failed to send output to client");
                 None
             }
         },

@@ -208,13 +208,17 @@ fn readable_and_writable(of: &Of, component: &str) -> Value {
 type Parameter = (&'static str, &'static str, &'static str);
 
 const WRITING: &[Parameter] = &[
-    ("dryRun", "string", "With \"All\" every stage runs and nothing is stored."),
-    ("fieldManager", "string", "Who makes the change; the start of the user agent when absent."),
+    ("dryRun", "string", "When set to \"All\", the request is processed but not persisted."),
+    ("fieldManager", "string", "Name of the actor making the change; defaults to the user agent's prefix."),
     ("fieldValidation", "string", "Ignore, Warn or Strict: what happens to unknown and duplicate fields."),
 ];
 
-const PATCHING: &[Parameter] =
-    &[WRITING[0], WRITING[1], WRITING[2], ("force", "boolean", "Apply takes over fields that others manage.")];
+const PATCHING: &[Parameter] = &[
+    WRITING[0],
+    WRITING[1],
+    WRITING[2],
+    ("force", "boolean", "Force an apply to take ownership of conflicting fields."),
+];
 
 const DELETING: &[Parameter] = &[
     WRITING[0],
@@ -223,41 +227,46 @@ const DELETING: &[Parameter] = &[
 ];
 
 const LISTING: &[Parameter] = &[
-    ("allowWatchBookmarks", "boolean", "Bookmarks may be sent."),
+    ("allowWatchBookmarks", "boolean", "Request watch events of type BOOKMARK."),
     ("continue", "string", "Token of the next page."),
     ("fieldSelector", "string", "Restricts the list of returned objects by their fields."),
     ("labelSelector", "string", "Restricts the list of returned objects by their labels."),
-    ("limit", "integer", "Most objects on a page."),
-    ("resourceVersion", "string", "How fresh the answer must be, or where a watch starts."),
-    ("resourceVersionMatch", "string", "How resourceVersion is meant: Exact or NotOlderThan."),
-    ("sendInitialEvents", "boolean", "A watch starts with what is there, then a bookmark."),
-    ("timeoutSeconds", "integer", "Limits the call, watches included."),
+    ("limit", "integer", "Maximum number of objects to return."),
+    (
+        "resourceVersion",
+        "string",
+        "Constrains the resource version that a list is served from, or where a watch starts.",
+    ),
+    ("resourceVersionMatch", "string", "How resourceVersion is applied: Exact or NotOlderThan."),
+    ("sendInitialEvents", "boolean", "Start a watch with events for the current state, followed by a bookmark."),
+    ("timeoutSeconds", "integer", "Timeout for the list or watch call, in seconds."),
     ("watch", "boolean", "Watch for changes to the described resources instead of listing them."),
 ];
 
 const LOG: &[Parameter] = &[
-    ("container", "string", "Which container; needed where a pod has several."),
-    ("follow", "boolean", "Go on with what is written later."),
-    ("limitBytes", "integer", "Most bytes sent."),
-    ("previous", "boolean", "The container's last run instead of this one."),
-    ("sinceSeconds", "integer", "Only what is at most that old."),
-    ("sinceTime", "string", "Only what was written since this time."),
+    ("container", "string", "Name of the container; required if the pod has several."),
+    ("follow", "boolean", "Follow the log stream."),
+    ("limitBytes", "integer", "Maximum number of bytes to return."),
+    ("previous", "boolean", "Return the log of the previous terminated container."),
+    ("sinceSeconds", "integer", "Only return lines from the last this many seconds."),
+    ("sinceTime", "string", "Only return lines written since this time."),
     ("stream", "string", "All, Stdout or Stderr."),
-    ("tailLines", "integer", "Only that many lines from the end."),
-    ("timestamps", "boolean", "Each line begins with its time."),
+    ("tailLines", "integer", "Number of lines to return from the end of the log."),
+    ("timestamps", "boolean", "Prefix each line with a timestamp."),
 ];
 
 /// The command first: attaching has none.
 const EXEC: &[Parameter] = &[
     ("command", "string", "The program and its arguments, one parameter each."),
-    ("container", "string", "Which container; needed where a pod has several."),
-    ("stderr", "boolean", "Its error output is sent."),
-    ("stdin", "boolean", "It gets an input."),
-    ("stdout", "boolean", "Its output is sent."),
-    ("tty", "boolean", "It gets a terminal."),
+    ("container", "string", "Name of the container; required if the pod has several."),
+    ("stderr", "boolean", "Redirect the standard error stream."),
+    ("stdin", "boolean", "Redirect the standard input stream."),
+    ("stdout", "boolean", "Redirect the standard output stream."),
+    ("tty", "boolean", "Allocate a TTY."),
 ];
 
-const PORTS: &[Parameter] = &[("ports", "integer", "Where a WebSocket carries no SPDY: which ports.")];
+const PORTS: &[Parameter] =
+    &[("ports", "integer", "Ports to forward; required for WebSockets that do not tunnel SPDY.")];
 
 fn operation(of: &Of, action: &str, answers: &str, parameters: &[Parameter], request: Option<Value>) -> Value {
     let parameters: Vec<Value> = parameters

@@ -81,7 +81,7 @@ fn read(text: &str) -> Result<(Value, Vec<Warning>), String> {
         reader.line = span.start.line();
         let Some(document) = reader.take(event).map_err(|fault| at(&span.start, fault))? else { continue };
         if !found.is_null() && !document.is_null() {
-            return Err(at(&begin, "a second document begins here; send each in a request of its own"));
+            return Err(at(&begin, "a second document begins here; send each in a separate request"));
         }
         found = if found.is_null() { document } else { found };
     }

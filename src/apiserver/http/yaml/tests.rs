@@ -135,14 +135,14 @@ fn documents_mean_what_they_mean_to_kubectl() {
 #[test]
 fn what_json_cannot_say_is_refused() {
     for (text, wanted) in [
-        ("a: .nan\n", "line 1: JSON has no number that is infinite or none"),
+        ("a: .nan\n", "line 1: infinity and NaN cannot be represented in JSON"),
         ("a: 1\n~: 1\n", "line 2: null, a list or a map cannot be a key"),
         ("? [a]\n: 1\n", "line 1: a list or map cannot be a key"),
         ("a: !!int x\n", "line 1: a value tagged !!int is none"),
         ("a:\n  <<: 5\n", "line 2: a merge key takes a map or a list of maps"),
         ("a: &x\n  b: *x\n", "line 2: an anchor's value contains itself"),
         ("a: *x\n", "line 1: "),
-        ("a: 1\n---\nb: 2\n", "line 3: a second document begins here; send each in a request of its own"),
+        ("a: 1\n---\nb: 2\n", "line 3: a second document begins here; send each in a separate request"),
         ("a:\n\tb: 1\n", "line 2: "),
         ("a: b: c\n", "line 1: "),
     ] {

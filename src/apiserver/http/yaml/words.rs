@@ -27,7 +27,7 @@ pub enum Word {
 /// # Errors
 /// A word that is not what its tag says.
 pub fn read(text: &str, plain: bool, tag: Option<&str>) -> Result<Word, String> {
-    let misfit = |tag: &str| format!("a value tagged !!{tag} is none");
+    let misfit = |tag: &str| format!("invalid value for tag !!{tag}");
     match tag {
         None if plain => Ok(resolve(text)),
         Some("binary") => {
@@ -123,7 +123,7 @@ impl Word {
             Self::Integer(number) => number.into(),
             Self::Text(text) => text.into(),
             Self::Float(number) if !number.is_finite() => {
-                return Err("JSON has no number that is infinite or none".into());
+                return Err("infinity and NaN cannot be represented in JSON".into());
             }
             // A fraction of nothing is none: 3.0 is sent as 3.
             Self::Float(number) if number.fract() == 0.0 && number.abs() < 1e18 => (number as i64).into(),

@@ -189,7 +189,7 @@ async fn request(outbound: &Outbound, server: &Server) -> Result<Discovered, Fau
     let index = async { Ok(get(outbound, server, Arc::clone(&tls), "/openapi/v3").await.unwrap_or_default()) };
     let (list, index) = tokio::try_join!(get(outbound, server, Arc::clone(&tls), &path), index)?;
     let found = Discovered::read(&server.group, &server.version, &list, &index);
-    found.ok_or_else(|| Fault::new("the answer is no APIResourceList"))
+    found.ok_or_else(|| Fault::new("the response is not an APIResourceList"))
 }
 
 /// The JSON that a server returns for a path, to a request of the master itself.

@@ -21,7 +21,7 @@ const EXTRA: &str = "X-Remote-Extra-";
 /// # Errors
 /// 400 for a caller whose name, groups or extra values do not fit into a header.
 pub fn headers(caller: &Caller) -> Result<HeaderMap, Status> {
-    let invalid = || Status::bad_request("no header can carry the user's name, groups or extra values");
+    let invalid = || Status::bad_request("the user's name, groups or extra values are not valid in an HTTP header");
     let mut headers = HeaderMap::new();
     let mut add = |name: &str, text: &str| {
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;

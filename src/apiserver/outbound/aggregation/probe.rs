@@ -52,7 +52,7 @@ pub async fn request(outbound: &Outbound, api_service: &Value, method: &str, pat
         return Ok(value);
     }
     let code = answer.status().as_u16();
-    let message = value["message"].as_str().map_or_else(|| format!("the server answered {code}"), str::to_owned);
+    let message = value["message"].as_str().map_or_else(|| format!("the server returned {code}"), str::to_owned);
     Err(Status::new(code, value["reason"].as_str().unwrap_or(""), message))
 }
 

@@ -22,7 +22,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             found.push(Warning.finding(
                 "backup-failed",
                 format!("The last backup of master {} failed: {reason}.", master.name),
-                "Fix the cause. The master tries again at its next turn; `barque backup create` makes a backup now.",
+                "Fix the cause. The master retries at the next scheduled time; `barque backup create` creates a backup now.",
             ));
         }
     }
@@ -36,13 +36,13 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
 
 fn freshness(seen: &Observation) -> Option<Finding> {
     let remedy = match interval(seen, |_| true) {
-        Some(_) => "Make one now: `barque backup create`.",
+        Some(_) => "Create one now: `barque backup create`.",
         None => {
-            "Make one now with `barque backup create`, and set `backups.everyMinutes` in the masters' configurations."
+            "Create one now with `barque backup create`, and set `backups.everyMinutes` in the masters' configurations."
         }
     };
     let Some(age) = age(seen, |backups| backups.newest) else {
-        return Some(Warning.finding("no-backup", "No backup has been made yet.", remedy));
+        return Some(Warning.finding("no-backup", "No backup has been created yet.", remedy));
     };
     (age > age_max(interval(seen, |_| true)))
         .then(|| Warning.finding("backup-stale", format!("The newest backup is {} old.", duration(age)), remedy))
@@ -54,7 +54,7 @@ fn copies(seen: &Observation) -> Option<Finding> {
     let Some(age) = age(seen, |backups| backups.elsewhere) else {
         return Some(Warning.finding(
             "no-backup-copy",
-            "No backup lies elsewhere: if the disks of all masters are lost, so is the cluster.",
+            "No backup is stored outside the masters: if all their disks are lost, so is the cluster.",
             if seen.answering().any(|(_, facts)| is_configured(facts)) {
                 check
             } else {
@@ -74,8 +74,8 @@ fn keys(seen: &Observation) -> Option<Finding> {
     seen.answering().all(|(_, facts)| are_unsaved(facts)).then(|| {
         Warning.finding(
             "keys-not-saved",
-            "No backup can be restored without the cluster's present keys, and there is no record that they were saved.",
-            "On a master run `barque backup keys --to FILE`, and store the file apart from the backups.",
+            "No backup can be restored without the cluster's current keys, and there is no record that they were saved.",
+            "On a master, run `barque backup keys --to FILE` and store the file separately from the backups.",
         )
     })
 }

@@ -23,7 +23,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     }
     let reported = seen.cluster.health.as_ref().and_then(|health| health.authority);
     if let Some(authority) = reported.or(seen.trusted_authority) {
-        let remedy = "If the clocks are right, replace it: `barque keys replace`.";
+        let remedy = "If the clocks are correct, replace it: `barque keys replace`.";
         let codes = ("authority-invalid", "authority-expiring");
         found.extend(dates(
             "The cluster's certificate authority",
@@ -45,14 +45,14 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     if let Some(own) = seen.client_certificate {
         let remedy = match seen.local {
             Some(_) => "`barque up` writes a new one.",
-            None => "Print a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`.",
+            None => "Create a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`.",
         };
         found.extend(dates("The certificate in this kubeconfig", own, seen.now, CERTIFICATE_NOTICE, codes, remedy));
     }
     if seen.cluster.replaces_keys {
         found.push(Warning.finding(
             "keys-being-replaced",
-            "The keys of the cluster are being replaced, and the former ones are still valid.",
+            "A key replacement is in progress, and the old keys are still valid.",
             "When all kubeconfigs and pods have the new ones, run `barque keys replace --finish`.",
         ));
     }
@@ -71,12 +71,12 @@ fn dates(
     let left = not_after.as_second() - now.as_second();
     if now < not_before {
         let message = format!(
-            "{what} is not valid before {not_before}, so kubectl and other clients refuse it: it was issued while a clock was \
-             ahead, or this machine's is behind."
+            "{what} is not valid before {not_before}, so kubectl and other clients reject it: it was issued while a \
+             clock was ahead, or this machine's clock is behind."
         );
         Some(Critical.finding(codes.0, message, remedy))
     } else if left < 0 {
-        let message = format!("{what} expired at {not_after}, so kubectl and other clients refuse it.");
+        let message = format!("{what} expired at {not_after}, so kubectl and other clients reject it.");
         Some(Critical.finding(codes.0, message, remedy))
     } else if left < notice {
         Some(Warning.finding(codes.1, format!("{what} expires in {} days, at {not_after}.", left / DAY), remedy))

@@ -27,10 +27,10 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     for learner in seen.cluster.members.iter().filter(|member| !member.voter) {
         found.push(Warning.finding(
             "learner",
-            format!("Master {} is a learner: it has no vote, and does not add to the failures tolerated.", learner.name),
+            format!("Master {} is a learner: it does not vote or add to fault tolerance.", learner.name),
             format!(
-                "It gets a vote when it has caught up and no voter is missing. Otherwise check its `peers.advertise` ({}), \
-                 or run `barque master remove {}`.",
+                "It is promoted once it has caught up and all voters are reachable. Otherwise check its \
+                 `peers.advertise` ({}), or run `barque master remove {}`.",
                 learner.peer, learner.id
             ),
         ));
@@ -41,13 +41,13 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
 /// Another cluster at this address, if the reason says so; `master` is the member that should be there.
 fn foreign(address: &Address, master: Option<&str>, reason: &str) -> Option<Finding> {
     let place = master.map_or_else(|| address.to_string(), |name| format!("{address}, the address of master {name},"));
-    let rejoin = "move its folder away, and join it again (`barque token create --role master`)";
+    let rejoin = "move its data directory aside, and join it again (`barque token create --role master`)";
     if reason.contains(OTHER_EPOCH) {
         return Some(Critical.finding(
             "split-cluster",
             format!(
-                "At {place} another cluster answers with the same keys: another restore or rebuild of this one, or a master from \
-                 before it. Clients can write to both, and the writes are never merged."
+                "Split brain: {place} serves another cluster with the same keys (another restore or rebuild of this \
+                 one, or a master from before it). Clients can write to both, and the writes are never merged."
             ),
             format!("Keep one cluster. On the other's masters run `systemctl stop barque-master`, {rejoin}."),
         ));
@@ -55,14 +55,16 @@ fn foreign(address: &Address, master: Option<&str>, reason: &str) -> Option<Find
     (reason.contains(OTHER_AUTHORITY) || reason.contains(OTHER_CLUSTER)).then(|| {
         let otherwise = match master {
             Some(name) => format!("Otherwise run `barque master remove {name}`."),
-            None => "Otherwise print a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`.".to_owned(),
+            None => {
+                "Otherwise create a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`.".to_owned()
+            }
         };
         Critical.finding(
             "other-cluster",
-            format!("At {place} another cluster answers, or a master with other keys ({reason})."),
+            format!("{place} serves another cluster, or a master with different keys ({reason})."),
             format!(
-                "A master with an empty folder and no `join` founds a new cluster. If that happened, stop it, add `join` to its \
-                 configuration, {rejoin}. {otherwise}"
+                "A master with an empty data directory and no `join` creates a new cluster. If that happened, stop it, \
+                 add `join` to its configuration, {rejoin}. {otherwise}"
             ),
         )
     })
@@ -79,16 +81,16 @@ fn unreachable(seen: &Observation, master: &ObservedMaster, reason: &str) -> Opt
     let remedy = if is_about_dates(reason) {
         "Compare its clock with this machine's (`timedatectl`), and correct the wrong one.".to_owned()
     } else if is_connected {
-        "The other masters reach it: check its `api.advertise`, and the network between this machine and its API port."
+        "The other masters can reach it: check its `api.advertise`, and the network between this machine and its API port."
             .to_owned()
     } else if seen.local.is_some() {
         "Start it with `barque up`.".to_owned()
     } else if seen.lacks_quorum() {
-        "On its machine see `systemctl status barque-master`.".to_owned()
+        "Check `systemctl status barque-master` on its machine.".to_owned()
     } else {
         format!(
-            "On its machine see `systemctl status barque-master`. If it is lost for good, join another master under its name, or \
-             run `barque master remove {name}`."
+            "Check `systemctl status barque-master` on its machine. If it is permanently lost, join another master \
+             under its name, or run `barque master remove {name}`."
         )
     };
     Some(Warning.finding("master-unreachable", format!("Master {name} is unreachable: {reason}.{disk}"), remedy))
@@ -98,7 +100,7 @@ fn cut_off(seen: &Observation, master: &ObservedMaster) -> Option<Finding> {
     let peer = &master.member.as_ref().filter(|_| seen.is_cut_off(master))?.peer;
     Some(Warning.finding(
         "master-cut-off",
-        format!("Master {} runs, but has no contact with the leader.", master.name),
+        format!("Master {} is running, but has no contact with the leader.", master.name),
         format!("Check that the other masters reach {peer}; `journalctl -u barque-master` shows why connections fail."),
     ))
 }
@@ -112,7 +114,7 @@ fn lag(seen: &Observation, master: &ObservedMaster) -> Option<Finding> {
         Warning.finding(
             "master-lags",
             format!("Master {} is {entries} entries{time} behind the leader.", master.name),
-            "Restart no other master until it has caught up. If it does not, check its storage and network, and \
+            "Do not restart another master until it has caught up. If it does not, check its storage, its network and \
              `journalctl -u barque-master`.",
         )
     })
@@ -129,6 +131,6 @@ fn moved(master: &ObservedMaster) -> Option<Finding> {
         }
     };
     let remedy =
-        "If this lasts, list the new `peers` addresses of all masters in `otherMasters` of their configurations.";
+        "If this persists, list the new `peers` addresses of all masters under `otherMasters` in their configurations.";
     Some(Warning.finding("master-moved", message, remedy))
 }

@@ -10,9 +10,9 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     if seen.cluster.evictions_held {
         found.push(Critical.finding(
             "evictions-paused",
-            "Most nodes became unreachable at once, which suggests a fault on the masters' side: no pod is moved until half \
-             of them are back.",
-            "Check the network between nodes and masters; remove nodes that are lost for good with `kubectl delete node`.",
+            "Most nodes became unreachable at once, which suggests a fault on the masters' side: evictions are paused \
+             until half of them are back.",
+            "Check the network between nodes and masters; remove permanently lost nodes with `kubectl delete node`.",
         ));
     }
     let mut witnesses = seen.cluster.nodes.iter().filter(|node| node.went_back.is_some());
@@ -24,11 +24,11 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         found.push(Critical.finding(
             "cluster-went-back",
             format!(
-                "The cluster went back to an older state, as after a restore of the masters' disks: it lacks writes that \
-                 node {}{others} saw.",
+                "The cluster was rolled back to an older state, for example by restoring the masters' disks: it has \
+                 lost writes that node {}{others} saw.",
                 first.name
             ),
-            "Apply the lost changes again and restart pods that watch the API, then run `kubectl annotate nodes --all \
+            "Reapply the lost changes and restart pods that watch the API, then run `kubectl annotate nodes --all \
              --overwrite barque.io/rollback-acknowledged=$(date +%s)`.",
         ));
     }
@@ -44,7 +44,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         let describe = format!("`kubectl describe node {name}`");
         if let Some(message) = &node.disk_pressure {
             let message = format!("Node {name} has disk pressure: {message}.");
-            found.push(Warning.finding("node-disk-pressure", message, format!("Free space there; see {describe}.")));
+            found.push(Warning.finding("node-disk-pressure", message, format!("Free up disk space; see {describe}.")));
         }
         if let Some(message) = &node.unknown_pods {
             found.push(Warning.finding("unknown-pods", format!("Node {name}: {message}."), format!("See {describe}.")));

@@ -17,7 +17,10 @@ fn worst(seen: &Observation) -> Option<Finding> {
     Some(if seen.answering().next().is_none() {
         Critical.finding(
             "no-master-answers",
-            format!("No master answers: the cluster is stopped, or this machine cannot reach it ({}).", seen.reasons()),
+            format!(
+                "No master is reachable: the cluster is stopped, or this machine cannot connect to it ({}).",
+                seen.reasons()
+            ),
             if is_about_dates(&seen.reasons()) {
                 "Compare their clocks with this machine's (`timedatectl`), and correct the wrong ones.".to_owned()
             } else {
@@ -28,23 +31,23 @@ fn worst(seen: &Observation) -> Option<Finding> {
         Critical.finding(
             "no-quorum",
             format!(
-                "No quorum: {reachable} of {voters} masters answer, {needed} are needed. Nothing can be changed; running \
-                 containers continue."
+                "No quorum: {reachable} of {voters} masters are reachable, {needed} are needed. The cluster is \
+                 read-only; running containers are not affected."
             ),
-            format!("Start the missing masters with {start}; if they are lost for good, see `barque master rebuild --help`."),
+            format!("Start the missing masters with {start}; if they are permanently lost, see `barque master rebuild --help`."),
         )
     } else if seen.lacks_quorum() {
         Critical.finding(
             "no-quorum",
-            format!("No quorum: {reachable} of {voters} masters answer, but fewer than {needed} reach each other."),
+            format!("No quorum: {reachable} of {voters} masters are reachable, but fewer than {needed} can reach each other."),
             "Check the network between their `peers` ports; `journalctl -u barque-master` shows why connections fail.",
         )
     } else if voters > 0 && reachable < needed {
         Warning.finding(
             "partial-view",
             format!(
-                "Only {reachable} of {voters} masters can be reached from here. The cluster works; how many failures it \
-                 tolerates is unknown."
+                "Only {reachable} of {voters} masters are reachable from here. The cluster works, but its fault \
+                 tolerance is unknown."
             ),
             "Run `barque status` on a machine that reaches the API of every master.",
         )
@@ -52,15 +55,15 @@ fn worst(seen: &Observation) -> Option<Finding> {
         Critical.finding(
             "no-quorum",
             format!(
-                "No quorum: {reachable} of {voters} masters answer, but only {participating} can vote, and {needed} are needed. \
-                 A missing master may have the only copy of acknowledged writes."
+                "No quorum: {reachable} of {voters} masters are reachable, but only {participating} can vote, and \
+                 {needed} are needed. A missing master may have the only copy of acknowledged writes."
             ),
-            format!("Start the missing masters with {start}; if they are lost for good, see `barque master rebuild --help`."),
+            format!("Start the missing masters with {start}; if they are permanently lost, see `barque master rebuild --help`."),
         )
     } else if seen.leader().is_none() {
         Critical.finding(
             "no-leader",
-            "No leader at the moment: an election is under way.",
+            "No leader: an election is in progress.",
             "If `barque status` still shows this in a minute, see `journalctl -u barque-master` on the masters.",
         )
     } else if voters == 1 {
@@ -69,13 +72,13 @@ fn worst(seen: &Observation) -> Option<Finding> {
     } else if participating <= needed && participating < reachable {
         Warning.finding(
             "no-fault-tolerance",
-            format!("{participating} of {voters} masters keep up with the log: one more failure stops all changes."),
-            "Restart no master until `barque status` shows that the others have caught up.",
+            format!("{participating} of {voters} masters are up to date: one more failure loses the quorum."),
+            "Do not restart a master until `barque status` shows that the others have caught up.",
         )
     } else if participating <= needed {
         Warning.finding(
             "no-fault-tolerance",
-            format!("{participating} of {voters} masters answer: one more failure stops all changes."),
+            format!("{participating} of {voters} masters are reachable: one more failure loses the quorum."),
             if participating < voters {
                 format!("Start the missing masters with {start}, or replace them: {join}.")
             } else {

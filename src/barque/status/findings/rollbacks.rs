@@ -11,7 +11,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         found.push(Warning.finding(
             "master-rolled-back",
             format!(
-                "Master {} was rolled back, as by restoring a snapshot of its machine. It does not vote until it has caught up.",
+                "Master {} was rolled back, for example by restoring a VM snapshot. It does not vote until it has caught up.",
                 master.name
             ),
             format!(
@@ -25,10 +25,10 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         if member.diverged {
             found.push(Critical.finding(
                 "master-diverged",
-                format!("The log of master {name} contradicts that of other masters: one side has lost committed entries."),
+                format!("The log of master {name} has diverged from that of other masters: one side has lost committed entries."),
                 format!(
-                    "Read the end of `journalctl -u barque-master` on {name}. To keep its history, stop the others and run \
-                     `barque master rebuild` there; otherwise empty its folder and join it again."
+                    "Check `journalctl -u barque-master` on {name}. To keep its history, stop the others and run \
+                     `barque master rebuild` there; otherwise empty its data directory and join it again."
                 ),
             ));
         }
@@ -36,8 +36,12 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         if let Some(address) = views.find_map(|view| view.refused_clone.as_ref()) {
             found.push(Warning.finding(
                 "clone-refused",
-                format!("A clone of master {name} at {address} was refused. It takes that master's place if it starts while {name} is down."),
-                "Empty the clone's folder. To make it another master, join it under its own name: `barque token create --role master`.",
+                format!(
+                    "A clone of master {name} at {address} was refused. It would replace that master if it started \
+                     while {name} is down."
+                ),
+                "Empty the clone's data directory. To add it as a new master, join it under a different name: `barque \
+                 token create --role master`.",
             ));
         }
     }

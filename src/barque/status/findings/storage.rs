@@ -16,7 +16,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         found.push(Critical.finding(
             "disks-refuse-writes",
             "The disks of most masters are nearly full: nothing can be created.",
-            "Free space on them, or delete objects with `kubectl delete`.",
+            "Free up disk space, or delete objects with `kubectl delete`.",
         ));
     }
     let (bytes, bytes_max) = (seen.cluster.size.bytes, seen.cluster.size.bytes_max);
@@ -26,7 +26,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         found.push(severity.finding(
             "state-size",
             format!(
-                "The cluster holds {} of {} MiB: at the limit, nothing can be created.",
+                "The cluster uses {} of {} MiB: at the limit, nothing can be created.",
                 bytes >> 20,
                 bytes_max >> 20
             ),
@@ -43,7 +43,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
                     "Master {} takes {ms} ms to sync its log (90th percentile): writes and failover are slow.",
                     master.name
                 ),
-                "Find the load on its disk with `iostat -x 1`, or move its folder to a faster disk.",
+                "Check the load on its disk with `iostat -x 1`, or move its data directory to a faster disk.",
             ));
         }
     }
@@ -55,10 +55,10 @@ fn space(name: &str, facts: &Facts) -> Option<Finding> {
     let (free, reserve) = (facts.disk.free, facts.disk.reserve());
     let amounts =
         format!("{} of {} MiB are free, and its log needs {} MiB", free >> 20, facts.disk.size >> 20, reserve >> 20);
-    let remedy = "Free space there or enlarge the disk; `du -xh -d 2` on its mount point shows what fills it.";
+    let remedy = "Free up space or enlarge the disk; `du -xh -d 2` on its mount point shows what uses it.";
     if free < reserve {
         let message =
-            format!("The disk of master {name} is full or nearly so: {amounts}. The master exits when a write fails.");
+            format!("The disk of master {name} is full or nearly full: {amounts}. The master exits if a write fails.");
         Some(Critical.finding("disk-full", message, remedy))
     } else if free / 2 < reserve {
         Some(Warning.finding("disk-filling", format!("The disk of master {name} is filling up: {amounts}."), remedy))

@@ -56,7 +56,7 @@ fn a_lost_quorum_differs_from_an_election_and_from_a_partial_view() {
     let two_fail = |views: &mut [Value; 3]| [2, 3].into_iter().for_each(|id| fail(views, id, REFUSED));
     let lost = ["no-quorum", "master-unreachable", "master-unreachable"];
     // The leader has not stepped down yet.
-    check(&observed(two_fail), &lost, &["No quorum: 1 of 3 masters answer, 2 are needed", REFUSED]);
+    check(&observed(two_fail), &lost, &["No quorum: 1 of 3 masters are reachable, 2 are needed", REFUSED]);
     assert!(observed(two_fail).lacks_quorum());
 
     let election = observed(|views| {
@@ -100,7 +100,7 @@ fn an_unreachable_master_is_named_with_its_reason() {
 #[test]
 fn other_clusters_are_named() {
     let foreign = observed(|views| fail(views, 3, "the certificate was issued by another authority"));
-    check(&foreign, &["other-cluster", "no-fault-tolerance"], &["master m3, another cluster answers"]);
+    check(&foreign, &["other-cluster", "no-fault-tolerance"], &["master m3, serves another cluster"]);
     let mut twins = observed(|_| ());
     let other = |port: u16, reason: &str| (at(port, Err("")).1, reason.to_owned());
     twins.others = vec![other(8, "as it was before it was rebuilt or restored at 2030"), other(9, REFUSED)];
@@ -118,7 +118,7 @@ fn masters_that_do_not_keep_up_are_named() {
         set(views, &[3], "quorum", &json!(false));
         set(views, &[1], "members.2.last_contact_ms", &Value::Null);
     });
-    check(&cut_off, &["no-fault-tolerance", "master-cut-off"], &["m3 runs"]);
+    check(&cut_off, &["no-fault-tolerance", "master-cut-off"], &["m3 is running"]);
     check(&with(&[1], "members.2.moved_to", json!("10.0.0.9:6444")), &["master-moved"], &["m3 has moved to 10.0.0.9"]);
     check(&with(&[2], "astray", json!("the others look elsewhere")), &["master-moved"], &["m2 has moved: the others"]);
 }
@@ -147,7 +147,7 @@ fn full_and_slow_disks_are_named() {
     check(&with(ALL, "disk.holds_state", json!(true)), &["disks-refuse-writes"], &[]);
     check(&with(&[2], "fsync_recent_us", json!(300_000)), &["slow-sync"], &["m2 takes 300 ms"]);
     check(&with(ALL, "size.bytes", json!(79 << 20)), &[], &[]);
-    check(&with(ALL, "size.bytes", json!(80 << 20)), &["state-size"], &["holds 80 of 100 MiB"]);
+    check(&with(ALL, "size.bytes", json!(80 << 20)), &["state-size"], &["uses 80 of 100 MiB"]);
 }
 
 #[test]
@@ -210,8 +210,8 @@ fn nodes_in_trouble_are_named() {
     check(&with(ALL, "nodes.0.ready", json!(false)), &["node-not-ready"], &["Node n1 is not Ready."]);
     check(&with(ALL, "nodes.0.disk_pressure", json!("3% are free")), &["node-disk-pressure"], &["3% are free"]);
     check(&with(ALL, "nodes.0.unknown_pods", json!("2 pods run")), &["unknown-pods"], &["Node n1: 2 pods run."]);
-    check(&with(ALL, "nodes.0.went_back", json!("lost")), &["cluster-went-back"], &["went back", "node n1 saw"]);
-    check(&with(ALL, "evictions_held", json!(true)), &["evictions-paused"], &["no pod is moved"]);
+    check(&with(ALL, "nodes.0.went_back", json!("lost")), &["cluster-went-back"], &["rolled back", "node n1 saw"]);
+    check(&with(ALL, "evictions_held", json!(true)), &["evictions-paused"], &["evictions are paused"]);
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn new(snapshot: &Value, facts: &Facts, is_local: bool) -> Result<Step, String> 
     };
     if let Some(class) = class.filter(|class| class["driver"] != DRIVER) {
         return Err(format!(
-            "VolumeSnapshotClass {:?} is one of {}, and the volume of claim {claim:?} is a local one",
+            "VolumeSnapshotClass {:?} belongs to driver {}, but claim {claim:?} has a local volume",
             name(class),
             text(&class["driver"])
         ));
@@ -148,7 +148,7 @@ fn report(snapshot: &Value, data: &SnapshotData, content: &Value) -> Step {
             Some(EventText::new(true, "SnapshotCreationFailed", reason.clone()))
         }
         _ if data.is_ready && before["readyToUse"] != true => {
-            Some(EventText::new(false, "SnapshotReady", "Claims can be made from the snapshot"))
+            Some(EventText::new(false, "SnapshotReady", "The snapshot is ready to use"))
         }
         _ => None,
     };
@@ -213,7 +213,7 @@ mod tests {
             (json!({}), no_claim, "claim \"data\" not found"),
             (json!({}), unbound, "a pod has to use it first"),
             (json!({"spec": {"volumeSnapshotClassName": "x"}}), facts(), "VolumeSnapshotClass \"x\" not found"),
-            (json!({"spec": {"volumeSnapshotClassName": "other"}}), facts(), "is one of disks.example.com"),
+            (json!({"spec": {"volumeSnapshotClassName": "other"}}), facts(), "belongs to driver disks.example.com"),
             (json!({"spec": {"source": {"volumeSnapshotContentName": "old"}}}), facts(), "\"old\" not found"),
         ] {
             match decide(&snapshot(wanted), &facts, Timestamp::UNIX_EPOCH) {

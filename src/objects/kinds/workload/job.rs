@@ -31,7 +31,7 @@ pub(in crate::kinds) static JOB: Declaration = Declaration {
     orphans_dependents: true,
     columns: &[
         NAME,
-        Column::text("Status", "How the job is.").made(|object, _| json!(state(object))),
+        Column::text("Status", "Status of the job.").made(|object, _| json!(state(object))),
         Column::text("Completions", "How many pods have succeeded, of how many.")
             .made(|object, _| json!(completions(object))),
         Column::text("Duration", "How long the job has run.").made(|object, now| json!(duration(object, now))),
