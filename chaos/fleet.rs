@@ -340,11 +340,11 @@ impl Fleet {
         seat_dir(&self.folder, host)
     }
 
-    /// Ends every fault: thaws, sets clocks right, heals, repairs disks, starts what does not run.
+    /// Clears every fault: resumes frozen processes, resets clocks, heals partitions, repairs disks, restarts masters.
     ///
     /// # Errors
     /// As the single steps.
-    pub fn mend(&mut self) -> Result<(), Error> {
+    pub fn clear_faults(&mut self) -> Result<(), Error> {
         self.world.heal()?;
         for host in 0..self.seats.len() {
             self.trouble(host, Trouble::None);

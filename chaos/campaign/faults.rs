@@ -392,7 +392,7 @@ pub async fn inflict(
     let mended = Instant::now();
     if matches!(fault, Fault::KillLeader | Fault::LeaderPower | Fault::PowerCut) {
         // The first thing that each master shows afterwards must hold everything that was acknowledged.
-        fleet.mend()?;
+        fleet.clear_faults()?;
         traffic.first_reads().await?;
     }
     Ok((mended, remains))

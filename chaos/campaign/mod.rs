@@ -164,7 +164,7 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
         // Such masters sync when they start. So a power cut takes all back to this one moment, with their membership,
         // and they come back to show what is lost: masters that went back to different moments may end instead.
         (0..fleet.len()).try_for_each(|host| fleet.kill(host))?;
-        fleet.mend()?;
+        fleet.clear_faults()?;
         fleet.all_ready().await?;
     }
     let (_, first_term) = fleet.leader().await?;
@@ -274,7 +274,7 @@ impl Campaign<'_> {
                 eprintln!("  {:6.1} s  {fault}", began.elapsed().as_secs_f64());
             }
             let (mended, remains) = faults::inflict(fault, fleet, traffic, random, plan.flaw).await?;
-            fleet.mend()?;
+            fleet.clear_faults()?;
             let whole = tokio::time::timeout(RECOVERY, fleet.all_ready()).await;
             whole.map_err(|_| Error::Late {
                 what: format!("recovery from: {fault}"),

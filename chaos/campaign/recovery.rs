@@ -109,7 +109,7 @@ pub async fn recover(
     let host = remains.host;
     (0..fleet.len()).try_for_each(|host| fleet.kill(host))?;
     match remains.source {
-        _ if flaw == Some(Flaw::SameEpoch) => fleet.mend()?,
+        _ if flaw == Some(Flaw::SameEpoch) => fleet.clear_faults()?,
         Source::Disk(_) => fleet.revert_disk(host).and_then(|()| fleet.rebuild(host))?,
         Source::Backup(..) => fleet.restore(host, &fleet.aside(BACKUP))?,
     }

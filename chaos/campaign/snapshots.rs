@@ -49,7 +49,7 @@ pub async fn roll_back_most(
     most.iter().take((fleet.len() - 1) / 2).try_for_each(|host| fleet.kill(*host))?;
     traffic.await_writes(10).await?;
     fleet.roll_back(&hosts)?;
-    fleet.mend()?;
+    fleet.clear_faults()?;
     all_masters_have(fleet, &witness, "majority rollback").await
 }
 
@@ -68,7 +68,7 @@ pub async fn roll_back_all(fleet: &mut Fleet, younger: &str, flaw: Option<Flaw>)
     if flaw == Some(Flaw::SilentRollback) {
         fleet.kill_nodes()?;
     }
-    fleet.mend()?;
+    fleet.clear_faults()?;
     fleet.all_ready().await?;
     let client = fleet.client(0)?;
     let is_reported = async || {

@@ -146,7 +146,7 @@ impl Ground {
             }
         };
         if is_planted {
-            self.mend(&router)?;
+            self.clear_fault(&router)?;
         }
         found
     }
@@ -180,8 +180,8 @@ impl Ground {
         Ok(())
     }
 
-    /// Lets the agents go on, and removes the rules, which they then make anew.
-    fn mend(&self, router: &Path) -> Result<(), Error> {
+    /// Resumes the agents and deletes the rules, which the agents then recreate.
+    fn clear_fault(&self, router: &Path) -> Result<(), Error> {
         nft(router, "delete table ip barque")?;
         self.signal(Signal::SIGCONT)?;
         self.site.reached(&self.all)

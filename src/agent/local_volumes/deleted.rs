@@ -14,7 +14,7 @@ pub(super) const FOLDER: &str = "deleted";
 const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Puts the data of a volume away. Data that are gone already are fine.
-pub(super) fn put_away(folder: &Path, volume: &LocalVolume) -> io::Result<()> {
+pub(super) fn soft_delete(folder: &Path, volume: &LocalVolume) -> io::Result<()> {
     let bin = folder.join(FOLDER);
     fs::create_dir_all(&bin)?;
     let point = folder.join(&volume.name);

@@ -319,7 +319,7 @@ impl LocalVolumes {
     ///
     /// # Errors
     /// With a message, while it is mounted: then a pod still ends.
-    pub async fn put_away(&self, volume: LocalVolume) -> Result<(), String> {
+    pub async fn soft_delete(&self, volume: LocalVolume) -> Result<(), String> {
         self.place.check()?;
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
@@ -332,7 +332,7 @@ impl LocalVolumes {
             return Err("it is still mounted".to_owned());
         }
         let folder = self.place.path().to_owned();
-        blocking(move || deleted::put_away(&folder, &volume)).await
+        blocking(move || deleted::soft_delete(&folder, &volume)).await
     }
 
     /// Brings the data of a volume back that has been created again after its deletion, before their time is over.

@@ -42,8 +42,8 @@ impl World {
 }
 
 /// Puts a volume away once the kernel has let go of it.
-async fn put_away(volumes: &LocalVolumes, volume: &LocalVolume) {
-    until_async("the volume is put away", async || volumes.put_away(volume.clone()).await.is_ok()).await;
+async fn soft_delete(volumes: &LocalVolumes, volume: &LocalVolume) {
+    until_async("the volume is soft-deleted", async || volumes.soft_delete(volume.clone()).await.is_ok()).await;
 }
 
 impl Drop for World {
@@ -147,14 +147,14 @@ async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
     assert_eq!(volumes.mount(&disk).await.unwrap().path, device, "attached once");
     fs::write(&device, "row 1").unwrap();
     volumes.unmount_unused(|| Ok(["disk".to_owned()].into())).await;
-    assert!(volumes.put_away(disk.clone()).await.is_err());
+    assert!(volumes.soft_delete(disk.clone()).await.is_err());
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
     let device = volumes.mount(&disk).await.unwrap().path;
     let mut row = [0; 5];
     io::Read::read_exact(&mut fs::File::open(&device).unwrap(), &mut row).unwrap();
     assert_eq!(&row, b"row 1");
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
-    put_away(volumes, &disk).await;
+    soft_delete(volumes, &disk).await;
 }
 
 #[tokio::test]
@@ -166,17 +166,17 @@ async fn a_deleted_volume_can_be_had_back() {
         volumes.make(&one).await.unwrap();
         fs::write(volumes.mount(&one).await.unwrap().path.join("row"), "1").unwrap();
         if shares_mounts {
-            assert!(volumes.put_away(one.clone()).await.unwrap_err().contains("mounted"));
+            assert!(volumes.soft_delete(one.clone()).await.unwrap_err().contains("mounted"));
         }
         volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
-        put_away(volumes, &one).await;
-        put_away(volumes, &one).await;
+        soft_delete(volumes, &one).await;
+        soft_delete(volumes, &one).await;
         assert!(!volumes.exist_or_restore("nothing").unwrap());
         deleted::remove_expired(&volumes.place.path().join(deleted::FOLDER), SystemTime::now());
         let data = volumes.mount(&one).await.unwrap().path;
         assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "1");
         volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
-        put_away(volumes, &one).await;
+        soft_delete(volumes, &one).await;
         deleted::remove_expired(
             &volumes.place.path().join(deleted::FOLDER),
             SystemTime::now() + std::time::Duration::from_secs(90_000),
@@ -315,10 +315,10 @@ async fn a_volume_gets_to_another_node_whole_with_what_changed_meanwhile() {
         to.unmount_unused(|| Ok(BTreeSet::new())).await;
         // Restored to a moment before the move, the cluster names the first node again.
         from.note_moved("one", "n2").unwrap();
-        put_away(from, &one).await;
+        soft_delete(from, &one).await;
         let refused = from.keep(&one).await.unwrap_err();
         assert!(refused.contains("was moved to node n2"), "{refused}");
-        put_away(to, &one).await;
+        soft_delete(to, &one).await;
         deleted::remove_oldest(to.place.path());
     }
 }

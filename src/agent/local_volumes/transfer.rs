@@ -224,7 +224,7 @@ impl LocalVolumes {
             if is_last {
                 if target.exists() {
                     // After a restore of the cluster they may be newer than what comes.
-                    deleted::put_away(&parent, &volume)?;
+                    deleted::soft_delete(&parent, &volume)?;
                 }
                 fs::rename(&draft, &target)?;
                 // They belong here again.

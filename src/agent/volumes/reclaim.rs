@@ -111,7 +111,7 @@ async fn put_moved_away(context: &Context, known: &BTreeSet<String>) {
         let was_given = context.local_volumes.moved_to(name).is_some();
         if let Some(Ok(local)) = LocalVolume::of(&volume).filter(|_| is_elsewhere && !comes && was_given) {
             context.local_volumes.forget_sent(name);
-            match context.local_volumes.put_away(local).await {
+            match context.local_volumes.soft_delete(local).await {
                 Ok(()) => {
                     tracing::info!(volume = name, "deleted local copy of moved volume")
                 }
@@ -134,7 +134,7 @@ async fn end(context: &Context, volume: &PersistentVolume) -> Result<(), String>
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     match LocalVolume::of(volume) {
         // With the policy Retain the data stay where they are, for whoever creates the volume again.
-        Some(Ok(local)) if policy != Some("Retain") => context.local_volumes.put_away(local).await?,
+        Some(Ok(local)) if policy != Some("Retain") => context.local_volumes.soft_delete(local).await?,
         _ => {}
     }
     let name = volume.metadata.name.as_deref().unwrap_or_default();

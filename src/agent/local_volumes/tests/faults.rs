@@ -29,7 +29,7 @@ async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_vo
     // The other node now gets an empty first round, and drops what it has.
     assert!(volumes.next_round("one", false).await.unwrap().is_none());
     volumes.last_round("one", false).await.expect_err("only changes would be sent");
-    put_away(volumes, &other).await;
+    soft_delete(volumes, &other).await;
     volumes.next_round("one", true).await.unwrap();
     assert!(volumes.exist_or_restore("other").unwrap(), "a move can do without a clone");
 }
@@ -39,7 +39,7 @@ async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old, new) = (&both.0.volumes, volume("old", 600, true), volume("new", 600, true));
     volumes.make(&old).await.unwrap();
-    put_away(volumes, &old).await;
+    soft_delete(volumes, &old).await;
     for _ in 0..2 {
         volumes.receive(&new, new.bytes, (true, false), futures::stream::empty()).await.unwrap();
     }
@@ -50,10 +50,10 @@ async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old) = (&both.0.volumes, volume("old", 500, true));
     volumes.make(&old).await.unwrap();
-    put_away(volumes, &old).await;
+    soft_delete(volumes, &old).await;
     volumes.make(&volume("huge", 5_000, true)).await.unwrap_err();
     assert!(volumes.exist_or_restore("old").unwrap(), "its room would not have helped");
-    put_away(volumes, &old).await;
+    soft_delete(volumes, &old).await;
     volumes.make(&volume("one", 300, true)).await.unwrap();
     volumes.take_snapshot("one", "snapshot-s", || Ok(BTreeSet::new()), true).await.unwrap();
 }
@@ -84,7 +84,7 @@ async fn a_volume_whose_file_was_removed_stays_mounted_until_it_is_deleted() {
     fs::remove_file(volumes.image("one")).unwrap();
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
     assert!(row.exists(), "the mount is all that is left of the data");
-    put_away(volumes, &one).await;
+    soft_delete(volumes, &one).await;
     assert!(!row.exists());
 }
 
@@ -96,7 +96,7 @@ async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
     let refused = volumes.make(&rescued).await.unwrap_err();
     assert!(refused.contains("check its volumeHandle"), "{refused}");
     volumes.make(&volume("one", 32, true)).await.unwrap();
-    put_away(volumes, &rescued).await;
+    soft_delete(volumes, &rescued).await;
     assert_eq!(volumes.make(&rescued).await, Ok(32 << 20));
 }
 
@@ -151,7 +151,7 @@ async fn a_volume_that_stays_after_all_can_be_had_back() {
     volumes.note_moved("one", "n2").unwrap();
     volumes.mount(&one).await.unwrap();
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
-    put_away(volumes, &one).await;
+    soft_delete(volumes, &one).await;
     volumes.keep(&one).await.expect("the data of here are the newest");
 }
 
