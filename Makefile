@@ -38,9 +38,13 @@ build: tools-build
 	@mkdir -p $(BARQUE_BIN) && ln -sfn $(BARQUE) $(BARQUE_BIN)/barque
 
 # The images that config/web.yaml names, made of Debian's packages and loaded into the local engine.
-images: build tools-images
-	cargo build --locked --package barque --package chaos --bin barque --bin chaos --features barque/shared-build
-	$(CARGO_TARGET_DIR)/debug/chaos images
+images: tools-images
+	tests/images.sh busybox nginx
+
+# Regenerates docs/commands.md and docs/configuration.md from the code.
+.PHONY: reference
+reference: tools-build
+	BARQUE_WRITE_DOCUMENTS=1 cargo test --locked --features shared-build --bin barque reference::
 
 test: tools-build tools-test lint
 	cargo build --locked --workspace --all-targets

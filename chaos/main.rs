@@ -155,8 +155,6 @@ enum What {
         #[arg(long, default_value_t = MASTERS, value_parser = clap::value_parser!(u8).range(1..=7))]
         masters: u8,
     },
-    /// Loads the images of the tests and of config/web.yaml into the engine
-    Images,
 }
 
 /// Masters of a cluster that nothing else is said of.
@@ -258,7 +256,6 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Busy { minutes, loops } => busy(*minutes, *loops).await,
         // It has run already.
         What::Network(_) => Ok(true),
-        What::Images => chaos::ensure_image().and_then(|()| chaos::ensure_nginx_image()).map(|()| true),
         What::Timers => campaign::sweep().await,
         What::Numbers(how)
         | What::Leader(how)

@@ -3,7 +3,7 @@
 #   tools.sh build    what a build needs
 #   tools.sh up       kubectl, where none is on the PATH
 #   tools.sh engine   a Docker engine, installed and running
-#   tools.sh images   what the images of the tests and of config/web.yaml are made of
+#   tools.sh images   the packages for the images of the tutorial
 #   tools.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   tools.sh test     what the tests need besides: a Docker engine, clients, images
 #   tools.sh bench    etcd, for comparison, and a Docker engine
@@ -237,7 +237,6 @@ download() { # PACKAGE...
 image_tools() {
   need_package busybox-static
   fetch_packages nginx download_nginx || lacking "the image with nginx cannot be made without its packages"
-  fetch_packages postgres download_postgres || lacking "the image with PostgreSQL cannot be made without its packages"
 }
 
 lint_tools() {
@@ -287,6 +286,7 @@ test_tools() {
   command -v mkfs.xfs >/dev/null || install xfsprogs
   start_engine
   image_tools
+  fetch_packages postgres download_postgres || lacking "the image with PostgreSQL cannot be made without its packages"
   # The tests use the kubectl on the PATH besides, where there is one.
   ( fetch_clients ) || lacking "kubectl 1.32 and 1.37 and Helm could not be fetched; tests with them will say so"
   ( fetch_python ) || lacking "the Python client and kopf could not be fetched; tests with them will say so"
