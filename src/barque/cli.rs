@@ -122,6 +122,7 @@ pub struct UpArgs {
 
 /// The container runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RuntimeChoice {
     /// Docker if it is reachable, otherwise simulated

@@ -19,6 +19,7 @@ const STATE_MIB_MIN: u64 = 16;
 
 /// A master's configuration file. `config/master.yaml` is a commented example.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MasterFile {
     /// Name of the master; must be unique in the cluster.
@@ -69,6 +70,7 @@ pub struct MasterFile {
 
 /// The `backups` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BackupsFile {
     /// Interval between backups on each master, in minutes; 0 disables scheduled backups.
@@ -131,6 +133,7 @@ impl BackupsFile {
 
 /// The `api` and `peers` sections.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PortFile {
     /// Address to listen on.
@@ -142,6 +145,7 @@ pub struct PortFile {
 
 /// The `join` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JoinFile {
     /// API addresses of the masters.
@@ -152,6 +156,7 @@ pub struct JoinFile {
 
 /// The `timers` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TimersFile {
     /// Interval between the leader's heartbeats, in milliseconds.
@@ -203,6 +208,7 @@ impl Default for TimersFile {
 
 /// The `audit` section.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AuditFile {
     /// File with an `audit.k8s.io/v1` Policy. Defaults to the built-in policy, shown in `config/audit-policy.yaml`.
@@ -219,6 +225,7 @@ pub struct AuditFile {
 
 /// What happens when the audit log cannot be written.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum AuditMode {
     /// Audit events are dropped and counted in the metrics.
@@ -235,6 +242,7 @@ impl Default for AuditFile {
 
 /// A node's configuration file. `config/node.yaml` is a commented example.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NodeFile {
     /// Name of the node. Defaults to the host name.
@@ -287,6 +295,7 @@ pub struct NodeFile {
 
 /// The pod network mode of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum PodNetwork {
     /// The cluster network, with Services and DNS, if the machine supports it.

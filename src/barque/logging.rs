@@ -35,11 +35,12 @@ pub struct LogArgs {
 
 /// The section `log` of a configuration file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LogFile {
-    /// As `--log-level`.
+    /// Log level; see the section on logging for the values. Defaults to `info`.
     pub level: Option<String>,
-    /// As `--log-format`.
+    /// Log format: `text` or `json`. Defaults to `text`.
     pub format: Option<String>,
 }
 

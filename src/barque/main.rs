@@ -41,6 +41,8 @@ mod progress;
 mod purge;
 mod quorum;
 mod rebuild;
+#[cfg(test)]
+mod reference;
 mod relocation;
 mod removal;
 mod restore;

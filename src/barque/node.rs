@@ -227,6 +227,26 @@ pub fn sim_folder(dir: &Path) -> PathBuf {
     dir.join("sim")
 }
 
+/// The values of the keys that a configuration file leaves out, for `docs/configuration.md`.
+#[cfg(test)]
+pub fn defaults() -> serde_json::Value {
+    let line = ["barque", "node", "--masters=master:6443", "--name=node", "--address=192.0.2.1"];
+    let crate::cli::Command::Node(args) = <crate::cli::Cli as clap::Parser>::parse_from(line).command else {
+        panic!("not the node command");
+    };
+    let settings = settings(args, NodeFile::default()).expect("the defaults are valid");
+    serde_json::json!({
+        "dir": settings.dir,
+        "port": settings.port,
+        "runtime": settings.runtime,
+        "podNetwork": settings.pod_network,
+        "vxlanPort": settings.vxlan_port,
+        "kubeletDir": KUBELET_DIR,
+        "share": settings.share,
+        "seccompDefault": settings.seccomp_default,
+    })
+}
+
 fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
     let dir = args.dir.or(file.dir).unwrap_or_else(|| "/var/lib/barque/node".into());
     let joined = dir.join("node.json").exists();
