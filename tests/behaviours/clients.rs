@@ -16,7 +16,7 @@ pub struct Client {
 pub const CLIENTS: &[Client] = &[
     Client {
         name: "kubectl 1.32 and 1.37",
-        does: "every command but cp, through the gateway and through a follower",
+        does: "every command except cp, through the gateway and through a follower",
         test: "kubectl/main.rs",
         missing: "",
     },
@@ -28,7 +28,7 @@ pub const CLIENTS: &[Client] = &[
     },
     Client {
         name: "kubectl 1.32 and 1.37",
-        does: "rollouts, waits, watches, logs and applies that are under way when the leader dies",
+        does: "rollouts, waits, watches, logs and applies that are in progress when the leader fails",
         test: "clients/kubectl.rs",
         missing: "",
     },
