@@ -328,9 +328,9 @@ fn read_tree<'a>(text: &'a str, before: &str, found: &mut Vec<String>) -> &'a st
 
 /// Other clusters on the machine may have nodes of the same names.
 #[test]
-fn the_readme_ends_only_what_belongs_to_its_cluster() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("the README");
-    let commands: Vec<&str> = readme.lines().filter(|line| line.starts_with("    ")).collect();
+fn the_tutorial_kills_only_what_belongs_to_its_cluster() {
+    let page = fs::read_to_string(root().join("docs/tutorial.md")).expect("the tutorial");
+    let commands: Vec<&str> = page.split("\n```").skip(1).step_by(2).flat_map(str::lines).collect();
     let with = |word: &str| commands.iter().filter(|line| line.contains(word)).collect::<Vec<_>>();
     let (docker, kills) = (with("docker "), with("kill -9"));
     assert!(!docker.is_empty() && !kills.is_empty(), "{commands:#?}");
