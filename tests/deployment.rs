@@ -53,6 +53,7 @@ impl Site {
         status(&self.kubeconfig)
     }
 
+    // TODO: duplicates `Cluster::tolerates` in `chaos/cluster.rs`.
     fn tolerates(&self, failures: u64) {
         until(&format!("a cluster that tolerates {failures}"), || {
             let status = self.status();

@@ -31,6 +31,7 @@ pub fn absence(barque: &Path, lasting: Duration) -> Result<bool, Error> {
     let services = ways.len();
     ways.extend(names(&pods, site.name_server()?, &name, RATE));
     // What an agent saves for a start without masters, it saves every five seconds.
+    // TODO: wait until the agents' files show that they have saved their state.
     std::thread::sleep(2 * CALM);
 
     let steady = Steady::start(ways, CLIENTS)?;

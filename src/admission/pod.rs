@@ -3,6 +3,8 @@
 //! As upstream's `component-helpers/resource/helpers.go`; the quantities keep their format, because refusals quote
 //! them.
 
+// TODO: `fit/amounts.rs` computes the same totals; merge the two.
+
 use std::collections::BTreeMap;
 
 use objects::quantity::Quantity;

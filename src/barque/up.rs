@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the network of pods may take once all nodes are Ready. What keeps it away is for `barque net check` to say.
 const NETWORK_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a condition is checked.
+// TODO: watch for these conditions instead of polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Starts the cluster and waits until every node is Ready.

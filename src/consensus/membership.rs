@@ -26,6 +26,7 @@ use crate::{Error, Member, removal, replacement};
 /// Most entries that a learner may lack when it is promoted: what a busy leader writes within about one heartbeat.
 const LAG_MAX: u64 = 128;
 /// Interval between checks of the members.
+// TODO: wait on openraft's metrics instead of polling.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Delay before a request to the leader that could not be sent is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);

@@ -2,6 +2,8 @@
 //!
 //! Only names are read, also from definitions that are not served: their objects are in the state all the same.
 
+// TODO: share the parsing of CRDs with `registry/custom_resources/kinds.rs`.
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -4,6 +4,8 @@
 //! [`chaos::Cluster`] is what `barque up` starts; this is for tests that need single processes. It is
 //! [`chaos::fixture`] with panics in place of errors.
 
+// TODO: users of this module create tokens and join masters step by step; use `chaos/fixture/founding.rs`.
+
 // Each test program uses its own part.
 #![allow(dead_code)]
 

@@ -143,6 +143,8 @@ async fn write_all(
     mut wanted: watch::Receiver<Value>,
     done: watch::Sender<WrittenStatus>,
 ) {
+    // TODO: patch only the agent's own conditions, as the kubelet does; writing all of them can revert another client's
+    // change.
     let path = format!("/api/v1/namespaces/{}/pods/{}/status", pod.namespace, pod.name);
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
     if wanted.changed().await.is_err() {

@@ -3,6 +3,8 @@
 //! While pods use a volume, the other node gets its data round by round, as far as the file system can keep the state of a moment.
 //! Then this agent asks for the end of the pods, and sends the rest. From then on the volume belongs to the other node.
 
+// TODO: a move calls the target node twice before its pods stop; once would do.
+
 use super::claimed::ClaimedVolumes;
 use super::claims::release_claims;
 use crate::blocking::blocking;

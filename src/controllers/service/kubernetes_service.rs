@@ -27,6 +27,7 @@ const PORT: u16 = 443;
 /// Port of the masters' API while no master is known.
 const API_PORT: u16 = 6443;
 /// How often the list of masters is read, as there is no notification of its changes.
+// TODO: get notified of membership changes instead of polling.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Masters by address type and port, each of which has a slice.

@@ -1,6 +1,8 @@
 //! Sockets in a router's network namespace. Those that are bound share their port: a new agent may open it before
 //! the old one has ended.
 
+// TODO: `runtime/docker/port_forward.rs` also opens sockets in another network namespace; share the code.
+
 use super::Error;
 use super::programs::inside;
 use nix::sys::socket::sockopt::{ReuseAddr, ReusePort};

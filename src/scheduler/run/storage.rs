@@ -65,6 +65,7 @@ fn read_all<T: DeserializeOwned + Send + Sync + 'static>(state: &State, resource
 }
 
 /// The data of all snapshots of local volumes.
+// TODO: cache the result; every scheduler pass decodes all VolumeSnapshotContents.
 fn read_contents(state: &State) -> Vec<SnapshotData> {
     let contents = state.list(&SNAPSHOT_CONTENTS.into()).filter(|stored| !stored.meta().deleting);
     contents.filter_map(|stored| SnapshotData::of(&value_of(stored).ok()?)).collect()
