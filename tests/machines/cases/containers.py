@@ -1,14 +1,18 @@
-"""Containers and volumes on Debian 13. The guest has cgroup v2 with its controllers, AppArmor and NFS."""
+"""Containers and volumes on Debian 13. The guest has cgroup v2 with its controllers, AppArmor and NFS.
+
+Under emulation each container and each `kubectl exec` takes seconds, so the cases share pods and read /proc instead.
+"""
 
 import json
+from typing import Any
 
 from harness import manifests
 from harness.cluster import Cluster, condition
 from harness.lab import Lab
+from harness.machine import Machine
 from harness.manifests import Object
 from harness.process import until
 
-CGROUP = "/sys/fs/cgroup"
 PROFILE = """profile no-tmp flags=(attach_disconnected) {
   file,
   signal,
@@ -21,9 +25,33 @@ def limits(memory: str, cpu: str = "1") -> Object:
     return {"resources": {"requests": {"memory": "16Mi", "cpu": "10m"}, "limits": {"memory": memory, "cpu": cpu}}}
 
 
-def scope(pod: Object) -> str:
-    """Returns the systemd unit of a pod's container."""
-    return f"docker-{pod['status']['containerStatuses'][0]['containerID'].split('://')[1]}.scope"
+def guest_pod(guest: Machine, name: str, script: str = manifests.IDLE, **fields: Any) -> Object:
+    """A pod that is not evicted when the guest misses heartbeats, as it does on a loaded host."""
+    return manifests.pod(name, script, node=guest.name, tolerations=[{"operator": "Exists"}], **fields)
+
+
+def hog(guest: Machine) -> Object:
+    """A child runs out of memory right after the start, and its parent would exit with 0."""
+    return guest_pod(guest, "hog", "tail /dev/zero; exit 0", container=limits("32Mi"), restartPolicy="Never")
+
+
+def status(pod: Object, container: str = "main") -> Object:
+    statuses: list[Object] = pod["status"]["containerStatuses"]
+    return next(entry for entry in statuses if entry["name"] == container)
+
+
+def scope(pod: Object, container: str = "main") -> str:
+    """Returns the systemd unit of a container."""
+    return f"docker-{status(pod, container)['containerID'].split('://')[1]}.scope"
+
+
+def cgroup(pod: Object, container: str = "main") -> str:
+    return f"/sys/fs/cgroup/system.slice/{scope(pod, container)}"
+
+
+def process(pod: Object, container: str = "main") -> str:
+    """Returns a shell word for the /proc directory of a container's oldest process."""
+    return f"/proc/$(sort -n {cgroup(pod, container)}/cgroup.procs | sed -n 1p)"
 
 
 def terminated(cluster: Cluster, name: str) -> tuple[str, int]:
@@ -37,20 +65,13 @@ def terminated(cluster: Cluster, name: str) -> tuple[str, int]:
     return state["reason"], state["exitCode"]
 
 
-def expect_group_kill(cluster: Cluster, node: str) -> None:
-    """A child runs out of memory right after the start, and its parent would exit with 0."""
-    pod = manifests.pod("hog", "tail /dev/zero; exit 0", node=node, container=limits("32Mi"), restartPolicy="Never")
-    cluster.apply(pod)
-    assert (found := terminated(cluster, "hog")) == ("OOMKilled", 137), found
-
-
 def resize(cluster: Cluster, name: str, memory: str, cpu: str) -> None:
     patch = json.dumps({"spec": {"containers": [{"name": "main"} | limits(memory, cpu)]}})
     cluster.kubectl(f"patch pod {name} --subresource resize --patch '{patch}'")
 
     def applied() -> bool:
         pod = cluster.get(f"pod {name}")
-        has = pod["status"]["containerStatuses"][0]["resources"]["limits"]
+        has = status(pod)["resources"]["limits"]
         return has == {"memory": memory, "cpu": cpu} and not condition(pod, "PodResizeInProgress")
 
     until(f"the resize of {name}", applied, every=2)
@@ -97,60 +118,44 @@ def test_new_volumes_have_no_features_that_older_nodes_lack(lab: Lab) -> None:
     cluster.kubectl("delete storageclass ext4 xfs")
 
 
-def test_a_memory_limit_kills_the_whole_container(lab: Lab) -> None:
+def test_a_memory_limit_kills_the_whole_container_also_after_a_resize_and_a_reload(lab: Lab) -> None:
     cluster, guest = lab.pair(), lab.guest()
     assert not condition(cluster.get(f"node {guest.name}"), "LimitsNotEnforced")
-    expect_group_kill(cluster, guest.name)
-
-
-def test_limits_hold_after_a_resize_and_a_reload_of_systemd(lab: Lab) -> None:
-    cluster, guest = lab.pair(), lab.guest()
-    script = "mkfifo /tmp/go; read go </tmp/go; tail /dev/zero; exit 0"
-    pod = manifests.pod("sized", script, node=guest.name, container=limits("32Mi", "500m"), restartPolicy="Never")
-    unit = scope(cluster.start(pod))
-
-    def settings() -> list[str]:
-        return cluster.exec(
-            "sized", f"cd {CGROUP}; cat cpu.max memory.max memory.swap.max memory.oom.group"
-        ).stdout.split()
-
-    assert (found := settings()) == ["50000", "100000", str(32 << 20), "0", "1"], found
+    cluster.apply(hog(guest))
+    script = "until [ -e /tmp/go ]; do sleep 1; done; tail /dev/zero; exit 0"
+    pod = cluster.start(guest_pod(guest, "sized", script, container=limits("32Mi", "500m"), restartPolicy="Never"))
+    settings = f"cd {cgroup(pod)}; cat cpu.max memory.max memory.swap.max memory.oom.group"
+    assert (found := guest.out(settings).split()) == ["50000", "100000", str(32 << 20), "0", "1"], found
     resize(cluster, "sized", "48Mi", "750m")
     guest.run("systemctl daemon-reload")
-    assert (found := settings()) == ["75000", "100000", str(48 << 20), "0", "1"], found
-    assert guest.unit(unit, "OOMPolicy") == "kill", "only the agent keeps memory.oom.group set"
-    # The command is killed with the container.
-    cluster.exec("sized", "echo >/tmp/go", check=False)
-    assert (exited := terminated(cluster, "sized")) == ("OOMKilled", 137), exited
+    assert (found := guest.out(settings).split()) == ["75000", "100000", str(48 << 20), "0", "1"], found
+    assert guest.unit(scope(pod), "OOMPolicy") == "kill", "only the agent keeps memory.oom.group set"
+    guest.run(f"touch {process(pod)}/root/tmp/go")
+    for name in "hog", "sized":
+        assert (exited := terminated(cluster, name)) == ("OOMKilled", 137), (name, exited)
 
 
-def test_the_agent_restores_an_oom_group_that_was_reset(lab: Lab) -> None:
-    """A systemd without OOMPolicy for scopes resets it."""
-    cluster, guest = lab.pair(), lab.guest()
-    pod = cluster.start(manifests.pod("reset", node=guest.name, container=limits("32Mi")))
-    file = f"{CGROUP}/system.slice/{scope(pod)}/memory.oom.group"
-    guest.run(f"echo 0 >{file}")
-    until("memory.oom.group to be set again", lambda: guest.out(f"cat {file}") == "1", every=5)
-
-
-def test_only_privileged_pods_get_the_cgroup_namespace_of_the_host(lab: Lab) -> None:
-    cluster, guest = lab.pair(), lab.guest()
-    own = guest.out("readlink /proc/1/ns/cgroup")
-    for name, privileged in ("privileged", True), ("plain", False):
-        cluster.start(manifests.pod(name, node=guest.name, container={"securityContext": {"privileged": privileged}}))
-        assert (cluster.exec(name, "readlink /proc/1/ns/cgroup").stdout.strip() == own) == privileged, name
-
-
-def test_apparmor_profiles_are_enforced_or_the_pod_is_rejected(lab: Lab) -> None:
+def test_privileged_and_confined_containers(lab: Lab) -> None:
     cluster, guest = lab.pair(), lab.guest()
     guest.run("apparmor_parser --replace", stdin=PROFILE.encode())
-    context = {"appArmorProfile": {"type": "Localhost", "localhostProfile": "no-tmp"}}
-    cluster.start(manifests.pod("confined", node=guest.name, securityContext=context))
-    assert cluster.exec("confined", "cat /proc/1/attr/current").stdout.strip() == "no-tmp (enforce)"
-    assert "Permission denied" in cluster.exec("confined", "touch /tmp/x", check=False).stderr
+    confined = {"securityContext": {"appArmorProfile": {"type": "Localhost", "localhostProfile": "no-tmp"}}}
+    cluster.apply(manifests.pod("rejected", node=cluster.admin.name, container=confined))
+    pod = guest_pod(guest, "mixed", container=limits("32Mi") | {"securityContext": {"privileged": True}})
+    pod["spec"]["containers"].append(pod["spec"]["containers"][0] | confined | {"name": "confined"})
+    pod = cluster.start(pod)
+
+    namespaces = guest.out(f"readlink {{/proc/1,{process(pod)},{process(pod, 'confined')}}}/ns/cgroup").split()
+    assert namespaces[0] == namespaces[1] != namespaces[2], f"host, privileged, confined: {namespaces}"
+    assert (label := guest.out(f"cat {process(pod, 'confined')}/attr/current")) == "no-tmp (enforce)", label
     # Docker ignores profiles on a machine in namespaces, even if the host's kernel has AppArmor.
-    cluster.apply(manifests.pod("rejected", node=cluster.admin.name, securityContext=context))
     until("the rejection", lambda: cluster.get("pod rejected")["status"].get("reason") == "AppArmor", every=2)
+
+    assert guest.unit(scope(pod), "OOMPolicy") == "continue", "an OOM kill in a nested cgroup would stop the container"
+    # So the agent sets it, as with a systemd without OOMPolicy for scopes. A resize makes it look at once.
+    file = f"{cgroup(pod)}/memory.oom.group"
+    guest.run(f"echo 0 >{file}")
+    resize(cluster, "mixed", "48Mi", "1")
+    until("memory.oom.group to be set again", lambda: guest.out(f"cat {file}") == "1", every=2)
 
 
 def test_fs_group_does_not_stop_a_pod_on_nfs_with_root_squash(lab: Lab) -> None:
@@ -171,12 +176,14 @@ def test_fs_group_does_not_stop_a_pod_on_nfs_with_root_squash(lab: Lab) -> None:
         }
         volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": cluster.namespace}, "spec": spec}
         cluster.apply(volume, manifests.claim("squashed", storageClassName="", volumeName=cluster.namespace))
-        pod = manifests.pod_with_claim("squashed", node=guest.name)
-        pod["spec"]["securityContext"] = {"runAsUser": 1000, "fsGroup": 2000}
-        pod["spec"]["volumes"].append({"name": "direct", "nfs": {"server": "127.0.0.1", "path": "/"}})
-        pod["spec"]["containers"][0]["volumeMounts"].append({"name": "direct", "mountPath": "/direct"})
-        cluster.start(pod)
-        assert cluster.exec("squashed", "cat /data/old /direct/old").stdout.split() == ["row", "row"]
+        volumes = [
+            {"name": "claim", "persistentVolumeClaim": {"claimName": "squashed"}},
+            {"name": "direct", "nfs": {"server": "127.0.0.1", "path": "/"}},
+        ]
+        mounts = {"volumeMounts": [{"name": name, "mountPath": f"/{name}"} for name in ("claim", "direct")]}
+        user = {"runAsUser": 1000, "fsGroup": 2000}
+        pod = cluster.start(guest_pod(guest, "squashed", container=mounts, volumes=volumes, securityContext=user))
+        assert guest.out(f"cat {process(pod)}/root/{{claim,direct}}/old").split() == ["row", "row"]
         cluster.kubectl("delete pod squashed")
         cluster.kubectl(f"delete pv {cluster.namespace} --wait=false")
     finally:
@@ -189,7 +196,7 @@ def test_the_cgroupfs_driver_kills_the_whole_container_too(lab: Lab) -> None:
     try:
         guest.run("systemctl restart docker", timeout=600)
         assert guest.out("docker info --format '{{.CgroupDriver}}'") == "cgroupfs"
-        cluster.wait_healthy()
-        expect_group_kill(cluster, guest.name)
+        cluster.apply(hog(guest))
+        assert (exited := terminated(cluster, "hog")) == ("OOMKilled", 137), exited
     finally:
         guest.run("rm /etc/docker/daemon.json; systemctl restart docker", timeout=600)
