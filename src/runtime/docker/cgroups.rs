@@ -1,13 +1,11 @@
 //! `memory.oom.group`: on cgroup v2 the kernel kills all processes of a container that runs out of memory, as with a
 //! kubelet. Docker has no option for it.
 
-use super::engine::Docker;
-use crate::Result;
-use crate::labels::{Labels, SANDBOX_ID};
 use bollard::models::ContainerInspectResponse;
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::Once;
 use tokio::fs;
 use tracing::warn;
 
@@ -15,14 +13,14 @@ use tracing::warn;
 const ROOT: &str = "/sys/fs/cgroup";
 
 /// The annotation that runc passes on to the container's systemd scope. The value is a D-Bus variant.
-pub(super) const OOM_POLICY: (&str, &str) = ("org.systemd.property.OOMPolicy", "'kill'");
+const OOM_POLICY: (&str, &str) = ("org.systemd.property.OOMPolicy", "'kill'");
 
 /// How `memory.oom.group` is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OomGroup {
     /// Not at all: cgroup v1, or no memory controller.
     Unsupported,
-    /// By systemd, through [`OOM_POLICY`].
+    /// By systemd, through [`OOM_POLICY`]; for privileged containers at each inspection.
     Systemd,
     /// In a cgroup that is created before the container starts (the cgroupfs driver).
     BeforeStart,
@@ -30,41 +28,44 @@ pub(super) enum OomGroup {
     AfterStart,
 }
 
-impl Docker {
-    /// Creates the cgroup of a container next to that of its sandbox, where the engine will use it. Returns its path.
-    pub(super) async fn create_cgroup(&self, id: &str) -> Result<Option<PathBuf>> {
-        let labels = self.inspect(id).await?.config.and_then(|config| config.labels).unwrap_or_default();
-        let Some(sandbox) = labels.value(SANDBOX_ID) else { return Ok(None) };
-        let Some((_, sibling)) = main_process(&self.inspect(sandbox).await?).await else { return Ok(None) };
-        let cgroup = sibling.with_file_name(id);
-        if let Err(error) = fs::create_dir_all(&cgroup).await {
-            self.warn_oom_group(&cgroup, &error);
-            return Ok(None);
-        }
-        self.set_oom_group(&cgroup).await;
-        Ok(Some(cgroup))
+impl OomGroup {
+    /// The annotations of a new container.
+    ///
+    /// A privileged container can create cgroups, as Docker in Docker does. With [`OOM_POLICY`], systemd would stop the
+    /// whole container when a process in one of them is killed at that cgroup's own limit.
+    pub fn annotations(self, privileged: bool) -> Option<HashMap<String, String>> {
+        (self == Self::Systemd && !privileged).then(|| [(OOM_POLICY.0.to_owned(), OOM_POLICY.1.to_owned())].into())
     }
+}
 
-    /// Sets `memory.oom.group` of a cgroup, unless it is set or gone.
-    pub(super) async fn set_oom_group(&self, cgroup: &Path) {
-        let file = cgroup.join("memory.oom.group");
-        if fs::read(&file).await.is_ok_and(|value| value.starts_with(b"0"))
-            && let Err(error) = fs::write(&file, "1").await
-            && fs::try_exists(&file).await.unwrap_or(true)
-        {
-            self.warn_oom_group(cgroup, &error);
-        }
-    }
+/// Creates the cgroup of a container next to that of its sandbox, where the engine will use it. Returns its path.
+pub(super) async fn create_beside(sandbox: &ContainerInspectResponse, id: &str) -> Option<PathBuf> {
+    let cgroup = main_process(sandbox).await?.1.with_file_name(id);
+    fs::create_dir_all(&cgroup).await.inspect_err(|error| warn_once(&cgroup, error)).ok()?;
+    set_oom_group(&cgroup).await;
+    Some(cgroup)
+}
 
-    fn warn_oom_group(&self, cgroup: &Path, error: &io::Error) {
-        if !self.oom_group_warned().swap(true, Ordering::Relaxed) {
-            warn!(
-                cgroup = %cgroup.display(),
-                %error,
-                "failed to set memory.oom.group, so only one process is killed at a memory limit: run the agent as root"
-            );
-        }
+/// Sets `memory.oom.group` of a cgroup, unless it is set or gone.
+pub(super) async fn set_oom_group(cgroup: &Path) {
+    let file = cgroup.join("memory.oom.group");
+    if fs::read(&file).await.is_ok_and(|value| value.starts_with(b"0"))
+        && let Err(error) = fs::write(&file, "1").await
+        && fs::try_exists(&file).await.unwrap_or(true)
+    {
+        warn_once(cgroup, &error);
     }
+}
+
+fn warn_once(cgroup: &Path, error: &io::Error) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        warn!(
+            cgroup = %cgroup.display(),
+            %error,
+            "failed to set memory.oom.group, so only one process is killed at a memory limit: run the agent as root"
+        );
+    });
 }
 
 /// The directory in `/proc` and the cgroup of a running container's main process. `None` if its PID means another
@@ -93,6 +94,15 @@ fn cgroup_of(cgroups: &str, id: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn systemd_does_not_stop_a_container_that_can_have_cgroups_of_its_own() {
+        for (oom_group, privileged, expected) in
+            [(OomGroup::Systemd, false, true), (OomGroup::Systemd, true, false), (OomGroup::AfterStart, false, false)]
+        {
+            assert_eq!(oom_group.annotations(privileged).is_some(), expected, "{oom_group:?} {privileged}");
+        }
+    }
 
     #[test]
     fn only_the_cgroup_that_is_named_after_the_container_is_found() {

@@ -1,7 +1,7 @@
 //! The connection to a Docker engine: version negotiation, deadlines, and a new connection after one that failed.
 
 use super::errors;
-use super::features::Detected;
+use super::features::{self, Detected};
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
@@ -43,8 +43,6 @@ struct Shared {
     lowers_oom_score: OnceLock<bool>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
-    // Whether the log says already that `memory.oom.group` cannot be set.
-    oom_group_warned: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -114,7 +112,14 @@ impl Docker {
         })
     }
 
-    pub(super) async fn system_info(&self) -> Result<bollard::models::SystemInfo> {
+    /// What the engine supports.
+    pub(super) async fn detected(&self) -> Result<Detected> {
+        let connection = self.connection().await?;
+        let detect = || async { Ok(features::detect(&self.system_info().await?, connection.api).await) };
+        connection.detected.get_or_try_init(detect).await.copied()
+    }
+
+    async fn system_info(&self) -> Result<bollard::models::SystemInfo> {
         self.call("reading the engine's info", QUERY_DEADLINE, |client| async move { client.info().await }).await
     }
 
@@ -208,10 +213,6 @@ impl Docker {
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {
         &self.shared.namespace_warned
-    }
-
-    pub(super) fn oom_group_warned(&self) -> &AtomicBool {
-        &self.shared.oom_group_warned
     }
 
     pub(super) fn cached_network(&self) -> MutexGuard<'_, Option<ClusterNetwork>> {

@@ -1,9 +1,8 @@
 //! Detection of what the engine and its machine support. Done once per connection.
 
 use super::cgroups::OomGroup;
-use super::engine::Docker;
 use crate::limits::QUERY_DEADLINE;
-use crate::{Features, Result, Unenforced};
+use crate::{Features, Unenforced};
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum as Driver, SystemInfoCgroupVersionEnum as Version};
 use std::process::Stdio;
 use tokio::process::Command;
@@ -18,25 +17,18 @@ pub(super) struct Detected {
     pub oom_group: OomGroup,
 }
 
-impl Docker {
-    pub(super) async fn detected(&self) -> Result<Detected> {
-        let connection = self.connection().await?;
-        let detect = || async {
-            let info = self.system_info().await?;
-            for warning in info.warnings.iter().flatten() {
-                tracing::warn!(warning, "the container engine reports a warning");
-            }
-            let swaps = tokio::fs::read_to_string("/proc/swaps").await.unwrap_or_default();
-            let oom_group = match oom_group(&info) {
-                OomGroup::AfterStart if connection.api >= API_ANNOTATIONS && scopes_have_oom_policy().await => {
-                    OomGroup::Systemd
-                }
-                other => other,
-            };
-            Ok(Detected { features: features(&info, swaps.lines().count() > 1), oom_group })
-        };
-        connection.detected.get_or_try_init(detect).await.copied()
+/// Detects what the engine with this description and API version supports.
+pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
+    // Most concern features that pods do not use. The others become the node's condition `LimitsNotEnforced`.
+    if let Some(warnings) = info.warnings.as_ref().filter(|warnings| !warnings.is_empty()) {
+        tracing::info!(warnings = warnings.join("; "), "the container engine reports warnings");
     }
+    let swaps = tokio::fs::read_to_string("/proc/swaps").await.unwrap_or_default();
+    let oom_group = match oom_group(info) {
+        OomGroup::AfterStart if api >= API_ANNOTATIONS && scopes_have_oom_policy().await => OomGroup::Systemd,
+        other => other,
+    };
+    Detected { features: features(info, swaps.lines().count() > 1), oom_group }
 }
 
 fn features(info: &SystemInfo, has_swap: bool) -> Features {

@@ -1,10 +1,10 @@
 //! Sandboxes and containers on a Docker engine: list, create, start, stop, remove.
 
-use super::cgroups::{self, OOM_POLICY, OomGroup};
+use super::cgroups::{self, OomGroup};
 use super::convert::{self, Item, label_filter};
 use super::engine::Docker;
 use super::errors;
-use crate::labels::{CLUSTER, Labels, NODE};
+use crate::labels::{CLUSTER, Labels, NODE, SANDBOX_ID};
 use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
@@ -17,6 +17,7 @@ use bollard::query_parameters::{
 };
 use futures::stream::{self, StreamExt};
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -130,7 +131,7 @@ impl Docker {
             if detected.oom_group != OomGroup::Unsupported
                 && let Some((_, cgroup)) = cgroups::main_process(&inspected).await
             {
-                self.set_oom_group(&cgroup).await;
+                cgroups::set_oom_group(&cgroup).await;
             }
         }
         let mut oom_exit = None;
@@ -206,9 +207,7 @@ impl Docker {
         let (name, mut body) = convert::container_body(&self.scope, &spec)?;
         let host = body.host_config.get_or_insert_default();
         host.ulimits = self.open_files_limit(&spec.sandbox_id).await?.map(|limit| vec![limit]);
-        if self.detected().await?.oom_group == OomGroup::Systemd {
-            host.annotations = Some([(OOM_POLICY.0.to_owned(), OOM_POLICY.1.to_owned())].into());
-        }
+        host.annotations = self.detected().await?.oom_group.annotations(spec.security.privileged);
         self.create_named(name, body).await
     }
 
@@ -244,6 +243,13 @@ impl Docker {
             _ => {}
         }
         outcome.map_err(errors::start_failed)
+    }
+
+    /// Creates the cgroup of a container before its start, and returns its path. A sandbox needs none.
+    async fn create_cgroup(&self, id: &str) -> Result<Option<PathBuf>> {
+        let labels = self.inspect(id).await?.config.and_then(|config| config.labels).unwrap_or_default();
+        let Some(sandbox) = labels.value(SANDBOX_ID) else { return Ok(None) };
+        Ok(cgroups::create_beside(&self.inspect(sandbox).await?, id).await)
     }
 
     pub(super) async fn stop(&self, id: &str, grace: Duration) -> Result<()> {
