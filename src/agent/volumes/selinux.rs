@@ -2,6 +2,7 @@
 //! and does not label the mounts that its API is given.
 
 use super::claimed::ClaimedVolumes;
+use super::payload::is_refreshed;
 use super::setup::volume_path;
 use super::tree;
 use crate::data_folder::DataFolder;
@@ -35,12 +36,13 @@ pub(crate) fn label_volumes(
     })
 }
 
-/// As with a kubelet, the files of the node and of NFS servers keep their labels.
+/// Only files that exist for pods are labeled. Those of the node (`hostPath`, `local`) and of NFS servers keep their
+/// labels, and so do read-only volumes of drivers, which often are directories of the node.
 fn is_labeled(volume: &Volume, claimed: Option<&PersistentVolume>) -> bool {
-    let spec = claimed.and_then(|claimed| claimed.spec.as_ref());
-    volume.host_path.is_none()
-        && volume.nfs.is_none()
-        && spec.is_none_or(|spec| spec.host_path.is_none() && spec.nfs.is_none())
+    let Some(claimed) = claimed else { return volume.empty_dir.is_some() || is_refreshed(volume) };
+    let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
+    let driver = claimed.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    claims::is_local(claimed) || driver.is_some_and(|source| !read_only && source.read_only != Some(true))
 }
 
 fn label(root: &Path) -> io::Result<()> {
@@ -74,17 +76,24 @@ mod tests {
     #[test]
     fn files_of_the_node_and_of_servers_keep_their_labels() {
         let claim = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
+        let read_only = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": true}});
         let nfs = json!({"server": "s", "path": "/"});
         for (volume, spec, expected) in [
             (json!({"name": "v", "emptyDir": {}}), Value::Null, true),
+            (json!({"name": "v", "secret": {"secretName": "s"}}), Value::Null, true),
             (json!({"name": "v", "hostPath": {"path": "/etc"}}), Value::Null, false),
             (json!({"name": "v", "nfs": nfs}), Value::Null, false),
             (claim.clone(), json!({"csi": {"driver": "d", "volumeHandle": "h"}}), true),
             (claim.clone(), json!({"hostPath": {"path": "/etc"}}), false),
+            (claim.clone(), json!({"local": {"path": "/home"}}), false),
+            (claim.clone(), json!({"csi": {"driver": "d", "volumeHandle": "h", "readOnly": true}}), false),
+            (read_only.clone(), json!({"csi": {"driver": "d", "volumeHandle": "h"}}), false),
+            (read_only, json!({"csi": {"driver": claims::DRIVER, "volumeHandle": "h"}}), true),
             (claim, json!({"nfs": nfs}), false),
         ] {
-            let claimed: PersistentVolume = from_value(json!({"spec": spec})).unwrap();
-            assert_eq!(is_labeled(&from_value(volume.clone()).unwrap(), Some(&claimed)), expected, "{volume} {spec}");
+            let claimed: Option<PersistentVolume> =
+                (!spec.is_null()).then(|| from_value(json!({"spec": spec})).unwrap());
+            assert_eq!(is_labeled(&from_value(volume.clone()).unwrap(), claimed.as_ref()), expected, "{volume} {spec}");
         }
     }
 
