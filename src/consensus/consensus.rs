@@ -299,13 +299,13 @@ impl Consensus {
         }
     }
 
-    /// As the leader: whether a master may be removed.
+    /// As the leader: whether a master may be removed. It asks the others, as the removal itself does.
     ///
     /// # Errors
     /// [`Error::Refused`] when too few of the others answer; [`Error::Unavailable`] while they lag, and during
     /// another change.
-    pub fn check_removal(&self, id: u64) -> Result<(), Error> {
-        membership::check_removal(&self.inner, id)
+    pub async fn check_removal(&self, id: u64) -> Result<(), Error> {
+        membership::check_removal_now(&self.inner, id).await
     }
 
     /// As the leader: removes a master for good, after `record` has written into the state that it is removed

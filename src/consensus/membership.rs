@@ -96,7 +96,7 @@ fn may_remove(view: &View, id: u64) -> Result<(), Error> {
 
 /// As the leader: whether a master may be removed, if those that are left answer now: one that has died a moment ago still
 /// counts as alive elsewhere.
-async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
+pub async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
     check_leader(inner)?;
     let seen = inner.raft.metrics().borrow().clone();
     let mut view = view(inner, &seen);
@@ -115,7 +115,7 @@ async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
 }
 
 /// As the leader: whether a master may be removed.
-pub fn check_removal(inner: &Inner, id: u64) -> Result<(), Error> {
+fn check_removal(inner: &Inner, id: u64) -> Result<(), Error> {
     check_leader(inner)?;
     let seen = inner.raft.metrics().borrow().clone();
     may_remove(&view(inner, &seen), id)

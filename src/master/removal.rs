@@ -40,7 +40,7 @@ pub async fn remove(consensus: &Consensus, store: &Store, name: &str, dry_run: b
         }
     };
     let outcome = if dry_run {
-        consensus.check_removal(*id)
+        consensus.check_removal(*id).await
     } else {
         consensus.remove_member(*id, record, Instant::now() + store::DEADLINE).await
     };
