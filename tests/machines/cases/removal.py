@@ -48,7 +48,7 @@ def test_the_leader_leaves_and_joins_again(lab: Lab) -> None:
     cluster.wait_healthy()
     cluster.kubectl("delete deployment web --cascade=foreground")
     assert_pods_reach_each_other(cluster, cluster.start_web())
-    machine.run("rm -r /var/lib/barque/*.left-* /etc/barque/*.left-*")
+    machine.run("rm -r /var/lib/barque/*/left-* /etc/barque/left-*")
 
 
 def test_apt_purge_leaves_nothing_serving(lab: Lab) -> None:
