@@ -20,7 +20,7 @@ sys.dont_write_bytecode = True
 from cases import GROUPS
 from harness import root
 from harness.lab import Lab, Measurement
-from harness.process import Failure
+from harness.process import Failure, cancel_workers
 from harness.site import SITES, Site
 
 CASES = Path(__file__).resolve().parent / "cases"
@@ -129,6 +129,7 @@ def run(cases: list[Case], package: Path, keep: str | None) -> int:
     finally:
         for number in STOP_SIGNALS:
             signal.signal(number, signal.SIG_IGN)
+        cancel_workers()
         if not keep:
             lab.site.remove()
     print_measurements(lab.measurements)

@@ -2,6 +2,7 @@
 
 import shlex
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -15,6 +16,29 @@ DEADLINE = 180.0
 
 class Failure(Exception):
     """A command failed, or a condition did not become true in time."""
+
+
+class Cancelled(Exception):
+    """The run is cleaning up."""
+
+
+_cancelled = threading.Event()
+
+
+def cancel_workers() -> None:
+    """From now on only the main thread starts commands, so that no worker revives a machine during the clean-up."""
+    _cancelled.set()
+
+
+def join_workers() -> None:
+    for thread in threading.enumerate():
+        if thread is not threading.main_thread():
+            thread.join()
+
+
+def _check_cancelled() -> None:
+    if _cancelled.is_set() and threading.current_thread() is not threading.main_thread():
+        raise Cancelled
 
 
 @dataclass(frozen=True)
@@ -37,6 +61,7 @@ def execute(
     label: str = "",
 ) -> Result:
     """Runs a command to its end. `label` replaces the command in messages."""
+    _check_cancelled()
     label = label or shlex.join(map(str, command))
     try:
         # Its own session keeps a second Ctrl-C away from the commands that clean up.
@@ -59,6 +84,7 @@ def host(*command: str | Path) -> str:
 
 def spawn(command: Sequence[str | Path], log: Path) -> "subprocess.Popen[bytes]":
     """Starts a process that may outlive this one."""
+    _check_cancelled()
     with open(log, "ab") as output:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
 
@@ -67,6 +93,7 @@ def until(what: str, poll: Callable[[], T | None], *, timeout: float = DEADLINE,
     """Polls until the result is true, and returns it. A failed command or assertion counts as "not yet"."""
     end = time.monotonic() + timeout
     while True:
+        _check_cancelled()
         try:
             if result := poll():
                 return result

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TypeVar
 
 from . import root
@@ -10,7 +10,7 @@ from .guest import Guest
 from .machine import Machine
 from .namespaces import NamespaceMachine
 from .network import Network
-from .process import Failure, host
+from .process import Failure, host, join_workers
 
 T = TypeVar("T")
 SITES = root.CACHE / "sites"
@@ -20,7 +20,9 @@ def on_each(machines: Iterable[Machine], action: Callable[[Machine], T]) -> list
     """Runs an action on machines in parallel."""
     pool = ThreadPoolExecutor(max_workers=8)
     try:
-        return list(pool.map(action, machines))
+        futures = [pool.submit(action, machine) for machine in machines]
+        wait(futures)
+        return [future.result() for future in futures]
     finally:
         # After Ctrl-C the clean-up must not wait for an action's deadline.
         pool.shutdown(wait=False)
@@ -68,6 +70,10 @@ class Site:
         host("rm", "-rf", "--one-file-system", machine.directory)
 
     def remove(self) -> None:
+        # Actions that were interrupted end with their machines, and may have created more until then.
+        for machine in self.machines():
+            machine.power_cut()
+        join_workers()
         for machine in self.machines():
             self.discard(machine)
         self.network.remove()
