@@ -9,18 +9,19 @@ from harness.process import until
 from harness.traffic import assert_pods_reach_each_other
 
 
-def occupy(cluster: Cluster, machine: Machine) -> None:
-    """Gives the machine a pod of a Deployment, and a pod with a local volume."""
+def occupy(cluster: Cluster, machine: Machine) -> str:
+    """Gives the machine a pod of a Deployment and a pod with a local volume, and returns the volume's name."""
     cluster.start_web()
     cluster.apply(manifests.claim("keeper"))
     cluster.start(manifests.pod_with_claim("keeper", node=machine.name))
     cluster.exec("keeper", "echo precious >/data/file")
     assert (found := traces(machine)).keys() == TRACES.keys(), f"some traces cannot be seen: {found}"
+    return str(cluster.get("pvc keeper")["spec"]["volumeName"])
 
 
-def assert_clean(machine: Machine) -> None:
+def assert_clean(machine: Machine, volume_name: str) -> None:
     assert not (left := traces(machine)), left
-    volume = machine.out("find /var/lib/barque -name '*.img'")
+    volume = machine.out(f"find /var/lib/barque -name {volume_name}.img")
     assert not machine.out(f"losetup --associated {volume}"), "the volume is still attached"
     assert machine.out(f"debugfs -R 'cat /data/file' {volume}") == "precious"
 
@@ -31,13 +32,13 @@ def test_the_leader_leaves_and_joins_again(lab: Lab) -> None:
     others = [other for other in cluster.masters if other is not machine]
     rest = Cluster(others, others)
     rest.namespace = cluster.namespace
-    occupy(cluster, machine)
+    volume = occupy(cluster, machine)
     with unchanged(machine):
         refusal = machine.run("barque leave", check=False)
         assert refusal.status == 1 and "keeper" in refusal.stderr and "--accept-loss" in refusal.stderr, refusal
 
     assert "2 masters" in machine.run("barque leave --accept-loss").output
-    assert_clean(machine)
+    assert_clean(machine, volume)
     assert not machine.succeeds("kubectl config get-contexts barque")
     rest.wait_healthy()
     assert_pods_reach_each_other(rest, rest.ready_pods("web", 3))
@@ -54,9 +55,9 @@ def test_the_leader_leaves_and_joins_again(lab: Lab) -> None:
 def test_apt_purge_leaves_nothing_serving(lab: Lab) -> None:
     cluster = lab.cluster()
     machine = cluster.nodes[2]
-    occupy(cluster, machine)
+    volume = occupy(cluster, machine)
     machine.run("apt purge -y barque")
-    assert_clean(machine)
+    assert_clean(machine, volume)
     assert not machine.succeeds("command -v barque || test -e /etc/needrestart/conf.d/barque.conf")
     until("the pod to move", lambda: machine.name not in {p["spec"]["nodeName"] for p in cluster.ready_pods("web", 3)})
 
