@@ -173,6 +173,16 @@ mod tests {
         assert!(refused.contains("check that the share is mounted"), "{refused}");
     }
 
+    #[test]
+    fn the_hook_of_a_protected_master_has_a_neutral_oom_score() {
+        let hook = hook_command(Path::new("cat"), true);
+        // A test can only raise its score. That is inherited in the same way.
+        let mut master = std::process::Command::new("sh");
+        master.args(["-c", &format!(r#"echo 500 >{OOM_SCORE}; exec "$@""#), "sh"]);
+        master.arg(hook.as_std().get_program()).args(hook.as_std().get_args()).arg(OOM_SCORE);
+        assert_eq!(master.output().unwrap().stdout, b"0\n");
+    }
+
     #[tokio::test]
     async fn a_hook_says_why_it_failed() {
         let folder = tempfile::tempdir().unwrap();
