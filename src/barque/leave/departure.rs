@@ -150,7 +150,16 @@ impl Departure {
             Err(Error::Client(error)) if error.code() == Some(403) => Ok(Some(format!(
                 "The Node object remains ({error}). As an administrator, run:\n  kubectl delete node {name}"
             ))),
-            outcome => outcome.map(|_| None),
+            Err(error) => Err(error),
+            Ok(_) => {
+                // The garbage collector does the same, but only after a minute in which they would still show as Running.
+                if let Err(error) = drain::delete_remaining_pods(&self.client, name).await {
+                    progress.note(&format!(
+                        "failed to delete the node's remaining pods, which go within a minute: {error}"
+                    ));
+                }
+                Ok(None)
+            }
         }
     }
 }

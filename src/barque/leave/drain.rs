@@ -145,6 +145,18 @@ pub async fn run(
     }
 }
 
+/// Deletes the pods of a node whose containers are gone, without waiting for its agent.
+pub async fn delete_remaining_pods(client: &Client, node: &str) -> Result<(), client::Error> {
+    for Evicted { namespace, name, uid } in pods(client, node).await?.iter().map(Evicted::of) {
+        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
+        match client.delete(&format!("/api/v1/namespaces/{namespace}/pods/{name}"), Some(&options)).await {
+            Err(error) if !error.is_not_found() && !error.is_conflict() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 async fn evict(client: Client, pod: Evicted) -> (Evicted, Result<(), client::Error>) {
     let Evicted { namespace, name, uid } = &pod;
     // The uid protects a StatefulSet's next pod of this name.

@@ -140,11 +140,11 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
              remove NAME`, then run `barque leave` again"
         ))),
         Obstacle::LastMaster if force => {
-            Ok("It was the last master: any other node needs `barque leave --force`.".into())
+            Ok("It was the last master: any other machine needs `barque leave --force`.".into())
         }
         Obstacle::LastMaster => Err(refusal(
-            "this is the last master, and the cluster would end with it. Join another master first; or, to end the cluster, \
-             run `barque leave` on the other nodes and then `barque leave --force` here",
+            "this is the last master with a vote, and the cluster would end with it. Join masters until there are three; or, \
+             to end the cluster, run `barque leave` on the other machines and then `barque leave --force` here",
         )),
         Obstacle::Unreachable(_) if force => {
             let master =
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn force_overrules_everything_but_a_working_clusters_quorum() {
         for (obstacle, refused, forced) in [
-            (Obstacle::LastMaster, "Join another master first", Some("last master")),
+            (Obstacle::LastMaster, "until there are three", Some("last master")),
             (Obstacle::Unreachable("refused".into()), "add --force", Some("was not told")),
             (Obstacle::NeededForQuorum("m2 is down".into()), "barque master remove NAME", None),
         ] {
