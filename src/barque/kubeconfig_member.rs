@@ -57,7 +57,12 @@ pub fn install() -> Result<Installed, Error> {
     };
     let mut own = Document::default();
     own.add(&of_root);
-    identity::files::write_private(Path::new(machine::KUBECONFIG), own.to_yaml().as_bytes())?;
+    let path = Path::new(machine::KUBECONFIG);
+    if path.exists() && installed_id().is_none() {
+        // Somebody has put another file there.
+        std::fs::rename(path, path.with_added_extension("before-barque")).map_err(Error::file("move", path))?;
+    }
+    identity::files::write_private(path, own.to_yaml().as_bytes())?;
     let (mut files, mut notes) = (vec![machine::KUBECONFIG.to_owned()], Vec::new());
     for account in kubeconfig_home::accounts() {
         let (entries, path) = (if account.uid.is_root() { &of_root } else { &embedded }, account.path());
@@ -86,14 +91,22 @@ pub fn install() -> Result<Installed, Error> {
     Ok(Installed([format!("Wrote {}.", files.join(", ")), permissions].into_iter().chain(notes).collect()))
 }
 
-/// Removes what [`install`] has written for this cluster. Returns warnings.
+/// Removes what [`install`] has written, also if the data that name the cluster are gone. Returns warnings.
 pub fn uninstall(cluster: Option<&str>) -> Result<Vec<String>, Error> {
-    let Some(id) = cluster.map(kubeconfig::short) else { return Ok(Vec::new()) };
+    let installed = installed_id();
+    let Some(id) = cluster.map(kubeconfig::short).or(installed.clone()) else { return Ok(Vec::new()) };
     let accounts = kubeconfig_home::accounts();
     let failures = accounts.iter().filter_map(|account| account.edit(&id, |document| document.remove(&id)).err());
     let warnings = failures.map(|error| error.to_string()).collect();
-    remove_if_present(Path::new(machine::KUBECONFIG))?;
+    if installed.is_some() {
+        remove_if_present(Path::new(machine::KUBECONFIG))?;
+    }
     Ok(warnings)
+}
+
+/// The id of the cluster for which [`install`] has written the member's own file.
+fn installed_id() -> Option<String> {
+    Document::parse(&std::fs::read_to_string(machine::KUBECONFIG).ok()?).ok()?.member_id()
 }
 
 /// The gateway, and what Barque's commands ask while the agent is down: the own master, which names all others, or else the

@@ -62,6 +62,11 @@ impl Document {
         self.entries("users").iter().any(|entry| entry["name"] == format!("{PREFIX}{id}"))
     }
 
+    /// The id of the first cluster whose member's entries it has.
+    pub fn member_id(&self) -> Option<String> {
+        self.entries("users").iter().find_map(|entry| entry["name"].as_str()?.strip_prefix(PREFIX)).map(str::to_owned)
+    }
+
     /// Adds or renews the entries. The first time, their context becomes the current one. Contexts that the user has made
     /// for them, and namespaces that the user has chosen, stay.
     pub fn add(&mut self, entries: &Entries) -> Added {
