@@ -2,3 +2,4 @@
 
 mod hosts;
 mod init_join;
+mod leave;

@@ -92,7 +92,11 @@ pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) 
         notes.push("Its data and configuration were deleted.".into());
     } else {
         let paths: String = archives.iter().map(|dir| format!("\n  {}", dir.display())).collect();
-        let keys = if member.master.is_some() { ", including the cluster's keys," } else { "" };
+        let keys = if member.master.as_ref().is_some_and(|own| own.id.is_some()) {
+            ", including the cluster's keys,"
+        } else {
+            ""
+        };
         notes.push(format!("Its data{keys} are kept until you run `barque leave --delete-data`:{paths}"));
     }
     remove_if_present(journal)?;
