@@ -72,6 +72,7 @@ const NO_RESTART: u8 = 3;
 fn main() -> ExitCode {
     // clap itself ends with 2 on wrong usage, as the contract wants.
     let cli = Cli::parse();
+    machine::program::ensure_system_path();
     // Elections wait for masters, and every client for the gateway.
     session::begin(cli.command.is_waited_for());
     // Shells give 1,024 files: few for a database and thousands of connections. Who may not have more makes do.

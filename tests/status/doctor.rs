@@ -214,6 +214,17 @@ fn a_bundle_has_state_and_logs_but_no_secret() {
 }
 
 #[test]
+fn system_programs_are_found_without_sbin_in_the_path() {
+    require!(testkit::precondition::is_root(), "root");
+    require!(testkit::precondition::program("nft").is_some(), "nft");
+    let machine = Machine::new();
+    let mut doctor = machine.command(BARQUE);
+    doctor.env("PATH", "/usr/bin:/bin").args(["doctor", "--config-dir", ".", "--role", "node", "-o", "json"]);
+    let checks = checks(&doctor.output().unwrap());
+    assert!(checks.iter().any(|it| it["code"] == "kernel.network" && it["status"] == "ok"), "{checks:#?}");
+}
+
+#[test]
 fn the_printed_commands_open_a_closed_firewall() {
     require!(testkit::precondition::is_root(), "root");
     require!(["nft", "iptables"].iter().all(|name| testkit::precondition::program(name).is_some()), "nft and iptables");

@@ -1,9 +1,42 @@
-//! Runs a program of the machine, with a deadline.
+//! Finds the machine's programs, and runs them with a deadline.
 
+use std::ffi::{OsStr, OsString};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use crate::Error;
+
+/// Directories of nft, iptables, mkfs and losetup. Root's `PATH` lacks them under cron and after Debian's `su`.
+const SYSTEM_DIRS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+
+/// Executes this program again with the system directories appended to `PATH`, if root's lacks one. That covers every
+/// crate and child process; setting the variable in place would need `unsafe`.
+pub fn ensure_system_path() {
+    if !super::is_root() {
+        return;
+    }
+    let path = extended(&std::env::var_os("PATH").unwrap_or_default(), &SYSTEM_DIRS.map(Path::new));
+    let mut args = std::env::args_os();
+    if let (Some(path), Ok(program), Some(name)) = (path, std::env::current_exe(), args.next()) {
+        // It returns only on failure; missing programs are then reported where they are needed.
+        let _ = std::process::Command::new(program).arg0(name).args(args).env("PATH", path).exec();
+    }
+}
+
+/// The search path with those of `dirs` appended that exist and are missing; `None` if there are none.
+fn extended(path: &OsStr, dirs: &[&Path]) -> Option<OsString> {
+    let path = if path.is_empty() { OsStr::new("/usr/bin:/bin") } else { path };
+    // /sbin is often a link to /usr/sbin.
+    let present: Vec<PathBuf> = std::env::split_paths(path).filter_map(|dir| dir.canonicalize().ok()).collect();
+    let mut longer = path.to_owned();
+    for dir in dirs.iter().filter(|dir| dir.canonicalize().is_ok_and(|dir| !present.contains(&dir))) {
+        longer.push(":");
+        longer.push(dir);
+    }
+    (longer != path).then_some(longer)
+}
 
 /// What a program that ran to its end has printed.
 #[derive(Debug)]
@@ -18,11 +51,8 @@ pub struct Output {
 
 /// Runs a program in the C locale. Fails only if it cannot be started or misses the deadline; it is then killed.
 pub async fn output(program: &str, args: &[&str], deadline: Duration) -> Result<Output, Error> {
-    // Users' PATH often lacks the directories of nft, ufw and modprobe.
-    let mut path = std::env::var_os("PATH").filter(|path| !path.is_empty()).unwrap_or_else(|| "/usr/bin:/bin".into());
-    path.push(":/usr/sbin:/sbin");
     let mut command = tokio::process::Command::new(program);
-    command.args(args).env("PATH", path).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+    command.args(args).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(deadline, command.output()).await {
         Ok(Ok(output)) => Ok(Output {
             success: output.status.success(),
@@ -51,6 +81,20 @@ fn failed(program: &str, args: &[&str], reason: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_directories_are_appended_once() {
+        let root = tempfile::tempdir().unwrap();
+        let (real, link, absent) = (root.path().join("real"), root.path().join("link"), root.path().join("absent"));
+        std::fs::create_dir(&real).unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        assert_eq!(extended(real.as_os_str(), &[&link, &absent]), None);
+        for (path, start) in [("/a:", "/a:"), ("", "/usr/bin:/bin")] {
+            let longer = extended(OsStr::new(path), &[&real, &absent]).unwrap();
+            assert_eq!(longer.to_str().unwrap(), format!("{start}:{}", real.display()));
+            assert_eq!(extended(&longer, &[&real, &absent]), None);
+        }
+    }
 
     #[tokio::test]
     async fn errors_name_the_command_and_the_cause() {
