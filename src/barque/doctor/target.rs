@@ -23,8 +23,10 @@ pub struct Preflight {
     pub address: Option<IpAddr>,
     /// Its ports.
     pub ports: Ports,
-    /// The directory for its data, which need not exist.
-    pub data_dir: PathBuf,
+    /// The master's data directory, which need not exist.
+    pub master_dir: PathBuf,
+    /// The node's.
+    pub node_dir: PathBuf,
 }
 
 /// The ports of a machine.
@@ -79,8 +81,11 @@ impl Target {
     /// The target of `init` or `join`.
     pub fn planned(plan: &Preflight) -> Self {
         let mut target = Self { is_preflight: true, addresses: Vec::from_iter(plan.address), ..Self::default() };
-        for (role, _) in [(Role::Master, plan.master), (Role::Node, plan.node)].into_iter().filter(|(_, is)| *is) {
-            target.add_planned(role, plan.ports, plan.data_dir.join(role.name()));
+        if plan.master {
+            target.add_planned(Role::Master, plan.ports, plan.master_dir.clone());
+        }
+        if plan.node {
+            target.add_planned(Role::Node, plan.ports, plan.node_dir.clone());
         }
         target
     }
@@ -199,6 +204,13 @@ mod tests {
 
     fn ports(target: &Target) -> Vec<u16> {
         target.listeners.iter().map(|listener| listener.address.port()).chain(target.vxlan_port).collect()
+    }
+
+    #[test]
+    fn the_preflight_checks_the_directory_of_each_role() {
+        let (master_dir, node_dir) = ("/m".into(), "/n".into());
+        let plan = Preflight { master: true, node: true, address: None, ports: Ports::default(), master_dir, node_dir };
+        assert_eq!(Target::planned(&plan).data_dirs, [(Role::Master, plan.master_dir), (Role::Node, plan.node_dir)]);
     }
 
     #[test]

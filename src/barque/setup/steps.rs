@@ -47,13 +47,13 @@ impl Setup {
     /// Runs the checks of `barque doctor`.
     pub async fn check_machine(&mut self, address: IpAddr) -> Result<(), Error> {
         self.progress.begin("Checking this machine");
-        let dir = if self.roles.has_master() { &self.found.master.dir } else { &self.found.node.dir };
         let report = doctor::preflight(&doctor::Preflight {
             master: self.roles.has_master(),
             node: self.roles.has_node(),
             address: Some(address),
             ports: self.found.ports(),
-            data_dir: dir.clone(),
+            master_dir: self.found.master.dir.clone(),
+            node_dir: self.found.node.dir.clone(),
         })
         .await;
         let outcome = report.refuse_on_failure();
