@@ -7,7 +7,7 @@ use std::fs::Permissions;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use runtime::docker::DEFAULT_SOCKET;
 
@@ -137,14 +137,22 @@ async fn enable(
     let new = daemon_json::with_live_restore(old.as_deref().unwrap_or_default())
         .map_err(|reason| format!("{shown} was not changed, because {reason}; correct it and try again"))?;
     replace(&file, new.as_bytes()).map_err(|error| format!("failed to write {shown}: {error}"))?;
-    let applied = async {
-        while !is_enabled().await {
+    // A slow answer is awaited: restoring the file under an engine that has the option would hide that it is not saved.
+    let is_applied = async || {
+        let start = Instant::now();
+        loop {
+            let is_last = start.elapsed() >= deadline;
+            if is_enabled().await {
+                return true;
+            } else if is_last {
+                return false;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let reason = match reload().await {
         Err(reason) => reason,
-        Ok(()) if tokio::time::timeout(deadline, applied).await.is_ok() => return Ok(()),
+        Ok(()) if is_applied().await => return Ok(()),
         Ok(()) => "Docker did not apply the option; `journalctl -u docker -n 20` says why".to_owned(),
     };
     match old.map_or_else(|| std::fs::remove_file(&file), |old| replace(&file, &old)) {
@@ -212,6 +220,18 @@ mod tests {
         run(&link, false).await.unwrap();
         assert_eq!(std::fs::read_to_string(&target).unwrap(), r#"{"live-restore": true,"mtu":1400}"#);
         assert!(link.is_symlink() && target.metadata().unwrap().mode() & 0o777 == 0o640);
+    }
+
+    #[tokio::test]
+    async fn a_slow_engine_keeps_the_option() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("daemon.json");
+        let is_enabled = async || {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            true
+        };
+        enable(&file, async || Ok(()), is_enabled, Duration::ZERO).await.unwrap();
+        assert!(file.exists());
     }
 
     #[tokio::test]
