@@ -29,14 +29,19 @@ const PLAIN_REASONS: &str = "Scheduled FailedScheduling Preempted Pulling Pulled
     NodeNotReady SuccessfulCreate SuccessfulDelete ScalingReplicaSet FailedCreatePodSandBox FailedBinding";
 
 /// Credentials in free text, and what replaces them.
-const PATTERNS: [(&str, &str); 6] = [
+const PATTERNS: [(&str, &str); 9] = [
     (r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|\z)", "[redacted]"),
     (r"barque\.(master|node)\.[A-Za-z0-9._=+/-]+", "[redacted]"),
     (r"eyJ[A-Za-z0-9_-]{8,}\.[A-Za-z0-9._-]+", "[redacted]"),
     (r"://[^/ \t\r\n]*@", "://[redacted]@"),
+    // The query of a presigned URL is a credential.
+    (r#"(://[^? \t\r\n"]+\?)[^ \t\r\n"]+"#, "$1[redacted]"),
+    // What a failed backup hook printed, which can be anything.
+    (r"(with (exit status|signal): [^:\n]+: )[^\n]+", "$1[redacted]"),
+    (r"((?i-u:password: |--(password|token|secret) ))[^ \t\r\n]+", "$1[redacted]"),
     (r"((?i-u:bearer|basic)) [A-Za-z0-9._~+/=-]{12,}", "$1 [redacted]"),
     (
-        r#"((?i-u:password|passwd|secret|token|api_?key|access_?key)(=|\\?": ?))(\\?"[^"\n]*"|[^ \t\r\n,&]+)"#,
+        r#"((?i-u:pass(word|wd|phrase)?|secret|token|(api|access|account|secret|private)[_-]?key)(=|\\?": ?))(\\?"[^"\n]*"|[^ \t\r\n,&]+)"#,
         "$1[redacted]",
     ),
 ];
@@ -136,6 +141,13 @@ mod tests {
             ("Authorization: Bearer abcdef0123456789", "Authorization: Bearer [redacted]"),
             ("-o user=a,PASSWORD=b,ro token=\"c d\" x", "-o user=a,PASSWORD=[redacted],ro token=[redacted] x"),
             (r#"{"password":"a b","n":1}"#, r#"{"password":[redacted],"n":1}"#),
+            ("PUT https://s3/b/k?X-Amz-Signature=ab&x=1 failed", "PUT https://s3/b/k?[redacted] failed"),
+            (
+                "/hook /b: it ended with exit status: 1: key ab\nnext",
+                "/hook /b: it ended with exit status: 1: [redacted]\nnext",
+            ),
+            ("login --password ab, Password: cd", "login --password [redacted] Password: [redacted]"),
+            ("SECRET_KEY=ab pass=cd AccountKey=ef", "SECRET_KEY=[redacted] pass=[redacted] AccountKey=[redacted]"),
             ("failed to read the token: not found", "failed to read the token: not found"),
         ] {
             assert_eq!(text(before), after);
