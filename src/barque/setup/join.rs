@@ -214,7 +214,10 @@ async fn check_cluster(
         }
     }
     if roles.has_master() && found.master.cluster.is_none() {
-        check_peers(&answer.peers).await?;
+        // The master that this one replaces counts as running for a moment after it has stopped.
+        let own = SocketAddr::new(address, found.ports().peer).to_string();
+        let others: Vec<String> = answer.peers.into_iter().filter(|peer| *peer != own).collect();
+        check_peers(&others).await?;
     }
     Ok(())
 }
