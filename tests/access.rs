@@ -220,7 +220,7 @@ async fn tokens_that_are_no_good_are_refused_and_the_log_names_them() {
     let rows = [
         (house.token(JoinRole::Node, true, None).await, "the join token expired at"),
         (JoinToken::new(JoinRole::Node, hash), "the join token is not known to this cluster"),
-        (house.token(JoinRole::Master, false, None).await, "lets a master join, not a node"),
+        (house.token(JoinRole::Master, false, None).await, "is for a master, not a node"),
     ];
     for (number, (token, reason)) in rows.iter().enumerate() {
         let name = format!("late-{number}");

@@ -325,7 +325,7 @@ pub fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), Error> {
 
 /// Reads a join token from its file.
 pub fn read_token(path: &Path) -> Result<identity::JoinToken, Error> {
-    let text = std::fs::read_to_string(path).map_err(Error::file("read the join token in", path))?;
+    let text = std::fs::read_to_string(path).map_err(Error::file("read the join token from", path))?;
     Ok(text.parse::<crate::join_token::Invitation>()?.token)
 }
 

@@ -89,7 +89,7 @@ async fn send(context: &Context, body: &Value) -> Option<Vec<String>> {
             }
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
-                tracing::warn!(%master, status = %response.status, "a heartbeat was rejected");
+                tracing::warn!(%master, status = %response.status, "heartbeat rejected");
                 return Some(Vec::new());
             }
             Err(error) => endpoints.failed(&master, &error.to_string()),

@@ -204,7 +204,7 @@ struct Heartbeat {
 async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Response, Status> {
     let bytes = body::read(body, HEARTBEAT_BYTES_MAX).await?;
     let Heartbeat { node, uid, authorities, probes } = serde_json::from_slice(&bytes)
-        .map_err(|error| Status::bad_request(format!("a heartbeat holds node and uid: {error}")))?;
+        .map_err(|error| Status::bad_request(format!("a heartbeat must contain node and uid: {error}")))?;
     if context.caller.node() != Some(node.as_str()) {
         let (user, path) = (&context.caller.user, "/barque/v1/heartbeat");
         return Err(Status::new(403, "Forbidden", format!("forbidden: User {user:?} cannot post path {path:?}")));

@@ -82,7 +82,7 @@ async fn what_does_not_open_is_named_and_nothing_is_shown_in_its_place() {
     let of =
         |number: u32| vec![Change::Put { key: key.clone(), object: Arc::new(lost.object.under_seal(number, &text)) }];
     world.direct.write(of(7));
-    let why = "Internal error occurred: unable to transform key \"/registry/secrets/d/lost\": data key 7 is not there";
+    let why = "Internal error occurred: unable to transform key \"/registry/secrets/d/lost\": data key 7 not found";
     for path in [format!("{SECRETS}/lost"), SECRETS.to_owned(), "/api/v1/secrets?limit=500".to_owned()] {
         for accept in ["application/json", "application/json;as=Table;v=v1;g=meta.k8s.io"] {
             let status = world.accepting(&path, accept).await.expect(500);

@@ -138,7 +138,7 @@ fn what_json_cannot_say_is_refused() {
         ("a: .nan\n", "line 1: infinity and NaN cannot be represented in JSON"),
         ("a: 1\n~: 1\n", "line 2: null, a list or a map cannot be a key"),
         ("? [a]\n: 1\n", "line 1: a list or map cannot be a key"),
-        ("a: !!int x\n", "line 1: a value tagged !!int is none"),
+        ("a: !!int x\n", "line 1: invalid value for tag !!int"),
         ("a:\n  <<: 5\n", "line 2: a merge key takes a map or a list of maps"),
         ("a: &x\n  b: *x\n", "line 2: an anchor's value contains itself"),
         ("a: *x\n", "line 1: "),
