@@ -39,6 +39,8 @@ pub(crate) struct TaintEviction {
     context: Context,
     health: Arc<NodeHealth>,
     began: Instant,
+    /// `began` on the wall clock.
+    leader_since: Timestamp,
 }
 
 /// How long a pod may stay on its node.
@@ -77,7 +79,8 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
 
 impl TaintEviction {
     pub fn new(context: Context, health: Arc<NodeHealth>) -> Self {
-        Self { context, health, began: Instant::now() }
+        let leader_since = health.now();
+        Self { context, health, began: Instant::now(), leader_since }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -105,9 +108,6 @@ impl TaintEviction {
         let obstacle = replacement::obstacle(&pod, template.as_ref(), &state);
         let [written, in_template] = [pod.spec.as_ref(), template.as_ref()]
             .map(|spec| spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default());
-        let long = LONG_TOLERATION.as_secs().cast_signed();
-        let seconds = if is_down && obstacle.is_none() { TOLERATION_SECONDS } else { long };
-        let tolerations = default_tolerations::resolve(written, in_template, seconds);
         let now = self.health.now();
         // A pod whose template names the node is replaced on it, and would otherwise be evicted again at once.
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0).filter(|time| *time <= now);
@@ -117,6 +117,18 @@ impl TaintEviction {
             }
             None => now,
         };
+        let long = LONG_TOLERATION.as_secs().cast_signed();
+        let seconds = if obstacle.is_some() {
+            // As upstream, a new leader counts from the beginning: the whole cluster may have been off since the taint.
+            let away = taints.iter().filter(|taint| IS_AWAY.contains(&taint.key.as_str()));
+            let tainted = away.copied().map(since).min();
+            long + tainted.map_or(0, |at| self.leader_since.duration_since(at).as_secs().max(0))
+        } else if is_down {
+            TOLERATION_SECONDS
+        } else {
+            long
+        };
+        let tolerations = default_tolerations::resolve(written, in_template, seconds);
         let verdict = stay(&taints, &tolerations, since);
         if let Some(obstacle) = obstacle.filter(|_| is_down) {
             let is_deferred =

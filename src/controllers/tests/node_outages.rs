@@ -64,8 +64,13 @@ impl Scene {
     }
 
     async fn change_leader(self) -> Self {
+        self.change_leader_after(Duration::ZERO).await
+    }
+
+    async fn change_leader_after(self, pause: Duration) -> Self {
         let (store, direct) = (self.world.store.clone(), Arc::clone(&self.world.direct));
         self.world.stop().await;
+        tokio::time::sleep(pause).await;
         Self { world: Self::lead(store, direct, &self.clock, &self.machine), ..self }
     }
 
@@ -273,6 +278,24 @@ async fn pods_are_unready_during_a_reboot_and_wait_five_minutes() {
     assert_eq!(scene.state(&scene.web), "unready");
     pass(7).await;
     assert_eq!(scene.state(&scene.web), "evicted");
+    scene.world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_without_a_replacement_survive_a_shutdown_of_the_whole_cluster() {
+    let scene = Scene::start().await;
+    let (bare, impatient) = (scene.bare_pod("bare", json!({})), scene.bare_pod("impatient", tolerating(60)));
+    scene.report("False", SHUTTING_DOWN);
+    scene.set(Machine::Dead);
+    pass(10).await;
+    // The masters are off too, and come back before this node.
+    let scene = scene.change_leader_after(Duration::from_secs(600)).await;
+    pass(10).await;
+    assert_eq!([scene.state(&bare), scene.state(&impatient)], ["unready", "evicted"]);
+    pass(285).await;
+    assert_eq!(scene.state(&bare), "unready");
+    pass(7).await;
+    assert_eq!(scene.state(&bare), "evicted");
     scene.world.stop().await;
 }
 
