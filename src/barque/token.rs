@@ -32,6 +32,9 @@ pub async fn run(args: TokenArgs) -> Result<(), Error> {
         "Token for {machines} to join as {role}, valid for {} h. Keep it secret: anyone who has it can join.",
         args.hours
     );
+    if !args.print_join_command {
+        eprintln!("This form is for a `tokenFile`. For `barque join`, add --print-join-command.");
+    }
     Ok(())
 }
 
