@@ -118,6 +118,22 @@ fn interrupted_commands_are_completed_and_use_the_token_once_per_machine() {
 }
 
 #[test]
+fn clones_that_join_at_the_same_time_get_different_names() {
+    require!(is_supported(), "{REQUIREMENTS}");
+    let lan = Lan::new();
+    let [master, slow, quick] = [(1, "a"), (2, "b"), (3, "b")].map(|(number, name)| lan.host(number, name));
+    master.barque(&["init", "--role", "master"]).ok();
+    let token =
+        token_in(&master.barque(&["token", "create", "--role", "node", "--uses", "2", "--print-join-command"]).ok());
+    // It has its certificates, but has not registered its Node.
+    slow.sh("echo '--log-format nonsense' >/run/units/barque-node.args").ok();
+    slow.barque(&["join", &token]).refused("nonsense");
+    assert_contains(&quick.barque(&["join", &token]).ok(), "b-192-0-2-3 at 192.0.2.3");
+    slow.sh("rm /run/units/barque-node.args").ok();
+    assert_contains(&slow.barque(&["join", &token]).ok(), "b at 192.0.2.2");
+}
+
+#[test]
 fn join_refuses_bad_input_before_any_change() {
     require!(is_supported(), "{REQUIREMENTS}");
     let lan = Lan::new();
@@ -131,7 +147,7 @@ fn join_refuses_bad_input_before_any_change() {
         (vec![&token[..80]], "incomplete"),
         (vec![&token[..token.len() - 1]], "incomplete"),
         (vec![&expired], "expired at"),
-        (vec![&unknown], "barque token create"),
+        (vec![&unknown], "--print-join-command"),
         (vec![&plain], "--masters"),
         (vec![&plain, "--masters", "192.0.2.1", "--role", "master"], "admits only nodes"),
         (vec![&token, "--name", "a"], "taken by the master at 192.0.2.1"),

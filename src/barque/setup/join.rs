@@ -1,7 +1,7 @@
 //! `barque join`: adds this machine to a cluster, or another role to a member.
 
-use std::io::Read;
-use std::net::SocketAddr;
+use std::io::{IsTerminal, Read};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -44,6 +44,9 @@ fn read_invitation(args: &JoinArgs) -> Result<Invitation, Error> {
         let read = std::fs::File::open(path).and_then(|file| file.take(TOKEN_BYTES_MAX).read_to_string(&mut text));
         read.map_err(Error::file("read the join token in", path))?;
     } else if args.token == ["-"] {
+        if std::io::stdin().is_terminal() {
+            eprintln!("Paste the token, then press Enter and Ctrl-D.");
+        }
         let read = std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text);
         read.map_err(Error::file("read the join token from", Path::new("standard input")))?;
     } else {
@@ -135,7 +138,7 @@ async fn join_master(
     }
 }
 
-/// Checks the token, the machine and the cluster, and decides the machine's name and address. Changes nothing.
+/// Checks the token, the machine and the cluster, and decides the machine's name and address. Changes no file.
 async fn plan(setup: &mut Setup, args: &JoinArgs, invitation: &Invitation) -> Result<Settings, Error> {
     let (flags, roles, found) = (&args.machine, setup.roles, &setup.found);
     found.check_token(&invitation.token)?;
@@ -179,16 +182,16 @@ async fn check_cluster(
     is_name_chosen: bool,
 ) -> Result<(), Error> {
     let (found, roles, address) = (&setup.found, setup.roles, settings.address);
-    let mut answer = ask(found, invitation, &settings.name).await?;
-    if let Some(first) = answer.as_ref().filter(|_| !is_name_chosen)
-        && let Some(holder) = name::conflict(&first.name_holders, address, roles, false)
-    {
-        let unique = name::with_address(&settings.name, address);
-        setup
-            .progress
-            .note(&format!("{} is the name of the machine at {}: using {unique}", settings.name, holder.host));
-        settings.name = unique;
-        answer = ask(found, invitation, &settings.name).await?;
+    let mut answer = ask(found, invitation, &settings.name, (!is_name_chosen).then_some(address)).await?;
+    if let Some(first) = answer.as_ref().filter(|_| !is_name_chosen) {
+        let holder = name::conflict(&first.name_holders, address, roles, false);
+        let holder = holder.map(|holder| format!("the machine at {}", holder.host));
+        if let Some(holder) = holder.or(first.is_name_reserved.then(|| "another joining machine".to_owned())) {
+            let unique = name::with_address(&settings.name, address);
+            setup.progress.note(&format!("{} is the name of {holder}: using {unique}", settings.name));
+            settings.name = unique;
+            answer = ask(found, invitation, &settings.name, None).await?;
+        }
     }
     let cluster = answer.as_ref().map(|answer| answer.cluster.as_str()).or(found.cluster());
     found.of(roles).try_for_each(|role| role.check_config(cluster)).map_err(refused)?;
@@ -222,15 +225,25 @@ async fn check_cluster(
     Ok(())
 }
 
-async fn ask(found: &Installation, invitation: &Invitation, name: &str) -> Result<Option<Precheck>, Error> {
+async fn ask(
+    found: &Installation,
+    invitation: &Invitation,
+    name: &str,
+    reserve_for: Option<IpAddr>,
+) -> Result<Option<Precheck>, Error> {
     let resumed = found.master.cluster.is_some()
         || master::is_joining(&found.master.dir)
         || node_join::is_joining(&found.node.dir)
         || (found.node.cluster.is_some() && !found.node.is_complete())
         || secret_path(found).exists();
-    let request = PrecheckRequest { name: name.to_owned(), resumed };
+    let request = PrecheckRequest { name: name.to_owned(), resumed, reserve_for: reserve_for.map(|ip| ip.to_string()) };
     let masters = Endpoints::new(invitation.masters.clone())?;
-    let mut answer = request.send(&masters, &invitation.token, CHECK_DEADLINE).await.map_err(refused)?;
+    let mut answer =
+        request.send(&masters, &invitation.token, CHECK_DEADLINE).await.map_err(|error| match error.code() {
+            // The master's advice alone would give a token without addresses.
+            Some(401) => refused(format!("{error} and --print-join-command")),
+            _ => refused(error),
+        })?;
     if let Some(answer) = &mut answer {
         // A role that has joined holds the name itself, possibly under a host name instead of the address.
         let own = |role| if role == JoinRole::Master { &found.master } else { &found.node };

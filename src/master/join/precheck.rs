@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::node_name;
-use super::token::{check_unclaimed, unauthorized};
+use super::token::{check_unclaimed, reserve_name, unauthorized};
 use crate::cluster::Serving;
 use crate::health::Facts;
 
@@ -27,6 +27,8 @@ pub struct PrecheckRequest {
     pub name: String,
     /// Whether an earlier attempt of this machine may have taken the token's last use.
     pub resumed: bool,
+    /// Its address, to reserve the name if no member has it: clones that join at the same time have the same host name.
+    pub reserve_for: Option<String>,
 }
 
 /// What the holder of a valid token learns about the cluster.
@@ -43,6 +45,9 @@ pub struct Precheck {
     pub ranges: Option<(String, String)>,
     /// The members that have the requested name.
     pub name_holders: Vec<NameHolder>,
+    /// Whether another machine has reserved the name with this token.
+    #[serde(default)]
+    pub is_name_reserved: bool,
 }
 
 /// A master or node with the name that a machine wants.
@@ -78,7 +83,7 @@ impl PrecheckRequest {
     }
 }
 
-/// Answers the check. Changes nothing.
+/// Answers the check. Counts no use of the token.
 pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> {
     let token: JoinToken = request["token"].as_str().unwrap_or_default().parse().map_err(unauthorized)?;
     let request: PrecheckRequest = serde_json::from_value(request)
@@ -96,11 +101,17 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
         let host = node_name::address(node)?.to_owned();
         Some(NameHolder { role: JoinRole::Node, host, alive: node_name::alive_at(node).is_some() })
     });
+    let name_holders: Vec<NameHolder> = masters.chain(node).collect();
+    let is_name_reserved = match request.reserve_for.as_deref().filter(|_| name_holders.is_empty()) {
+        Some(address) => !reserve_name(&serving.store, &token, &request.name, address).await?,
+        None => false,
+    };
     Ok(json!(Precheck {
         cluster: founded_as(&serving.id).to_owned(),
         masters: serving.masters_known(),
         peers: members.iter().filter(|member| member.is_connected()).map(|member| member.peer.clone()).collect(),
         ranges: registry::network(&state).map(|network| (network.pods.to_string(), network.services.to_string())),
-        name_holders: masters.chain(node).collect(),
+        name_holders,
+        is_name_reserved,
     }))
 }

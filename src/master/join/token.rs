@@ -3,12 +3,15 @@
 
 use std::sync::Arc;
 
-use identity::token::{NAMESPACE, secret_name};
+use identity::token::{NAMESPACE, joiner, secret_name};
 use identity::{JoinRole, JoinToken, JoinTokenRecord};
 use objects::{Key, Object, Status, kind};
 use state::{Change, Origin, Precondition, Refusal, Stored};
 use store::Store;
 use tokio::time::Instant;
+
+/// No name is reserved in a record with this many entries. A token has at most 1,000 uses, with three entries each.
+const JOINED_MAX: usize = 3_000;
 
 /// Checks whether a token is valid for this joiner now. Changes nothing.
 ///
@@ -23,9 +26,7 @@ pub async fn check(store: &Store, token: &JoinToken, role: JoinRole, joiner: &st
 /// # Errors
 /// As [`check`].
 pub async fn check_unclaimed(store: &Store, token: &JoinToken, may_be_used_up: bool) -> Result<(), Status> {
-    let fresh = store.fresh(Instant::now() + store::DEADLINE).await;
-    let state = fresh.map_err(|error| Status::unavailable(error.to_string()))?;
-    let record = state.get(&Key::new("secrets", NAMESPACE, &secret_name(token.id()))).and_then(|stored| read(stored));
+    let record = find(store, token, Instant::now() + store::DEADLINE).await?.map(|(_, record)| record);
     match token.verify(record.as_ref(), token.role(), "", base::clock::now()) {
         Err(identity::Error::TokenUsedUp) if may_be_used_up => Ok(()),
         outcome => outcome.map(drop).map_err(unauthorized),
@@ -41,20 +42,64 @@ pub async fn use_up(store: &Store, token: &JoinToken, role: JoinRole, joiner: &s
     let deadline = Instant::now() + store::DEADLINE;
     loop {
         let Some((stored, record)) = read_record(store, token, role, joiner, deadline).await? else { return Ok(()) };
-        let object =
-            rewritten(&stored, &record).ok_or_else(|| Status::internal("failed to update the token's record"))?;
-        let unchanged = Precondition::Unchanged { key: stored.key.clone(), revision: stored.revision };
-        let changes = vec![Change::Put { key: stored.key.clone(), object }];
-        let origin = Origin::Client("system:join".into());
-        match store.transact(origin, vec![unchanged], changes, deadline).await {
-            Ok(_) => return Ok(()),
-            // Another joiner used it meanwhile, or it was deleted: the present record decides.
-            Err(store::Error::Refused(
-                Refusal::Changed { .. } | Refusal::NotFound(_) | Refusal::UidMismatch { .. },
-            )) if Instant::now() < deadline => {}
-            Err(error) => return Err(Status::unavailable(error.to_string())),
+        if replace(store, &stored, &record, deadline).await? {
+            return Ok(());
         }
     }
+}
+
+/// Reserves a name for the machine at `address`, among those that join with this token, which the caller has checked.
+/// Returns false if another machine has reserved it. Counts no use.
+///
+/// A reservation is two more entries in the record's list of joiners, which older masters preserve.
+///
+/// # Errors
+/// As [`check`].
+pub async fn reserve_name(store: &Store, token: &JoinToken, name: &str, address: &str) -> Result<bool, Status> {
+    let (by_anyone, by_this_machine) = (joiner(&["name", name]), joiner(&["name", name, address]));
+    let deadline = Instant::now() + store::DEADLINE;
+    loop {
+        let found = find(store, token, deadline).await?;
+        let (stored, mut record) = found.ok_or_else(|| unauthorized(identity::Error::TokenUnknown))?;
+        if record.joined.contains(&by_anyone) {
+            return Ok(record.joined.contains(&by_this_machine));
+        }
+        if record.uses_left == Some(0) || record.joined.len() >= JOINED_MAX {
+            return Ok(true);
+        }
+        record.joined.extend([by_anyone.clone(), by_this_machine.clone()]);
+        if replace(store, &stored, &record, deadline).await? {
+            return Ok(true);
+        }
+    }
+}
+
+/// Writes a record in place of the stored one. Returns false if that has changed or was deleted since it was read.
+async fn replace(store: &Store, stored: &Stored, record: &JoinTokenRecord, deadline: Instant) -> Result<bool, Status> {
+    let object = rewritten(stored, record).ok_or_else(|| Status::internal("failed to update the token's record"))?;
+    let unchanged = Precondition::Unchanged { key: stored.key.clone(), revision: stored.revision };
+    let changes = vec![Change::Put { key: stored.key.clone(), object }];
+    match store.transact(Origin::Client("system:join".into()), vec![unchanged], changes, deadline).await {
+        Ok(_) => Ok(true),
+        Err(store::Error::Refused(Refusal::Changed { .. } | Refusal::NotFound(_) | Refusal::UidMismatch { .. }))
+            if Instant::now() < deadline =>
+        {
+            Ok(false)
+        }
+        Err(error) => Err(Status::unavailable(error.to_string())),
+    }
+}
+
+/// The Secret with this token's id, and its record.
+async fn find(
+    store: &Store,
+    token: &JoinToken,
+    deadline: Instant,
+) -> Result<Option<(Arc<Stored>, JoinTokenRecord)>, Status> {
+    let state = store.fresh(deadline).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let stored = state.get(&Key::new("secrets", NAMESPACE, &secret_name(token.id()))).cloned();
+    let record = stored.as_deref().and_then(read);
+    Ok(stored.zip(record))
 }
 
 /// The record after this use, with the present Secret; `None` when the use is counted already.
@@ -65,9 +110,7 @@ async fn read_record(
     joiner: &str,
     deadline: Instant,
 ) -> Result<Option<(Arc<Stored>, JoinTokenRecord)>, Status> {
-    let state = store.fresh(deadline).await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let stored = state.get(&Key::new("secrets", NAMESPACE, &secret_name(token.id()))).cloned();
-    let record = stored.as_deref().and_then(read);
+    let (stored, record) = find(store, token, deadline).await?.unzip();
     let counted = token.verify(record.as_ref(), role, joiner, base::clock::now()).map_err(unauthorized)?;
     Ok(stored.zip(counted))
 }
@@ -156,6 +199,22 @@ mod tests {
         assert!(refused.contains("used up") && refused.contains("barque token create"), "{refused}");
         world.joins("one").await.expect("a joiner whose answer was lost is not locked out");
         assert_eq!((world.record().uses_left, world.record().joined.len()), (Some(0), 2));
+    }
+
+    #[tokio::test]
+    async fn a_name_is_reserved_for_the_first_machine_that_asks() {
+        let world = World::new(2);
+        // The first attempt to write loses a race.
+        world.join_first("quick");
+        for (name, address, granted) in [("a", "1", true), ("a", "2", false), ("a", "1", true), ("b", "2", true)] {
+            let outcome = reserve_name(&world.store, &world.token, name, address).await.unwrap();
+            assert_eq!(outcome, granted, "{name} {address}");
+        }
+        assert_eq!(world.record().uses_left, Some(1));
+        world.joins("last").await.unwrap();
+        let used_up = world.record();
+        reserve_name(&world.store, &world.token, "c", "3").await.unwrap();
+        assert_eq!(world.record(), used_up);
     }
 
     #[tokio::test]
