@@ -39,9 +39,10 @@ pub(super) fn ipv6_missing() -> Option<String> {
         tried("nft", &["-f", "-"], IPV6)
     };
     let thread = std::thread::Builder::new().name("network".to_owned()).spawn(trial);
-    let outcome = thread.map(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("its trial ended early"))));
+    let outcome =
+        thread.map(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("the probe thread exited early"))));
     let error = outcome.and_then(|outcome| outcome).err()?;
-    Some(format!("the kernel's nftables cannot do for IPv6 what they do for IPv4 ({error})"))
+    Some(format!("failed to load IPv6 nftables rules ({error})"))
 }
 
 /// What this machine lacks, each with what to do about it.
@@ -61,8 +62,8 @@ pub(super) fn missing() -> Vec<String> {
     let trial = std::thread::Builder::new().name("network".to_owned()).spawn(in_new_namespace);
     match trial.map(std::thread::JoinHandle::join) {
         Ok(Ok(missing)) => missing,
-        Ok(Err(_)) => vec!["the trial of network namespaces ended early: see the log".to_owned()],
-        Err(error) => vec![format!("no thread can be started: {error}")],
+        Ok(Err(_)) => vec!["failed to probe network namespaces: the probe thread exited early; see the log".to_owned()],
+        Err(error) => vec![format!("failed to start a thread: {error}")],
     }
 }
 
@@ -77,24 +78,24 @@ pub(super) fn sees_sockets() -> bool {
 fn in_new_namespace() -> Vec<String> {
     if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
         return vec![format!(
-            "network namespaces cannot be made ({error}): in a container, start it with --privileged --pid=host \
+            "failed to create a network namespace ({error}): in a container, start it with --privileged --pid=host \
              --network=host"
         )];
     }
     let trials = [
-        ("ip", ["-batch", "-"], VETH, "virtual Ethernet links", "the kernel's module veth"),
-        ("ip", ["-batch", "-"], VXLAN, "VXLAN", "the kernel's module vxlan"),
+        ("ip", ["-batch", "-"], VETH, "a veth link", "the kernel module veth"),
+        ("ip", ["-batch", "-"], VXLAN, "a VXLAN link", "the kernel module vxlan"),
         (
             "nft",
             ["-f", "-"],
             SERVICES,
-            "rules as Services need them",
+            "nftables rules for Services",
             "nftables 1.0 and Linux 5.9, or newer, with the modules nft_chain_nat and nft_reject_ipv4",
         ),
     ];
     let failed = trials.into_iter().filter_map(|(program, arguments, text, what, remedy)| {
         let error = tried(program, &arguments, text).err()?;
-        Some(format!("this machine has no {what} ({error}): that takes {remedy}"))
+        Some(format!("failed to create {what} ({error}): this requires {remedy}"))
     });
     failed.collect()
 }
