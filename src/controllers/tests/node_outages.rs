@@ -201,7 +201,7 @@ async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
     pass(2).await;
     assert_eq!(scene.state(&scene.web), "evicted");
     assert!(scene.has_event("EvictionDeferred", "it has no controller"));
-    assert!(scene.has_event("VolumeNodeUnreachable", "on n1 only"));
+    assert!(scene.has_event("VolumeNodeUnreachable", "is only on n1"));
     pass(295).await;
     assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["unready"; 4]);
     assert_eq!(scene.state(&named), "unready");

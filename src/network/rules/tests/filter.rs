@@ -192,9 +192,9 @@ fn within(list: &str, address: Ipv4Addr) -> bool {
     })
 }
 
-/// The names in a rule that follow a sign.
+/// The names in a rule that follow a sign. `@th,240,16` is a raw payload expression, not a set.
 fn names(rule: &str, sign: char) -> impl Iterator<Item = &str> {
-    rule.split(' ').filter_map(move |word| word.strip_prefix(sign))
+    rule.split(' ').filter_map(move |word| word.strip_prefix(sign)).filter(|name| !name.starts_with("th,"))
 }
 
 /// The chains that a rule or verdict leads to.
