@@ -60,6 +60,25 @@ async fn a_node_does_not_draw_workloads_to_itself() {
     assert_eq!(moved["metadata"]["labels"]["zone"], "b");
 }
 
+/// A pending deletion would later take an administrator's taints with it.
+#[tokio::test]
+async fn a_node_deletes_its_node_at_once_or_not_at_all() {
+    let world = World::new().await;
+    let held = json!({"metadata": {"name": "n1", "finalizers": ["example.com/hold"]}});
+    world.agent("POST", NODES, &held).await.expect(403);
+    world.agent("POST", NODES, &json!({"metadata": {"name": "n1"}})).await.expect(201);
+    world.agent("PATCH", OWN, &held).await.expect(403);
+    for options in [
+        json!({"propagationPolicy": "Foreground"}),
+        json!({"propagationPolicy": "Orphan"}),
+        json!({"orphanDependents": true}),
+    ] {
+        world.agent("DELETE", OWN, &options).await.expect(403);
+    }
+    world.agent("DELETE", OWN, &json!({})).await.expect(200);
+    world.get(OWN).await.expect(404);
+}
+
 /// A cloned disk brings the certificate along; its agent, of whichever release, does not get the Node of a machine that is alive.
 #[tokio::test]
 async fn a_second_machine_of_one_name_does_not_get_the_node() {

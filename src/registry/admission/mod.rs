@@ -37,7 +37,7 @@ pub async fn delete(
     if target.kind.group.is_empty() && target.kind.kind == "Namespace" && PROTECTED.contains(&name) {
         return Err(Status::forbidden("", "namespaces", name, "this namespace may not be deleted"));
     }
-    node::delete(writer.caller(), target, value)?;
+    node::delete(writer.caller(), target, value, options)?;
     // An eviction has been admitted as an Eviction.
     if target.subresource.is_some() {
         return Ok(());

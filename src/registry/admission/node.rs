@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use identity::{Caller, node_labels};
 use objects::Status;
+use objects::lifecycle::{DeleteOptions, Propagation};
 use serde_json::Value;
 
 use crate::Target;
@@ -80,12 +81,19 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
 ///
 /// # Errors
 /// 403 when an agent deletes a Node with anything that it could not remove by an update, or a pod of another node.
-pub fn delete(caller: &Caller, target: &Target, old: &Value) -> Result<(), Status> {
+pub fn delete(caller: &Caller, target: &Target, old: &Value, options: &DeleteOptions) -> Result<(), Status> {
     let (kind, Some(node)) = (&target.kind, caller.node()) else { return Ok(()) };
     let name = target.name.as_deref().unwrap_or("");
     let why = match kind.kind.as_str() {
         _ if !kind.group.is_empty() => None,
         "Node" if name != node => Some(format!("node {node:?} is not allowed to modify node {name:?}")),
+        // Both add a finalizer, and the Node could be tainted while its deletion is pending.
+        "Node"
+            if matches!(options.propagation, Some(Propagation::Foreground | Propagation::Orphan))
+                || options.orphan_dependents == Some(true) =>
+        {
+            Some(format!("node {node:?} can only delete its Node with the propagation policy Background"))
+        }
         "Node" => {
             let is_derived =
                 |key: &str| key.strip_prefix("node.kubernetes.io/").is_some_and(|rest| DERIVED_TAINTS.contains(&rest));
@@ -136,8 +144,16 @@ fn of_node(node: &str, old: Option<&Value>, new: &Value) -> Option<String> {
         {
             Some(format!("node {node:?} is not allowed to modify ownerReferences"))
         }
+        // With a finalizer it could delete its Node now, and complete that after an administrator has tainted it.
+        _ if finalizers(old.unwrap_or(&Value::Null)) != finalizers(new) => {
+            Some(format!("node {node:?} is not allowed to modify finalizers"))
+        }
         _ => None,
     }
+}
+
+fn finalizers(object: &Value) -> &[Value] {
+    object["metadata"]["finalizers"].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Whether the update comes from another machine while the node is alive. A cloned disk has the same certificate, and
