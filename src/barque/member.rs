@@ -93,7 +93,7 @@ impl Master {
             id: u64,
         }
         let file = read_if_present::<MasterFile>(Path::new(machine::MASTER_CONFIG))?;
-        let dir = file.as_ref().map_or_else(|| machine::MASTER_DIR.into(), |file| file.dir.clone());
+        let dir = file.as_ref().map_or_else(|| machine::MASTER_DIR.into(), |file| as_service(&file.dir));
         let id = read_if_present::<Record>(&dir.join("master.json"))?.map(|record| record.id);
         let Some(file) = file else {
             // `init` or `join` was interrupted before it wrote the configuration.
@@ -128,7 +128,7 @@ impl Node {
     }
 
     fn of(file: NodeFile) -> Result<Self, Error> {
-        let dir = file.dir.unwrap_or_else(|| machine::NODE_DIR.into());
+        let dir = file.dir.as_deref().map_or_else(|| machine::NODE_DIR.into(), as_service);
         let record = node_join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
@@ -141,11 +141,16 @@ impl Node {
             masters,
             gateway: file.gateway.map(reachable),
             runtime: file.runtime.unwrap_or(RuntimeChoice::Auto),
-            volumes_dir: file.volumes_dir,
+            volumes_dir: file.volumes_dir.as_deref().map(as_service),
             kubelet_dir: file.kubelet_dir.unwrap_or_else(|| KUBELET_DIR.into()),
             token_file: file.token_file,
         })
     }
+}
+
+/// A configured path as the service sees it: systemd starts it in `/`, wherever this command runs.
+fn as_service(path: &Path) -> PathBuf {
+    Path::new("/").join(path)
 }
 
 fn has_any(dir: &Path, files: &[&str]) -> bool {

@@ -21,15 +21,7 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
     let MasterRemoveArgs { name, dry_run, untrusted, options } = args;
     let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
     let views = status::masters(&client).await;
-    if let Some((old, address, _)) =
-        views.iter().find(|(_, _, view)| view.as_ref().is_ok_and(|view| view["level"].is_null()))
-    {
-        let old = old.clone().unwrap_or_else(|| address.authority());
-        return Err(Error::Upgrade(format!(
-            "master {old} runs a release that cannot remove masters: upgrade it first (barque upgrade check). To \
-             replace a failed master, join a new one under its name"
-        )));
-    }
+    check_releases(&views)?;
     // The name is looked up once: a repeated request must not reach a new master of this name.
     let mut answer = request(&client, &name, true).await?;
     if !dry_run {
@@ -62,6 +54,20 @@ pub async fn run(args: MasterRemoveArgs) -> Result<(), Error> {
                 println!("! The keys cannot be replaced yet: {obstacle}.");
             }
         }
+    }
+    Ok(())
+}
+
+/// Fails if a master runs a release that knows no removal.
+pub fn check_releases(views: &[status::View]) -> Result<(), Error> {
+    if let Some((old, address, _)) =
+        views.iter().find(|(_, _, view)| view.as_ref().is_ok_and(|view| view["level"].is_null()))
+    {
+        let old = old.clone().unwrap_or_else(|| address.authority());
+        return Err(Error::Upgrade(format!(
+            "master {old} runs a release that cannot remove masters: upgrade it first (barque upgrade check). To \
+             replace a failed master, join a new one under its name"
+        )));
     }
     Ok(())
 }

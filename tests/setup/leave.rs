@@ -86,6 +86,9 @@ fn a_node_drains_and_removes_itself_with_its_own_identity() {
     assert_eq!(node.sh("find /etc/barque /var/lib/barque/node -mindepth 1").ok(), "");
 
     master.barque(&["leave"]).refused("last master");
+    master.sh("mv /var/lib/barque/master/master.json /run/").ok();
+    master.barque(&["leave", "--delete-data"]).refused("does not lead to its data");
+    master.sh("mv /run/master.json /var/lib/barque/master/").ok();
     master.barque(&["leave", "--force"]).ok();
     assert_clean(&master);
     master.barque(&["init", "--role", "master"]).ok();
@@ -106,6 +109,17 @@ fn masters_leave_unless_the_quorum_needs_them() {
     for host in [&second, &third] {
         host.barque(&["join", &token]).ok();
     }
+    // A clone does not remove its original.
+    let clone = lan.host(4, "beta");
+    for file in
+        ["/etc/barque/master.yaml", "/var/lib/barque/master/master.json", "/var/lib/barque/master/pki/authority.json"]
+    {
+        clone.sh(&format!("install -D -m 600 /dev/null {file}")).ok();
+        std::fs::write(clone.path(file), std::fs::read(second.path(file)).unwrap()).unwrap();
+    }
+    clone.barque(&["leave"]).refused("is a clone");
+    assert!(clone.barque(&["leave", "--force"]).ok().contains("The cluster was not changed"));
+
     third.sh("systemctl stop barque-master").ok();
     until("the leader misses the master", || first.barque(&["master", "remove", "alpha", "--dry-run"]).code == Some(1));
     first.barque(&["leave", "--force"]).refused("the quorum needs this master");

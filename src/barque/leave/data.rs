@@ -44,6 +44,19 @@ const OF_NODE: &[&str] = &[
     "agent",
     "sim",
 ];
+/// A directory with none of these was never used by Barque, and its `data` or `backups` are somebody else's.
+const MARKERS: &[&str] = &[
+    "master.json",
+    "master.pending.json",
+    "joining.json",
+    "init-token",
+    "pki/authority.json",
+    "node.json",
+    "client.json",
+    "joining-client.pem",
+    "joining-serving.pem",
+    "join-secret",
+];
 const OF_CONFIG: &[&str] = &["master.yaml", "node.yaml"];
 
 /// The name of the archives of a `leave` at this time.
@@ -67,10 +80,10 @@ pub fn directories(member: &Member) -> Vec<PathBuf> {
 pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) -> Result<Vec<String>, Error> {
     let config_dir = Path::new(machine::CONFIG_DIR);
     let (mut archives, mut notes) = (Vec::new(), Vec::new());
-    if let Some(own) = &member.master {
+    if let Some(own) = member.master.as_ref().filter(|own| is_own(&own.dir, name)) {
         archives.extend(archive(&own.dir, OF_MASTER, name, &mut notes)?);
     }
-    if let Some(node) = &member.node {
+    if let Some(node) = member.node.as_ref().filter(|node| is_own(&node.dir, name)) {
         archives.extend(archive(&node.dir, OF_NODE, name, &mut notes)?);
         let volumes = volumes_dir(node);
         if let Some((dir, own)) = volumes.as_deref().and_then(|dir| Some((dir.parent()?, dir.file_name()?.to_str()?))) {
@@ -101,6 +114,12 @@ pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) 
     }
     remove_if_present(journal)?;
     Ok(notes)
+}
+
+/// Whether Barque has used this data directory. An interrupted run may have moved the markers into the archive `name`.
+fn is_own(dir: &Path, name: &str) -> bool {
+    [machine::MASTER_DIR, machine::NODE_DIR].iter().any(|standard| dir == Path::new(standard))
+        || MARKERS.iter().chain([&name]).any(|entry| dir.join(entry).exists())
 }
 
 /// The archives of earlier runs. Each configuration comes after its data, which it lists.
@@ -190,6 +209,17 @@ mod tests {
             assert_eq!(names(dir.path()), ["database", "left-1", "notes.txt"]);
         }
         assert_eq!(archive(&dir.path().join("missing"), OF_NODE, "left-1", &mut Vec::new()).unwrap(), None);
+    }
+
+    #[test]
+    fn a_directory_that_barque_never_used_is_not_its_own() {
+        for (entry, expected) in [("backups", false), ("pki", false), ("master.json", true), ("left-1", true)] {
+            let dir = tempfile::tempdir().unwrap();
+            for entry in ["data", entry] {
+                fs::write(dir.path().join(entry), "").unwrap();
+            }
+            assert_eq!(is_own(dir.path(), "left-1"), expected, "{entry}");
+        }
     }
 
     #[test]

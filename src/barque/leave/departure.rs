@@ -24,6 +24,10 @@ pub enum Obstacle {
     LastMaster,
     /// The other masters would have no quorum; with the leader's reason.
     NeededForQuorum(String),
+    /// This master answers at that address although the machine's service is stopped: the machine is probably a clone.
+    RunsElsewhere(String),
+    /// The cluster has a quorum and counts on this master, but a check failed.
+    Failed(String),
 }
 
 impl<E: Into<Error>> From<E> for Obstacle {
@@ -66,22 +70,34 @@ impl Departure {
         let mut master = None;
         if let Some(id) = member.master.as_ref().and_then(|own| own.id) {
             let seats: Vec<Seat> = decode(view["members"].clone(), "the list of masters")?;
+            // By id: a replacement of this master has its name.
+            master = seats.iter().find(|seat| seat.id == id).cloned();
+            let running = views.iter().find(|(.., view)| view.as_ref().is_ok_and(|view| view["id"] == id));
+            if let Some((_, address, _)) = running.filter(|_| master.is_some())
+                && systemd::state(systemd::MASTER).await?.main_pid.is_none()
+            {
+                return Err(Obstacle::RunsElsewhere(address.authority()));
+            }
             if is_last_voter(&seats, id) {
                 return Err(Obstacle::LastMaster);
             }
             quorum::require(&client).await?;
-            master = match removal::request(&client, &id.to_string(), true).await {
-                // By id: a replacement of this master has its name.
-                Ok(_) => seats.into_iter().find(|seat| seat.id == id),
-                Err(Error::Client(error)) if error.is_not_found() => None,
+        }
+        // The cluster works. To stop its master without removing it could end that, so --force does not overrule these errors.
+        let has_seat = master.is_some();
+        let failed = |error: Error| if has_seat { Obstacle::Failed(error.to_string()) } else { error.into() };
+        if let Some(Seat { id, .. }) = master {
+            removal::check_releases(&views).map_err(failed)?;
+            match removal::request(&client, &id.to_string(), true).await {
+                Ok(_) => {}
                 Err(Error::Client(client::Error::Api { code: 409, message, .. })) => {
                     return Err(Obstacle::NeededForQuorum(message));
                 }
-                Err(error) => return Err(error.into()),
-            };
+                Err(error) => return Err(failed(error)),
+            }
         }
         let node = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
-            Some(record) => quorum::guard(&client, own_node(&client, &record.name)).await?,
+            Some(record) => quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?,
             None => None,
         };
         Ok(Self { client, master, node })

@@ -111,6 +111,7 @@ async fn check(
     args: &LeaveArgs,
     progress: &mut Progress,
 ) -> Result<(Option<Departure>, Vec<String>), Error> {
+    check_services(&journal.member).await?;
     if journal.detached {
         return Ok((None, Vec::new()));
     }
@@ -132,12 +133,37 @@ async fn check(
     Ok((Some(departure), Vec::new()))
 }
 
+/// Refuses to stop a service whose identity is unknown: neither the quorum nor its pods could be checked.
+async fn check_services(member: &Member) -> Result<(), Error> {
+    let has_master = member.master.as_ref().is_some_and(|own| own.id.is_some());
+    let has_node = member.node.as_ref().is_some_and(|node| node.record.is_some());
+    for (unit, is_known, file) in
+        [(systemd::MASTER, has_master, machine::MASTER_CONFIG), (systemd::NODE, has_node, machine::NODE_CONFIG)]
+    {
+        if !is_known && systemd::state(unit).await?.active_state == "active" {
+            return Err(refusal(&format!(
+                "{unit} is running, but {file} does not lead to its data. Correct that file; or remove this member \
+                 from the cluster by hand, run `systemctl stop {unit}`, and run `barque leave` again"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses, or with `force` says what remains to be done in the cluster.
 fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String, Error> {
     match obstacle {
         Obstacle::NeededForQuorum(reason) => Err(refusal(&format!(
             "the quorum needs this master: {reason}. Start the masters that are down, or remove them with `barque master \
              remove NAME`, then run `barque leave` again"
+        ))),
+        Obstacle::Failed(reason) => Err(refusal(&format!("failed to check the removal of this master: {reason}"))),
+        Obstacle::RunsElsewhere(address) if force => {
+            Ok(format!("The cluster was not changed: the master at {address} is still a member."))
+        }
+        Obstacle::RunsElsewhere(address) => Err(refusal(&format!(
+            "barque-master is stopped here, but this master answers at {address}. If this machine is a clone, add --force \
+             to clean it without changing the cluster; if the master was started by hand, stop it first"
         ))),
         Obstacle::LastMaster if force => {
             Ok("It was the last master: any other machine needs `barque leave --force`.".into())
@@ -152,7 +178,12 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
             let record = member.node.as_ref().and_then(|node| node.record.as_ref());
             let node = record.map(|record| format!("\n  kubectl delete node {}", record.name));
             let commands: String = master.into_iter().chain(node).collect();
-            Ok(format!("The cluster was not told. If it still exists, run on a master:{commands}"))
+            let rebuild = if member.master.is_some() {
+                "\nIf the other masters are no majority, see docs/operations.md#rebuild-from-one-master."
+            } else {
+                ""
+            };
+            Ok(format!("The cluster was not told. If it still exists, run on a master:{commands}{rebuild}"))
         }
         Obstacle::Unreachable(reason) => Err(refusal(&format!(
             "failed to reach the cluster: {reason}. To clean this machine without telling the cluster, add --force"
@@ -207,6 +238,8 @@ mod tests {
             (Obstacle::LastMaster, "until there are three", Some("last master")),
             (Obstacle::Unreachable("refused".into()), "add --force", Some("was not told")),
             (Obstacle::NeededForQuorum("m2 is down".into()), "barque master remove NAME", None),
+            (Obstacle::Failed("timed out".into()), "timed out", None),
+            (Obstacle::RunsElsewhere("10.0.0.1:6443".into()), "is a clone", Some("was not changed")),
         ] {
             let error = overrule(&obstacle, false, &Member::default()).unwrap_err().to_string();
             assert!(error.contains(refused) && error.ends_with("Nothing was changed"), "{error}");
