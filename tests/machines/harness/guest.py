@@ -130,4 +130,6 @@ class Guest(Machine):
     def command(self, script: str) -> list[str]:
         if not self.is_on():
             raise Failure(f"{self.name} is not running: see {self.console}")
-        return [*self._ssh(), self.address, shlex.join(["env", "-i", *ENVIRONMENT, "bash", "-c", script])]
+        # Under emulation, needrestart's scan after apt is slow.
+        environment = *ENVIRONMENT, "NEEDRESTART_SUSPEND=1"
+        return [*self._ssh(), self.address, shlex.join(["env", "-i", *environment, "bash", "-c", script])]

@@ -116,7 +116,7 @@ class Lab:
         if installed != digest:
             machine.install(self.package)
             if installed:
-                machine.run("systemctl try-restart --no-block barque-master barque-node")
+                machine.run("systemctl try-restart barque-master barque-node")
             machine.write(INSTALLED, digest)
 
     def _form_trio(self, cluster: Cluster) -> None:
@@ -133,4 +133,7 @@ class Lab:
         wireguard.connect(*cluster.nodes)
         master, guest = cluster.nodes
         master.run(f"barque init --address {wireguard.address(master)}")
+        # On a loaded host the guest misses heartbeats for seconds.
+        master.run("echo 'timers: {nodeGraceMs: 40000}' >>/etc/barque/master.yaml; systemctl restart barque-master")
+        until("the master", lambda: cluster.items("nodes"))
         guest.run(cluster.token("node"), timeout=600)
