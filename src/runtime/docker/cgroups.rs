@@ -15,6 +15,9 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// The annotation that runc passes on to the container's systemd scope. The value is a D-Bus variant.
 const OOM_POLICY: (&str, &str) = ("org.systemd.property.OOMPolicy", "'kill'");
 
+/// runc does not tell systemd that swap is off, so `systemctl daemon-reload` would turn it on (opencontainers/cgroups#74).
+const NO_SWAP: (&str, &str) = ("org.systemd.property.MemorySwapMax", "uint64 0");
+
 /// How `memory.oom.group` is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OomGroup {
@@ -33,8 +36,11 @@ impl OomGroup {
     ///
     /// A privileged container can create cgroups, as Docker in Docker does. With [`OOM_POLICY`], systemd would stop the
     /// whole container when a process in one of them is killed at that cgroup's own limit.
-    pub fn annotations(self, privileged: bool) -> Option<HashMap<String, String>> {
-        (self == Self::Systemd && !privileged).then(|| [(OOM_POLICY.0.to_owned(), OOM_POLICY.1.to_owned())].into())
+    pub fn annotations(self, privileged: bool, has_memory_limit: bool) -> Option<HashMap<String, String>> {
+        let wanted = [(!privileged).then_some(OOM_POLICY), has_memory_limit.then_some(NO_SWAP)];
+        let annotations: HashMap<String, String> =
+            wanted.into_iter().flatten().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        (self == Self::Systemd && !annotations.is_empty()).then_some(annotations)
     }
 }
 
@@ -100,7 +106,15 @@ mod tests {
         for (oom_group, privileged, expected) in
             [(OomGroup::Systemd, false, true), (OomGroup::Systemd, true, false), (OomGroup::AfterStart, false, false)]
         {
-            assert_eq!(oom_group.annotations(privileged).is_some(), expected, "{oom_group:?} {privileged}");
+            assert_eq!(oom_group.annotations(privileged, false).is_some(), expected, "{oom_group:?} {privileged}");
+        }
+    }
+
+    #[test]
+    fn systemd_keeps_swap_off_for_containers_with_a_memory_limit() {
+        for (privileged, limited) in [(false, false), (false, true), (true, false), (true, true)] {
+            let annotations = OomGroup::Systemd.annotations(privileged, limited).unwrap_or_default();
+            assert_eq!(annotations.contains_key(NO_SWAP.0), limited, "{privileged} {limited}");
         }
     }
 

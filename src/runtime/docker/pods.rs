@@ -207,7 +207,8 @@ impl Docker {
         let (name, mut body) = convert::container_body(&self.scope, &spec)?;
         let host = body.host_config.get_or_insert_default();
         host.ulimits = self.open_files_limit(&spec.sandbox_id).await?.map(|limit| vec![limit]);
-        host.annotations = self.detected().await?.oom_group.annotations(spec.security.privileged);
+        host.annotations =
+            self.detected().await?.oom_group.annotations(spec.security.privileged, host.memory.is_some());
         self.create_named(name, body).await
     }
 
