@@ -14,7 +14,7 @@ groups:
     expr: max by (job) (barque_raft_has_leader) == 0
     for: 1m
     labels: {severity: critical, finding: no-quorum}
-    annotations: {summary: "{{ $labels.job }} has no leader with a quorum: the cluster is read-only. Run `barque status`."}
+    annotations: {summary: "{{ $labels.job }} has no leader with a quorum: reads and writes fail. Run `barque status`."}
   - alert: BarqueNoFaultTolerance
     expr: barque_raft_voters_reachable <= floor(barque_raft_voters / 2) + 1 and barque_raft_leader == 1
     for: 5m

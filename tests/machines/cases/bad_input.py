@@ -69,7 +69,7 @@ def test_a_machine_with_several_addresses(lab: Lab) -> None:
 def test_damaged_and_spent_tokens(lab: Lab) -> None:
     cluster, (machine,) = lab.cluster(), lab.fresh()
     refused(machine, expired_token(cluster), "expired", "barque token create")
-    refused(machine, join_command(cluster.admin.out(f"cat {SETUP_OUTPUT}")), "use", "barque token create")
+    refused(machine, join_command(cluster.admin.out(f"cat {SETUP_OUTPUT}")), "used up", "barque token create")
     token = cluster.token("node").split()[-1]
     for length in 30, len(token) // 2, len(token) - 1:
         refused(machine, f"barque join {token[:length]}", "incomplete", "(?i)copy all")
