@@ -20,8 +20,8 @@ pub async fn watch(consensus: Arc<Consensus>, stopping: Stopping) {
         }
         match &missing {
             Some(reason) => warn!(
-                "{reason}. The cluster is read-only until another master is back; containers keep running, and only \
-                 reads with resourceVersion=0 are served"
+                "{reason}. Until another master is back, API requests fail, except reads with resourceVersion=0; \
+                 containers keep running"
             ),
             None => info!("quorum restored"),
         }

@@ -31,8 +31,8 @@ fn worst(seen: &Observation) -> Option<Finding> {
         Critical.finding(
             "no-quorum",
             format!(
-                "No quorum: {reachable} of {voters} masters are reachable, {needed} are needed. The cluster is \
-                 read-only; running containers are not affected."
+                "No quorum: {reachable} of {voters} masters are reachable, {needed} are needed. API reads and \
+                 writes fail; running containers are not affected."
             ),
             format!("Start the missing masters with {start}; if they are permanently lost, see `barque master rebuild --help`."),
         )
