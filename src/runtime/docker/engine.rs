@@ -36,8 +36,8 @@ pub struct Docker {
 
 #[derive(Default)]
 struct Shared {
-    // Held only while connecting: callers that come meanwhile share the outcome.
-    connection: tokio::sync::Mutex<Option<Connection>>,
+    // Never held while connecting: a stream of events or logs that its reader stops polling would block every call.
+    connection: Mutex<Option<Connection>>,
     cache: Mutex<HashMap<String, CachedItem>>,
     network: Mutex<Option<ClusterNetwork>>,
     lowers_oom_score: OnceLock<bool>,
@@ -147,28 +147,30 @@ impl Docker {
     {
         let connection = self.connection().await?;
         let outcome = base::within(deadline, what, call(connection.client)).await?;
-        match outcome {
-            Ok(value) => Ok(value),
-            Err(error) => Err(self.handle_error(what, error).await),
-        }
+        outcome.map_err(|error| self.handle_error(what, error))
     }
 
     /// Converts an engine error, and drops the connection if it failed.
-    pub(super) async fn handle_error(&self, what: &str, error: bollard::errors::Error) -> Error {
+    pub(super) fn handle_error(&self, what: &str, error: bollard::errors::Error) -> Error {
         let error = errors::translate(&self.socket, what, error);
         if matches!(error, Error::EngineUnreachable { .. }) {
-            *self.shared.connection.lock().await = None;
+            *self.cached_connection() = None;
         }
         error
     }
 
     pub(super) async fn connection(&self) -> Result<Connection> {
-        let mut slot = self.shared.connection.lock().await;
-        if let Some(connection) = slot.as_ref() {
-            return Ok(connection.clone());
+        let cached = self.cached_connection().clone();
+        if let Some(connection) = cached {
+            return Ok(connection);
         }
         let connection = base::within(QUERY_DEADLINE, "connecting to the engine", self.negotiate()).await??;
-        Ok(slot.insert(connection).clone())
+        // Callers that connect at the same time all use the first result.
+        Ok(self.cached_connection().get_or_insert(connection).clone())
+    }
+
+    fn cached_connection(&self) -> MutexGuard<'_, Option<Connection>> {
+        self.shared.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn negotiate(&self) -> Result<Connection> {
@@ -279,6 +281,18 @@ fn may_lower_oom_score(status: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::docker::fake_engine::{Facts, FakeEngine};
+    use futures::{FutureExt, StreamExt};
+
+    #[tokio::test]
+    async fn an_event_stream_that_is_not_polled_blocks_no_call() {
+        let engine = FakeEngine::start(Facts::default());
+        let mut events = engine.docker.watch();
+        // It is now in the middle of connecting.
+        assert!(events.next().now_or_never().is_none());
+        let connecting = tokio::time::timeout(testkit::PATIENCE, engine.docker.connection());
+        assert_eq!(connecting.await.expect("the call returns").unwrap().api, (1, 41));
+    }
 
     #[test]
     fn versions_are_negotiated() {

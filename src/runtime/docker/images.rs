@@ -63,7 +63,7 @@ impl Docker {
             match outcome.await {
                 Drained::Done => Ok(()),
                 Drained::Silent => Err(failed(format!("no progress for {PULL_SILENCE:?}"))),
-                Drained::Failed(error) => match self.handle_error("pulling an image", error).await {
+                Drained::Failed(error) => match self.handle_error("pulling an image", error) {
                     error @ Error::EngineUnreachable { .. } => Err(error),
                     Error::Engine { message, .. } | Error::NotFound { what: message } => Err(failed(message)),
                     error => Err(failed(error.to_string())),
@@ -85,7 +85,7 @@ impl Docker {
         match drain(reports, LOAD_DEADLINE, drop).await {
             Drained::Done => Ok(()),
             Drained::Silent => Err(Error::Timeout { what: "loading an image".to_owned(), after: LOAD_DEADLINE }),
-            Drained::Failed(error) => Err(self.handle_error("loading an image", error).await),
+            Drained::Failed(error) => Err(self.handle_error("loading an image", error)),
         }
     }
 

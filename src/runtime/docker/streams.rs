@@ -151,7 +151,7 @@ impl Docker {
             async move {
                 match item {
                     Ok(output) => Ok(output_of(output)),
-                    Err(error) => Err(docker.handle_error("reading output", error).await),
+                    Err(error) => Err(docker.handle_error("reading output", error)),
                 }
             }
         });
@@ -213,7 +213,7 @@ impl Control for AttachControl {
             match waiting.next().await {
                 Some(Ok(ended)) => Ok(i32::try_from(ended.status_code).unwrap_or(-1)),
                 Some(Err(Bollard::DockerContainerWaitError { code, .. })) => Ok(i32::try_from(code).unwrap_or(-1)),
-                Some(Err(error)) => Err(self.docker.handle_error("waiting for a container", error).await),
+                Some(Err(error)) => Err(self.docker.handle_error("waiting for a container", error)),
                 None => Err(Error::not_found(&self.id)),
             }
         })
@@ -286,7 +286,7 @@ impl Watch {
             Ok(Some(Ok(message))) => {
                 self.connected = Some(stream::once(async { Ok(message) }).chain(events).boxed());
             }
-            Ok(Some(Err(error))) => return Err(self.docker.handle_error("listening for events", error).await),
+            Ok(Some(Err(error))) => return Err(self.docker.handle_error("listening for events", error)),
             Ok(None) => return Err(errors::translate("", "listening for events", Bollard::RequestTimeoutError)),
         }
         Ok(())

@@ -41,7 +41,7 @@ impl Docker {
         let upgraded = base::within(START_DEADLINE, what, conversing).await?;
         let upgraded = match upgraded {
             Ok(upgraded) => upgraded,
-            Err(error) => return Err(self.handle_error(what, error).await),
+            Err(error) => return Err(self.handle_error(what, error)),
         };
         let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
         let docker = self.clone();
@@ -53,7 +53,7 @@ impl Docker {
                 match reader.read_buf(&mut piece).await {
                     Ok(0) => None,
                     Ok(_) => Some((Ok(shown(piece.freeze())), Some(reader))),
-                    Err(error) => Some((Err(docker.handle_error("reading output", error.into()).await), None)),
+                    Err(error) => Some((Err(docker.handle_error("reading output", error.into())), None)),
                 }
             }
         });
@@ -66,7 +66,7 @@ impl Docker {
         let asking = self.ask(Request::builder().method(Method::GET), format!("/v{version}{path}"), String::new());
         let (sender, response) = match base::within(START_DEADLINE, what, asking).await? {
             Ok(answered) => answered,
-            Err(error) => return Err(self.handle_error(what, error).await),
+            Err(error) => return Err(self.handle_error(what, error)),
         };
         let docker = self.clone();
         let pieces = response.into_body().into_data_stream().then(move |piece| {
@@ -76,7 +76,7 @@ impl Docker {
             async move {
                 match piece {
                     Ok(bytes) => Ok(shown(bytes)),
-                    Err(error) => Err(docker.handle_error("reading output", error.into()).await),
+                    Err(error) => Err(docker.handle_error("reading output", error.into())),
                 }
             }
         });
