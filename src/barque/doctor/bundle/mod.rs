@@ -28,6 +28,9 @@ const OBJECTS_MAX: usize = 2_000;
 /// Most lines of a unit's journal.
 const JOURNAL_LINES: &str = "--lines=10000";
 
+/// Reduces an object to the fields that may be in a bundle.
+type Summarize = fn(&Value) -> Value;
+
 /// Entries that are the output of a program. None of these prints command lines or environments.
 const COMMANDS: [(&str, &str, &[&str]); 9] = [
     ("system/uname.txt", "uname", &["-a"]),
@@ -100,8 +103,7 @@ async fn collect(target: &Target, report: &Report, cluster: &Cluster) -> Vec<Ent
         (name.to_owned(), output.map(Content::Text).map_err(|error| error.to_string()))
     };
     let (client, host) = (cluster.client.as_ref(), engine::host());
-    let kinds: [(&str, fn(&Value) -> Value); 3] =
-        [("nodes", redact::node), ("pods", redact::pod), ("events", redact::event)];
+    let kinds: [(&str, Summarize); 3] = [("nodes", redact::node), ("pods", redact::pod), ("events", redact::event)];
     let (commands, journals, lists, engine) = tokio::join!(
         join_all(COMMANDS.map(command)),
         join_all([Role::Master, Role::Node].map(journal)),
