@@ -15,6 +15,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 /// up.
 pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 
+/// The reason in the error of a handshake with a peer that speaks another protocol, such as plain HTTP.
+pub const NOT_TLS: &str = "the peer did not speak TLS";
+
 /// The stream of a caller. It ends when the authority that issued the caller's certificate is no longer trusted, or that of
 /// others, if the caller has shown no certificate.
 pub type Accepted<S> = Revocable<server::TlsStream<S>>;
@@ -80,7 +83,7 @@ fn failure(error: std::io::Error) -> Error {
             Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
         )) => format!("{error}; check the clocks of both machines, and renew the certificate if they are correct"),
         Some(rustls::Error::NoCertificatesPresented) => "a client certificate is required".to_owned(),
-        Some(rustls::Error::InvalidMessage(_)) => "the peer did not speak TLS".to_owned(),
+        Some(rustls::Error::InvalidMessage(_)) => NOT_TLS.to_owned(),
         Some(rustls::Error::AlertReceived(alert)) => format!("the peer rejected the handshake ({alert:?})"),
         _ => return Error::Handshake(error),
     };

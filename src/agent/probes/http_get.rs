@@ -15,9 +15,6 @@ use url::{Position, Url};
 /// The `User-Agent` header of hooks.
 const HOOK_USER_AGENT: &str = "kube-lifecycle/1.37";
 
-/// How [`identity::handshake::connect`] reports a server that speaks plain HTTP.
-const NOT_TLS: &str = "is not TLS";
-
 /// A server's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HttpResponse {
@@ -34,7 +31,7 @@ pub(crate) async fn http_hook(target: &Target, action: &HTTPGetAction) -> Result
         Ok(_) => return Ok(()),
         Err(error) => error.to_string(),
     };
-    if !error.contains(NOT_TLS) {
+    if !error.contains(identity::handshake::NOT_TLS) {
         return Err(error);
     }
     let mut plain = HTTPGetAction { scheme: None, ..action.clone() };
