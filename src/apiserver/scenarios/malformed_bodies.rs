@@ -339,7 +339,7 @@ async fn objects_and_requests_have_a_size() {
         .to_string();
     let added =
         json!([{"op": "add", "path": "/spec/template/spec/containers/0/args", "value": [text(1_600)]}]).to_string();
-    let too_large = "at most 1572864 are taken";
+    let too_large = "limit is 1572864";
     let data_too_long = "Too long: may not be more than 1048576 bytes";
     let oversize = format!(r#"{{"metadata":{{"name":"x"}},"data":{{"a":"{}"}}}}"#, text(3 << 10));
     let mut rows = Vec::new();

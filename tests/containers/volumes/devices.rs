@@ -34,7 +34,7 @@ fn without_a_free_loop_device_a_pod_says_so_and_starts_later() {
     let folder = tempfile::tempdir().unwrap();
     let (place, used_up) = (folder.path().display(), folder.path().join("used-up"));
     let losetup = format!(
-        "[ \"$1\" = --find ] && [ -e {place}/used-up ] && echo 'losetup: cannot find an unused loop device' >&2 && exit 1
+        "echo \"$*\" | grep -q -e --find && [ -e {place}/used-up ] && echo 'losetup: cannot find an unused loop device' >&2 && exit 1
         PATH=${{PATH#*:}} exec losetup \"$@\""
     );
     let barque = format!("PATH={place}:$PATH exec {} \"$@\"", env!("CARGO_BIN_EXE_barque"));
