@@ -86,7 +86,7 @@ mod tests {
         for part in [
             "continues with only master m1 and 7 objects as of 2026-01-01 10:00:00 UTC (entry 90 of term 4)",
             "Changes stored only on m2 and m3 are lost",
-            "2 changes at the end",
+            "2 unconfirmed changes at the end",
             "2 agents are not in contact with another master; 1 did not respond",
             "systemctl start barque-master",
         ] {

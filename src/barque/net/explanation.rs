@@ -303,7 +303,7 @@ mod tests {
     fn the_first_fault_ends_the_way_and_has_the_remedy() {
         type Change = fn(&mut Facts);
         let rows: [(Change, usize, &str, &str); 14] = [
-            (|facts| facts.exists = false, 1, "no pod d/web", "kubectl get pods"),
+            (|facts| facts.exists = false, 1, "Pod d/web was not found", "kubectl get pods"),
             (|facts| facts.way = None, 1, "not scheduled yet", "kubectl describe pod -n d web"),
             (|facts| facts.way = Some(("n1".into(), Err("it is away".into()))), 1, "it is away", "barque net check"),
             (|facts| way(facts).pod = PodLink::Bridged, 1, "before the cluster network", "recreate the pod"),

@@ -115,7 +115,7 @@ async fn new_connections_follow_the_lead() {
     assert_eq!(led_to(&running).await, "one");
     assert_eq!(open.get("/x").await.unwrap()["master"], "two", "an open connection to a ready master stays");
     let because = running.gateway.view().switched_because.unwrap();
-    assert!(because.contains("leads"), "{because}");
+    assert!(because.contains("is the new leader"), "{because}");
 }
 
 /// Two misses of a probe are a long time for clients; a new leader is the sooner sign.

@@ -52,7 +52,7 @@ fn the_volumes_of_a_pod_move_together_if_there_is_room_for_all() {
     assert_eq!(grant(&mut plenty), [moved("data"), moved("log")]);
     assert_eq!(plenty.nodes[1].volume_room, Some(GIB));
     assert!(grant(&mut world(to("n1"), 9)).is_empty(), "it is there");
-    assert!(told(&grant(&mut world(to("n2"), 7))).contains("it needs 8Gi, and n2 has 7Gi left"));
+    assert!(told(&grant(&mut world(to("n2"), 7))).contains("it needs 8Gi, but n2 has 7Gi available"));
     assert!(told(&grant(&mut world(to("n9"), 9))).contains("node \"n9\" not found"));
     assert!(told(&grant(&mut world(to("n3"), 9))).contains("cannot accept volumes"));
     let mut tainted = world(to("n2"), 9);
@@ -87,7 +87,7 @@ fn a_claim_that_asks_for_more_gets_it_if_its_node_has_the_room() {
         *claim = Arc::new(serde_json::from_value(value).unwrap());
     };
     asks(&mut world, "9Gi");
-    assert!(told(&grant(&mut world)).contains("cannot grow by 5Gi: n1 has 1Gi left"));
+    assert!(told(&grant(&mut world)).contains("cannot grow by 5Gi: n1 has 1Gi available"));
     asks(&mut world, "5Gi");
     assert_eq!(grant(&mut world), [Grant::Grow { volume: "data".into(), size: "5Gi".into() }]);
 }
