@@ -176,7 +176,7 @@ pub async fn backups_leave_the_machine_and_are_never_stale(cluster: &Cluster) {
     assert!(!warns());
 
     let log = cluster.dir().join("master-1/log");
-    let losses = || std::fs::read_to_string(&log).unwrap().matches("read-only until another").count();
+    let losses = || std::fs::read_to_string(&log).unwrap().matches("Until another master is").count();
     let before = losses();
     masters[1..].iter().for_each(|master| kill(cluster, master));
     cluster.wait("the lost quorum in its log", PATIENCE, || Ok((losses() > before).then_some(()))).unwrap();
