@@ -69,6 +69,10 @@ const STACK_BYTES: usize = 8 << 20;
 /// (config/barque-master.service).
 const NO_RESTART: u8 = 3;
 
+/// Requests allocate many small JSON values on one thread and free them on another, which glibc's allocator does slowly.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     // clap itself ends with 2 on wrong usage, as the contract wants.
     let cli = Cli::parse();
