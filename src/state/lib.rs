@@ -6,12 +6,16 @@
 pub mod command;
 pub mod error;
 pub mod history;
+pub mod index;
 pub mod level;
+mod lookup;
 mod requests;
 pub mod rows;
 mod sizes;
 mod state;
 pub mod stored;
+mod views;
+mod visits;
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +23,7 @@ mod tests;
 pub use command::{Change, Command, Committed, Origin, Precondition, Refusal, RequestId, Token, Transaction};
 pub use error::Error;
 pub use history::{Event, EventKind, HistoryLimits};
+pub use index::Term;
 pub use rows::{Row, Table, Write};
 pub use state::{Applied, State, Tenure};
 pub use stored::{Revision, Stored};

@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{self, Change, Command, Committed, Origin, Precondition, Refusal, Token, Transaction};
 use crate::history::{Event, EventKind, History, HistoryLimits};
+use crate::index::Index;
 use crate::requests::{Answer, Requests};
 use crate::rows::{self, ObjectRow, Row, Table, Write};
 use crate::sizes::Sizes;
+use crate::visits::Visits;
 use crate::{Error, Revision, Stored};
 
 /// Tenure of a leader, as recorded in the log.
@@ -34,6 +36,8 @@ pub(crate) type Objects = OrdMap<Arc<Key>, Arc<Stored>>;
 #[derive(Clone, Default)]
 pub struct State {
     objects: Objects,
+    index: Index,
+    visits: Visits,
     sizes: Sizes,
     history: History,
     requests: Requests,
@@ -77,9 +81,11 @@ impl State {
     /// A copy for readers, without the answers to recent requests, which only [`State::apply`] and snapshots need. Data
     /// that no copy shares need not be copied to be changed.
     pub fn reader_copy(&self) -> Self {
-        let Self { objects, sizes, history, requests: _, revision, tenure, chain, level, sealer } = self;
+        let Self { objects, index, visits, sizes, history, requests: _, revision, tenure, chain, level, sealer } = self;
         Self {
             objects: objects.clone(),
+            index: index.clone(),
+            visits: visits.clone(),
             sizes: sizes.clone(),
             history: history.clone(),
             requests: Requests::default(),
@@ -123,7 +129,18 @@ impl State {
 
     /// The object of this name.
     pub fn get(&self, key: &Key) -> Option<&Arc<Stored>> {
+        self.visits.count();
         self.objects.get(key)
+    }
+
+    pub(crate) fn index(&self) -> &Index {
+        &self.index
+    }
+
+    /// How many objects and events were read from this state and all its copies.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn visits(&self) -> u64 {
+        self.visits.total()
     }
 
     /// All objects of a resource, in list order.
@@ -145,7 +162,8 @@ impl State {
     /// Objects of the resource of `start` whose key is `start` or later, in list order.
     pub fn list_from<'a>(&'a self, start: Key) -> impl Iterator<Item = &'a Arc<Stored>> + use<'a> {
         let resource = start.resource.clone();
-        self.objects.range(start..).map(|(_, stored)| stored).take_while(move |stored| stored.key.resource == resource)
+        let objects = self.objects.range(start..).map(|(_, stored)| stored);
+        objects.take_while(move |stored| stored.key.resource == resource).inspect(|_| self.visits.count())
     }
 
     /// Number of objects.
@@ -176,11 +194,12 @@ impl State {
 
     /// Changes of a resource after a revision, oldest first; `None` when some of them are compacted.
     pub fn events_after(&self, resource: &Resource, revision: Revision) -> Option<impl Iterator<Item = &Arc<Event>>> {
-        (revision >= self.history.compacted).then(|| self.history.after(resource, revision))
+        (revision >= self.history.compacted)
+            .then(|| self.history.after(resource, revision).inspect(|_| self.visits.count()))
     }
 
     /// The state at an older revision, as far as `resource` is concerned; `None` when that is compacted, or not reached
-    /// yet. Its sizes are the present ones.
+    /// yet.
     ///
     /// Every master can answer this, so a page token works on each of them.
     pub fn at(&self, resource: &Resource, revision: Revision) -> Option<State> {
@@ -190,9 +209,9 @@ impl State {
         let mut then = self.clone();
         for event in self.history.after(resource, revision).rev() {
             match &event.previous {
-                Some(previous) => then.objects.insert(Arc::new(event.key().clone()), Arc::clone(previous)),
-                None => then.objects.remove(event.key()),
-            };
+                Some(previous) => then.insert(Arc::clone(previous)),
+                None => then.remove(event.key()),
+            }
         }
         then.revision = revision;
         Some(then)
@@ -354,17 +373,21 @@ impl State {
         Ok(stored)
     }
 
-    /// Stores an object in memory, in place of an earlier version, and counts its size.
+    /// Stores an object in memory, in place of an earlier version, with its size and index entries.
     fn insert(&mut self, stored: Arc<Stored>) {
         self.sizes.add(&stored);
-        if let Some(old) = self.objects.insert(Arc::new(stored.key.clone()), stored) {
+        let known = self.objects.get_key_value(&stored.key);
+        let key = known.map_or_else(|| Arc::new(stored.key.clone()), |(key, _)| Arc::clone(key));
+        self.index.update(&key, known.map(|(_, old)| &**old), Some(&stored));
+        if let Some(old) = self.objects.insert(key, stored) {
             self.sizes.subtract(&old);
         }
     }
 
     /// Removes an object from memory.
     fn remove(&mut self, key: &Key) {
-        if let Some(old) = self.objects.remove(key) {
+        if let Some((key, old)) = self.objects.remove_with_key(key) {
+            self.index.update(&key, Some(&old), None);
             self.sizes.subtract(&old);
         }
         if records_of_level::is_record(key) {

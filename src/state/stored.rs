@@ -1,14 +1,15 @@
 //! Stored objects: an object at one revision, and its views.
 
-use std::any::Any;
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use objects::{IndexedMeta, Key, Object, Sealer};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::views::Views;
 
 /// Number of a change: each change of one object is one revision, shown to clients as `resourceVersion`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ pub struct Stored {
     pub created: Revision,
     /// The revision that wrote this content; for the last content of a deleted object, that of the deletion.
     pub revision: Revision,
-    typed: OnceLock<Arc<dyn Any + Send + Sync>>,
+    views: Views,
     /// Opens the object, if it is sealed.
     sealer: Option<Arc<dyn Sealer>>,
 }
@@ -39,7 +40,7 @@ pub struct Stored {
 impl Stored {
     /// An object at a revision, its content in the clear.
     pub fn new(key: Key, object: Arc<Object>, created: Revision, revision: Revision) -> Self {
-        Self { key, object, created, revision, typed: OnceLock::new(), sealer: None }
+        Self { key, object, created, revision, views: Views::default(), sealer: None }
     }
 
     /// The same object, opened by `sealer` if it is sealed.
@@ -97,28 +98,43 @@ impl Stored {
         self.content()?.to_value(self.revision.0)
     }
 
-    /// The typed view, decoded at most once per revision and shared by all who ask for the same type.
+    /// A small summary of the object, computed once per revision and kept with it. The type identifies the summary, so
+    /// each one needs a type of its own. For code that reads many objects, or the same ones often.
+    pub fn summary<T: Send + Sync + 'static>(&self, summarize: impl FnOnce(&Self) -> T) -> Arc<T> {
+        self.views.get().unwrap_or_else(|| {
+            let summary = Arc::new(summarize(self));
+            self.views.keep(Arc::clone(&summary));
+            summary
+        })
+    }
+
+    /// The typed view. Views are large, so only those that were decoded last are cached: a scan of many objects decodes
+    /// them again, and should use [`Stored::summary`].
     ///
     /// The view has no `resourceVersion`; that is [`Stored::revision`].
     ///
     /// # Errors
-    /// [`objects::Error::Untyped`] when the stored object does not fit the type; as [`Stored::content`].
+    /// As [`Stored::decode`].
     pub fn typed<T: DeserializeOwned + Send + Sync + 'static>(&self) -> Result<Arc<T>, objects::Error> {
-        if let Some(known) = self.typed.get()
-            && let Ok(view) = Arc::clone(known).downcast::<T>()
-        {
+        if let Some(view) = self.views.get() {
             return Ok(view);
         }
-        let view: Arc<T> =
-            Arc::new(objects::json::view(self.content()?.bytes()).map_err(|error| objects::Error::Untyped {
-                resource: self.key.resource.to_string(),
-                name: self.key.to_string(),
-                view: std::any::type_name::<T>(),
-                reason: error.to_string(),
-            })?);
-        // A second type for the same object is rare enough to be decoded anew each time.
-        let _ = self.typed.set(Arc::clone(&view) as Arc<dyn Any + Send + Sync>);
+        let view: Arc<T> = Arc::new(self.decode()?);
+        self.views.keep_briefly(Arc::clone(&view));
         Ok(view)
+    }
+
+    /// The object as `T`, without caching. A struct with only the fields that are needed decodes fastest.
+    ///
+    /// # Errors
+    /// [`objects::Error::Untyped`] when the stored object does not fit the type; as [`Stored::content`].
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, objects::Error> {
+        objects::json::view(self.content()?.bytes()).map_err(|error| objects::Error::Untyped {
+            resource: self.key.resource.to_string(),
+            name: self.key.to_string(),
+            view: std::any::type_name::<T>(),
+            reason: error.to_string(),
+        })
     }
 }
 

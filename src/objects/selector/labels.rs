@@ -120,6 +120,17 @@ impl Labels {
         !self.nothing && self.requirements.is_empty()
     }
 
+    /// Whether no object is selected, as by an absent `LabelSelector`.
+    pub fn is_nothing(&self) -> bool {
+        self.nothing
+    }
+
+    /// The `=` and `in` requirements: each selected object has every key, with one of its values.
+    pub fn required(&self) -> impl Iterator<Item = (&str, &[String])> {
+        let positive = self.requirements.iter().filter(|requirement| requirement.operator == Operator::In);
+        positive.map(|requirement| (requirement.key.as_str(), requirement.values.as_slice()))
+    }
+
     /// Whether labels (of a [`crate::IndexedMeta`]) satisfy every requirement.
     pub fn matches(&self, labels: &[(Box<str>, Box<str>)]) -> bool {
         let find = |key: &str| labels.iter().find(|(name, _)| &**name == key).map(|(_, value)| &**value);
