@@ -34,6 +34,7 @@ mod resource_quota;
 mod retention;
 mod revisions;
 mod runner;
+mod selector_index;
 mod service;
 mod service_account_tokens;
 mod service_accounts;

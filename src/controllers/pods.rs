@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use objects::{Resource, Status};
 use serde_json::{Value, json};
-use state::{State, Stored};
+use state::{State, Stored, Term};
 use store::FencedStore;
 
 use crate::controller_refs::controller_ref;
@@ -110,7 +110,7 @@ pub(crate) fn in_namespace<'a>(state: &'a State, namespace: &str) -> impl Iterat
 
 /// Pods that are bound to a node.
 pub(crate) fn on_node<'a>(state: &'a State, node: &'a str) -> impl Iterator<Item = &'a Arc<Stored>> {
-    state.list(&pods()).filter(move |pod| pod.meta().field("spec.nodeName") == node)
+    state.find(&pods(), "", Term::node(node))
 }
 
 /// The resource of pods.
