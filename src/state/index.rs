@@ -14,6 +14,9 @@ use crate::Stored;
 const FIELDS: [(&str, &str); 4] =
     [("pods", "spec.nodeName"), ("pods", "status.phase"), ("secrets", "type"), ("events", "involvedObject.name")];
 
+/// The resources whose objects controllers adopt, and so look up by [`Term::Orphan`].
+const ADOPTED: [&str; 3] = ["pods", "replicasets.apps", "controllerrevisions.apps"];
+
 /// A property by which objects can be looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Term<'a> {
@@ -25,6 +28,8 @@ pub enum Term<'a> {
     Owner(&'a str),
     /// Has a deletion timestamp.
     Deleting,
+    /// Has no controller. Indexed only for pods, ReplicaSets and ControllerRevisions.
+    Orphan,
 }
 
 impl<'a> Term<'a> {
@@ -44,7 +49,9 @@ impl<'a> Term<'a> {
         let labels = meta.labels.iter().map(|(key, value)| Self::Label(key, value));
         let fields = indexed_fields(&stored.key.resource).map(|path| Self::Field(path, meta.field(path)));
         let owners = meta.owners.iter().map(|owner| Self::Owner(&owner.uid));
-        labels.chain(fields).chain(owners).chain(meta.deleting.then_some(Self::Deleting))
+        let is_orphan = meta.controller().is_none() && ADOPTED.contains(&stored.key.resource.as_str());
+        let flags = [meta.deleting.then_some(Self::Deleting), is_orphan.then_some(Self::Orphan)];
+        labels.chain(fields).chain(owners).chain(flags.into_iter().flatten())
     }
 
     /// Whether an object has this term.
@@ -54,6 +61,7 @@ impl<'a> Term<'a> {
             Self::Field(path, value) => meta.field(path) == value,
             Self::Owner(uid) => meta.owners.iter().any(|owner| &*owner.uid == uid),
             Self::Deleting => meta.deleting,
+            Self::Orphan => meta.controller().is_none(),
         }
     }
 
