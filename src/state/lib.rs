@@ -18,6 +18,8 @@ mod views;
 mod visits;
 
 #[cfg(test)]
+mod index_tests;
+#[cfg(test)]
 mod tests;
 
 pub use command::{Change, Command, Committed, Origin, Precondition, Refusal, RequestId, Token, Transaction};

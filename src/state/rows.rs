@@ -30,9 +30,24 @@ pub struct Row {
     /// Table of the row.
     pub table: Table,
     /// Key, ordered as the table is.
+    #[serde(with = "as_bytes")]
     pub key: Vec<u8>,
     /// Value; the first byte is a format version.
+    #[serde(with = "as_bytes")]
     pub value: Vec<u8>,
+}
+
+/// bincode writes bytes like a sequence of `u8`, but with one copy instead of a call for each.
+mod as_bytes {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        bytes::Bytes::deserialize(deserializer).map(Vec::from)
+    }
 }
 
 /// One change of the rows. The writes of one log entry go to disk in one batch.
@@ -86,4 +101,17 @@ pub(crate) fn object_key(key: &Key) -> Vec<u8> {
         bytes.push(0);
     }
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_is_encoded_as_in_released_snapshots() {
+        let row = Row { table: Table::History, key: vec![0, 255], value: vec![254; 300] };
+        let released = command::encode(command::FORMAT, "a row", &(row.table, &row.key, &row.value)).unwrap();
+        assert_eq!(command::encode(command::FORMAT, "a row", &row).unwrap(), released);
+        assert_eq!(command::decode::<Row>("a row", &released).unwrap(), row);
+    }
 }
