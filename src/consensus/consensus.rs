@@ -30,6 +30,7 @@ use crate::proposer::forward::{self, Forwarder};
 use crate::proposer::read_index::{self, Reads};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::LogStore;
+use crate::raft_storage::snapshot_policy;
 use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
@@ -136,9 +137,10 @@ impl Consensus {
             StateMachine::load(loading.0, loading.1, loading.2, loading.3, sealer)
         })
         .await;
-        let (machine, replica, applied) =
+        let (mut machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
         let time_ms = machine.time_ms();
+        let snapshot_due = machine.signal_snapshots(options.snapshot_every);
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
         let log = LogStore::new(options.id, storage, writer.clone(), Arc::clone(&durability));
         let caller = Caller {
@@ -154,6 +156,8 @@ impl Consensus {
             id: options.id,
             peers: Arc::clone(&peers),
             durability,
+            log: log.appended(),
+            counters: Arc::clone(&counters),
             backoff: options.timers.heartbeat,
             append_deadline: options.timers.grace(),
             monitor: Arc::clone(&monitor),
@@ -237,6 +241,7 @@ impl Consensus {
         tasks.spawn_critical("reads", read_index::run(Arc::clone(&inner), reads_queue));
         tasks.spawn_critical("commit-hints", commit_hints::run(Arc::clone(&inner)));
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
+        tasks.spawn("snapshots", snapshot_policy::run(inner.raft.clone(), options.snapshot_every, snapshot_due));
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), fatal));
         Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed }), replica))
     }
@@ -544,7 +549,8 @@ fn raft_config(options: &Options) -> Result<Config, Error> {
         election_timeout_max: lease,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_DEADLINE),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
+        // See `snapshot_policy`.
+        snapshot_policy: SnapshotPolicy::Never,
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         // A lagging follower is served from the log until it is far behind, also while a snapshot is being sent.
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),

@@ -39,6 +39,8 @@ pub struct Counters {
     pub proposals: AtomicU64,
     /// Transactions forwarded to another leader.
     pub forwarded: AtomicU64,
+    /// Appends that were answered by the response to a pipelined one.
+    pub pipelined: AtomicU64,
     /// Elections started.
     pub elections: AtomicU64,
     /// Pre-votes without a quorum, or with a living leader.
@@ -88,6 +90,11 @@ impl Counters {
             ("barque_raft_entries", "Entries written to the log.", read(&self.entries)),
             ("barque_raft_proposals", "Transactions proposed as the leader.", read(&self.proposals)),
             ("barque_raft_forwarded", "Transactions forwarded to the leader.", read(&self.forwarded)),
+            (
+                "barque_raft_pipelined_appends",
+                "Appends that were sent ahead to a distant follower.",
+                read(&self.pipelined),
+            ),
             ("barque_raft_elections", "Elections started by this master.", read(&self.elections)),
             (
                 "barque_raft_elections_declined",

@@ -74,7 +74,7 @@ pub struct Options {
     pub tls_client: Arc<ClientConfig>,
     /// Timers of heartbeats and elections.
     pub timers: Timers,
-    /// Entries between two snapshots.
+    /// Least number of entries between two snapshots.
     pub snapshot_every: u64,
     /// Random number of this process, written into the log with each of its tenures.
     pub incarnation: u128,

@@ -2,6 +2,7 @@
 //! can be frozen (its threads are held) and killed (its runtime is dropped) like a process.
 
 pub(crate) mod cluster;
+mod distance;
 mod failover;
 mod members;
 mod reads_and_writes;

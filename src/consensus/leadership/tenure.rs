@@ -214,7 +214,7 @@ async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) {
     let time = LogTime::after(inner.time_ms.load(Ordering::SeqCst), Instant::now(), log_time::wall());
     let work = Guard(base::task::spawn(
         "coalescer",
-        Arc::clone(&coalescer).run(inner.raft.clone(), Arc::clone(&inner.counters), time),
+        Arc::clone(&coalescer).run(inner.raft.clone(), Arc::clone(&inner.peers), Arc::clone(&inner.counters), time),
     ));
     let tenure = Tenure { token, since: Instant::now(), coalescer: Arc::clone(&coalescer) };
     *inner.tenure.lock().unwrap_or_else(PoisonError::into_inner) = Some(tenure);

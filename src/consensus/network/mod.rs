@@ -4,6 +4,7 @@ pub mod frame;
 pub mod handler;
 pub mod message;
 pub mod peer;
+pub mod pipeline;
 pub mod raft;
 pub mod refill;
 pub mod server;

@@ -15,6 +15,7 @@ use tracing::{debug, info};
 
 use super::frame::{self, Kind};
 use super::message::{About, Hello, Process, Request, Response};
+use super::pipeline::DISTANT;
 use crate::removal::REMOVED_MARK;
 use crate::rollback::{Halt, Monitor};
 
@@ -178,6 +179,14 @@ impl Peers {
         self.last_response(id).is_some_and(|at| at.elapsed() < DEAD_AFTER)
     }
 
+    /// The round trip to the masters that complete a majority, if they are distant.
+    pub fn quorum_distance(&self) -> Option<Duration> {
+        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut distances: Vec<Option<Duration>> = peers.values().map(|peer| peer.distance()).collect();
+        distances.sort_unstable();
+        *distances.get(distances.len().checked_sub(1)? / 2)?
+    }
+
     /// Time of the last response of a master.
     pub fn last_response(&self, id: u64) -> Option<Instant> {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -198,6 +207,8 @@ pub struct Peer {
 struct Shared {
     link: Mutex<Option<Link>>,
     last_response: Mutex<Option<Instant>>,
+    /// The shortest round trip of a ping on this connection, in microseconds; 0 before the first.
+    round_trip_us: AtomicU64,
     /// The first attempt to connect has ended.
     tried: AtomicBool,
     /// The disk of that master is nearly full.
@@ -250,6 +261,7 @@ impl Peer {
         let shared = Arc::new(Shared {
             link: Mutex::default(),
             last_response: Mutex::default(),
+            round_trip_us: AtomicU64::default(),
             tried: AtomicBool::default(),
             disk_pressure: AtomicBool::default(),
             current_address: watch::channel(address.clone()).0,
@@ -266,6 +278,11 @@ impl Peer {
     /// Whether the first attempt to connect has ended: with an exchange of reports, if the master is reachable.
     pub fn was_tried(&self) -> bool {
         self.shared.tried.load(Ordering::SeqCst)
+    }
+
+    /// The round trip to this master, if it is long enough for pipelining.
+    pub fn distance(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.shared.round_trip_us.load(Ordering::Relaxed))).filter(|time| *time >= DISTANT)
     }
 
     /// Time since which it is connected; `None` while it is not.
@@ -523,14 +540,19 @@ async fn exchange_reports(link: &Link, id: u64, monitor: &Monitor, shared: &Shar
 }
 
 async fn ping(link: &Link, shared: &Shared) -> io::Error {
+    // The minimum leaves out queues and busy processors.
+    let mut shortest = Duration::MAX;
     loop {
-        match link.call(&Request::Ping, Instant::now() + PING_DEADLINE).await {
+        let sent = Instant::now();
+        match link.call(&Request::Ping, sent + PING_DEADLINE).await {
             Ok(answer) => shared.disk_pressure.store(matches!(answer, Response::Refused(_)), Ordering::SeqCst),
             Err(error) => {
                 debug!(%error, "no response to a ping");
                 return io::Error::new(io::ErrorKind::TimedOut, "no response to a ping");
             }
         }
+        shortest = shortest.min(sent.elapsed());
+        shared.round_trip_us.store(u64::try_from(shortest.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         tokio::time::sleep(PING_EVERY).await;
     }
 }

@@ -20,9 +20,12 @@ use tracing::{info, warn};
 
 use super::message::{Request, Response};
 use super::peer::{CallError, Peer, Peers, PendingResponse};
+use super::pipeline::{Pipeline, Route};
 use super::refill::{Followers, Refill};
 use crate::Member;
+use crate::counters::{Counters, count};
 use crate::raft_storage::durability::Durability;
+use crate::raft_storage::log_store::Appended;
 use crate::rollback::{Mark, Monitor};
 use crate::types::{LogId, TypeConfig, Vote};
 
@@ -34,6 +37,8 @@ pub struct Network {
     pub id: u64,
     pub peers: Arc<Peers>,
     pub durability: Arc<Durability>,
+    pub log: Arc<Appended>,
+    pub counters: Arc<Counters>,
     /// Delay before an unreachable peer is tried again.
     pub backoff: Duration,
     /// Deadline for the response to an append.
@@ -50,6 +55,9 @@ pub struct RaftPeer {
     peer: Arc<Peer>,
     /// The append whose response is pending.
     sent: Option<Sent>,
+    /// The vote under which it has carried entries. Connections that only confirm leadership pipeline nothing.
+    replicating: Option<Vote>,
+    pipeline: Pipeline,
 }
 
 /// An append whose response is pending.
@@ -89,7 +97,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     /// Does not wait for the connection, because the core of openraft waits for this.
     async fn new_client(&mut self, target: u64, node: &Member) -> RaftPeer {
-        RaftPeer { network: self.clone(), target, peer: self.peers.get(target, &node.peer), sent: None }
+        let peer = self.peers.get(target, &node.peer);
+        RaftPeer { network: self.clone(), target, peer, sent: None, replicating: None, pipeline: Pipeline::default() }
     }
 }
 
@@ -188,17 +197,45 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
         rpc.leader_commit = self.network.durability.clamp(rpc.leader_commit);
         let (vote, prev, committed) = (rpc.vote, rpc.prev_log_id, rpc.leader_commit);
-        self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| self.sent = None)?;
+        self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| {
+            self.sent = None;
+            self.pipeline.clear();
+        })?;
         let asked = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        if self.replicating != Some(vote) {
+            self.pipeline.clear();
+            self.replicating = (!rpc.entries.is_empty()).then_some(vote);
+        }
+        let (peer, log) = (Arc::clone(&self.peer), Arc::clone(&self.network.log));
+        let route = Route { peer: &peer, log: &log, vote, committed, deadline: self.network.append_deadline };
+        if self.sent.is_none()
+            && let Some(confirmed) = self.pipeline.confirm(&route, prev, rpc.entries.is_empty()).await
+        {
+            count(&self.network.counters.pipelined);
+            self.acknowledge(vote, asked.min(Some(confirmed)), committed);
+            return Ok(translate_response(AppendEntriesResponse::Success, Some(confirmed), asked));
+        }
         let failed = |peer: &Self, error| peer.failed(RPCTypes::AppendEntries, peer.network.append_deadline, &error);
         let sent = match self.sent.take() {
             Some(sent) if sent.is_valid_for(&rpc) => sent,
-            _ => self.send(rpc, asked).await.map_err(|error| failed(self, error))?,
+            _ => {
+                self.pipeline.clear();
+                self.send(rpc, asked).await.map_err(|error| failed(self, error))?
+            }
         };
         // It is kept when this future is dropped.
         let sent = self.sent.insert(sent);
-        let (answer, last, acknowledged) = (sent.pending.response().await, sent.last, sent.acknowledged);
+        let (last, acknowledged) = (sent.last, sent.acknowledged);
+        let pipelines = self.replicating.is_some() && peer.distance().is_some();
+        let answer = tokio::select! {
+            biased;
+            answer = sent.pending.response() => answer,
+            never = self.pipeline.fill(&route, last), if pipelines => match never {},
+        };
         self.sent = None;
+        if !matches!(answer, Ok(Response::AppendEntries(AppendEntriesResponse::Success))) {
+            self.pipeline.clear();
+        }
         let answer = answer.map_err(|error| failed(self, error))?;
         let answer = match answer {
             Response::AppendEntries(answer) => Some(answer),

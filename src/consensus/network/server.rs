@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::LogLimit;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use identity::Epoch;
 use identity::epoch::founded_as;
@@ -117,10 +118,15 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
                 return Err(io::Error::other("the master was removed"));
             }
             let permit = Arc::clone(&work).acquire_owned().await.map_err(io::Error::other)?;
-            let (answer, answers, number) = ((server.handler)(hello.from, request), answers.clone(), frame.number);
+            let (mut answer, answers, number) = ((server.handler)(hello.from, request), answers.clone(), frame.number);
+            // The first poll hands an append to openraft. Done here, it keeps pipelined appends in order.
+            let ready = (&mut answer).now_or_never();
             while tasks.try_join_next().is_some() {}
             tasks.spawn(async move {
-                let response = answer.await;
+                let response = match ready {
+                    Some(response) => response,
+                    None => answer.await,
+                };
                 let bytes = frame::encode(Kind::Response, number, &response)
                     .or_else(|error| frame::encode(Kind::Response, number, &Response::Refused(error.to_string())));
                 if let Ok(bytes) = bytes {

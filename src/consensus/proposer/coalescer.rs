@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use state::{Command, Origin, Transaction};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::counters::Counters;
-use crate::network::ProposeOutcome;
+use crate::network::pipeline::DEPTH_MAX;
+use crate::network::{Peers, ProposeOutcome};
 use crate::proposer::log_time::{self, LogTime};
 use crate::types::{Payload, Raft};
 
@@ -21,6 +23,8 @@ const WAITING_MAX: usize = 8_192;
 const WAITING_BYTES_MAX: usize = 32 << 20;
 /// How often other ready tasks may run before an entry is made of what waits.
 const YIELDS: usize = 2;
+/// How many entries are proposed during one round trip to a distant quorum.
+const ENTRIES_PER_ROUND_TRIP: u32 = 10;
 /// Classes of origins (leader, node, client): a flood of one does not delay the others.
 const CLASSES: usize = 3;
 
@@ -101,9 +105,12 @@ impl Coalescer {
         let _ = self.drained.subscribe().wait_for(|drained| *drained).await;
     }
 
-    /// Proposes what is submitted, one entry at a time, until it is closed and empty. Several entries at once would not
-    /// be faster, because openraft sends a follower one append at a time; there would only be more and smaller entries.
-    pub async fn run(self: Arc<Self>, raft: Raft, counters: Arc<Counters>, mut time: LogTime) {
+    /// Proposes what is submitted, until it is closed and empty.
+    ///
+    /// Between masters that are close, one entry is in flight at a time: more would only be smaller, and each costs
+    /// every master the same. When the quorum is distant, several entries are spread over each round trip.
+    pub async fn run(self: Arc<Self>, raft: Raft, peers: Arc<Peers>, counters: Arc<Counters>, mut time: LogTime) {
+        let mut in_flight = FuturesUnordered::new();
         loop {
             self.gather().await;
             let (batch, open) = {
@@ -112,10 +119,22 @@ impl Coalescer {
             };
             if !batch.is_empty() {
                 counters.proposals.fetch_add(batch.len() as u64, Ordering::Relaxed);
-                propose(&raft, batch, time.next(Instant::now(), log_time::wall())).await;
+                let now = Instant::now();
+                in_flight.push(propose(&raft, batch, time.next(now, log_time::wall())).await);
+                let next_at = peers.quorum_distance().map(|distance| now + distance / ENTRIES_PER_ROUND_TRIP);
+                while !in_flight.is_empty() {
+                    tokio::select! {
+                        _ = in_flight.next() => {}
+                        () = sleep_until(next_at.unwrap_or(now)), if next_at.is_some() && in_flight.len() < DEPTH_MAX => break,
+                    }
+                }
             } else if open {
-                self.wake.notified().await;
+                tokio::select! {
+                    () = self.wake.notified() => {}
+                    Some(()) = in_flight.next() => {}
+                }
             } else {
+                while in_flight.next().await.is_some() {}
                 self.drained.send_replace(true);
                 return;
             }
@@ -140,34 +159,36 @@ impl Coalescer {
     }
 }
 
-/// Proposes a batch, and reports the outcome of each transaction. The leader sets the time of the transactions: see
-/// `log_time`.
-async fn propose(raft: &Raft, batch: Vec<Pending>, at_ms: u64) {
+/// Hands a batch to openraft. The returned future reports the outcome of each transaction. The leader sets the time of
+/// the transactions: see `log_time`.
+async fn propose(raft: &Raft, batch: Vec<Pending>, at_ms: u64) -> impl Future<Output = ()> + use<> {
     let (transactions, replies): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|pending| (Transaction { at_ms, ..pending.transaction }, pending.reply)).unzip();
     let sent = match Payload::new(Command::Transact(transactions)) {
         Ok(payload) => raft.client_write_ff(payload).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
-    let outcome = match sent {
-        Ok(receiver) => match receiver.await {
-            Ok(Ok(written)) => Ok((written.log_id, written.data.0)),
-            // Also reported for an entry that was appended and then truncated by another leader.
-            Ok(Err(error)) => Err(ProposeOutcome::Unknown(error.to_string())),
-            Err(_) => Err(ProposeOutcome::Unknown("openraft dropped the request".into())),
-        },
-        Err(reason) => Err(ProposeOutcome::NotDone(reason)),
-    };
-    match outcome {
-        Ok((at, answers)) => {
-            for (reply, answer) in replies.into_iter().zip(answers) {
-                // The caller may have been dropped; here and below.
-                let _ = reply.send(ProposeOutcome::Answered { at, answer });
+    async move {
+        let outcome = match sent {
+            Ok(receiver) => match receiver.await {
+                Ok(Ok(written)) => Ok((written.log_id, written.data.0)),
+                // Also reported for an entry that was appended and then truncated by another leader.
+                Ok(Err(error)) => Err(ProposeOutcome::Unknown(error.to_string())),
+                Err(_) => Err(ProposeOutcome::Unknown("openraft dropped the request".into())),
+            },
+            Err(reason) => Err(ProposeOutcome::NotDone(reason)),
+        };
+        match outcome {
+            Ok((at, answers)) => {
+                for (reply, answer) in replies.into_iter().zip(answers) {
+                    // The caller may have been dropped; here and below.
+                    let _ = reply.send(ProposeOutcome::Answered { at, answer });
+                }
             }
-        }
-        Err(outcome) => {
-            for reply in replies {
-                let _ = reply.send(outcome.clone());
+            Err(outcome) => {
+                for reply in replies {
+                    let _ = reply.send(outcome.clone());
+                }
             }
         }
     }

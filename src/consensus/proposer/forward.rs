@@ -19,6 +19,8 @@ use crate::proposer::coalescer::{ENTRY_BYTES, Pending};
 const WAITING_MAX: usize = 8_192;
 /// Batches under way: the leader coalesces what arrives, so a few suffice.
 const IN_FLIGHT_MAX: usize = 4;
+/// The same between distant masters, where a write should not wait for the round trips of earlier ones.
+const DISTANT_IN_FLIGHT_MAX: usize = 32;
 /// Deadline for the response to a batch; a caller with a later deadline asks again, under the same request id.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -66,7 +68,8 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Pending>) {
                 }
             }
         }
-        while in_flight.len() >= IN_FLIGHT_MAX {
+        let limit = if inner.peers.quorum_distance().is_some() { DISTANT_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX };
+        while in_flight.len() >= limit {
             tokio::select! {
                 Some(()) = in_flight.next() => {}
                 changed = leadership.changed() => {

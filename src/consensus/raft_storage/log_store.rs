@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
 use storage::Storage;
+use tokio::sync::Notify;
 
 use crate::codec;
 use crate::raft_storage::durability::Durability;
@@ -32,9 +33,43 @@ pub struct LogStore {
     storage: Storage,
     writer: Writer,
     durability: Arc<Durability>,
-    tail: Arc<Mutex<Tail>>,
+    appended: Arc<Appended>,
     /// Term in which this master leads, according to the last vote that it saved.
     leads: Option<u64>,
+}
+
+/// The newest entries of the log, for readers that follow it. Does not keep the data folder open.
+#[derive(Default)]
+pub struct Appended {
+    tail: Mutex<Tail>,
+    grown: Notify,
+}
+
+impl Appended {
+    /// The entry after `index`; waits until it is appended. `None` when it is not among the `newest` entries.
+    pub async fn next_after(&self, index: u64, newest: usize) -> Option<Entry> {
+        loop {
+            let grown = self.grown.notified();
+            {
+                let tail = self.tail();
+                if tail.entries.back().is_some_and(|last| last.log_id.index > index) {
+                    return tail
+                        .entries
+                        .iter()
+                        .rev()
+                        .take(newest)
+                        .find(|entry| entry.log_id.index == index + 1)
+                        .cloned();
+                }
+            }
+            grown.await;
+        }
+    }
+
+    fn tail(&self) -> MutexGuard<'_, Tail> {
+        // The tail stays consistent whatever panics while it is held.
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The newest entries, without a gap.
@@ -47,7 +82,7 @@ struct Tail {
 impl LogStore {
     /// The log in `storage`, of the master `id`.
     pub fn new(id: u64, storage: Storage, writer: Writer, durability: Arc<Durability>) -> Self {
-        Self { id, storage, writer, durability, tail: Arc::default(), leads: None }
+        Self { id, storage, writer, durability, appended: Arc::default(), leads: None }
     }
 
     #[cfg(test)]
@@ -55,9 +90,13 @@ impl LogStore {
         self.storage.clone()
     }
 
+    /// The newest entries.
+    pub fn appended(&self) -> Arc<Appended> {
+        Arc::clone(&self.appended)
+    }
+
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        // The tail stays consistent whatever panics while it is held.
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.appended.tail()
     }
 
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
@@ -131,7 +170,8 @@ impl Tail {
     }
 }
 
-fn weight(entry: &Entry) -> usize {
+/// Memory of an entry, in bytes.
+pub fn weight(entry: &Entry) -> usize {
     ENTRY_OVERHEAD
         + match &entry.payload {
             openraft::EntryPayload::Normal(payload) => payload.size(),
@@ -248,6 +288,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.tail().append(&entries, |index| self.durability.is_settled(index));
         let (reported, flushed) = if early { (Some(callback), None) } else { (None, Some(callback)) };
         self.writer.send(Job::Append { entries, last, flushed }).await?;
+        self.appended.grown.notify_waiters();
         if let Some(callback) = reported {
             callback.log_io_completed(Ok(()));
         }

@@ -4,5 +4,6 @@
 pub mod durability;
 pub mod log_store;
 pub mod snapshot;
+pub mod snapshot_policy;
 pub mod state_machine;
 pub mod writer;

@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 use state::State;
 use storage::Storage;
 use store::Replica;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use crate::counters::{Counters, count};
 use crate::raft_storage::durability::Durability;
-use crate::raft_storage::log_store::blocking;
+use crate::raft_storage::log_store::{blocking, weight};
 use crate::raft_storage::snapshot::{Builder, Meta, SnapshotFile, read_meta, read_rows};
+use crate::raft_storage::snapshot_policy::Growth;
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
 use crate::{Error, codec};
@@ -36,6 +37,9 @@ pub struct StateMachine {
     index: watch::Sender<u64>,
     /// Time of the log; published before the index.
     time_ms: Arc<AtomicU64>,
+    growth: Growth,
+    /// The least number of entries between two snapshots, and the signal that one is due.
+    snapshots: Option<(u64, Arc<Notify>)>,
 }
 
 /// Written in the same batch as the rows that belong to it.
@@ -78,7 +82,15 @@ impl StateMachine {
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
         let time_ms = Arc::new(AtomicU64::new(state.time_ms()));
-        Ok((Self { storage, writer, durability, counters, replica, state, applied, index, time_ms }, shown, watched))
+        let (growth, snapshots) = (Growth::default(), None);
+        let machine =
+            Self { storage, writer, durability, counters, replica, state, applied, index, time_ms, growth, snapshots };
+        Ok((machine, shown, watched))
+    }
+
+    /// Returns a signal that is given whenever a snapshot is due, at least `every` entries after the last one.
+    pub fn signal_snapshots(&mut self, every: u64) -> Arc<Notify> {
+        Arc::clone(&self.snapshots.insert((every, Arc::default())).1)
     }
 
     /// The newest time in the state, kept up to date.
@@ -118,6 +130,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut changed = false;
         for entry in &entries {
             let index = entry.log_id.index;
+            self.growth.entries += 1;
+            self.growth.bytes += weight(entry) as u64;
             match &entry.payload {
                 EntryPayload::Blank => answers.push(Answers::default()),
                 EntryPayload::Membership(membership) => {
@@ -141,10 +155,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
         }
         self.index.send_replace(last.index);
+        if let Some((every, due)) = &self.snapshots
+            && self.growth.is_due(*every, self.state.bytes())
+        {
+            due.notify_one();
+        }
         Ok(answers)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.growth = Growth::default();
         Builder {
             storage: self.storage.clone(),
             counters: Arc::clone(&self.counters),
@@ -170,7 +190,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         .await?;
         count(&self.counters.snapshots_installed);
         info!(last = ?meta.last_log_id, revision = %state.revision(), "installed a snapshot from the leader");
-        (self.state, self.applied) = (state, applied);
+        (self.state, self.applied, self.growth) = (state, applied, Growth::default());
         self.replica.replace(self.state.reader_copy());
         self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
         self.index.send_replace(meta.last_log_id.map_or(0, |id| id.index));

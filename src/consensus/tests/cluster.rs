@@ -29,6 +29,8 @@ pub struct Cluster {
     folder: tempfile::TempDir,
     authority: Authority,
     snapshot_every: u64,
+    /// Delay of the network between masters, in each direction.
+    delay: Option<Duration>,
     /// Where masters look for others that do not answer.
     pub other_masters: Vec<String>,
     pub nodes: Vec<Node>,
@@ -64,9 +66,18 @@ impl Cluster {
     }
 
     pub fn with_snapshots(count: u64, snapshot_every: u64) -> Self {
+        Self::found(count, snapshot_every, None)
+    }
+
+    pub fn distant(count: u64, delay: Duration) -> Self {
+        Self::found(count, 10_000, Some(delay))
+    }
+
+    fn found(count: u64, snapshot_every: u64, delay: Option<Duration>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::generate("test").unwrap();
-        let mut cluster = Self { folder, authority, snapshot_every, other_masters: Vec::new(), nodes: Vec::new() };
+        let mut cluster =
+            Self { folder, authority, snapshot_every, delay, other_masters: Vec::new(), nodes: Vec::new() };
         cluster.add();
         cluster.nodes[0].block_on(|node| async move { node.initialize().await.unwrap() });
         wait_until("the founder leads", || cluster.leader().is_some());
@@ -128,6 +139,10 @@ impl Cluster {
         });
         let listener = listener.unwrap();
         node.address = listener.local_addr().unwrap();
+        let listener = match self.delay {
+            Some(delay) => runtime.block_on(super::distance::behind_relay(listener, delay)),
+            None => listener,
+        };
         let peer = ReloadableCert::new(self.authority.master_peer(node.id).unwrap()).unwrap();
         let trust = self.authority.peers().unwrap();
         let fatal = Arc::clone(&node.fatal);
