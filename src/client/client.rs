@@ -5,7 +5,7 @@
 //! [`Error::Unknown`], because it may have taken effect.
 
 use crate::call::{Call, PatchKind, Response};
-use crate::connection::{Connection, SendFailure, explain};
+use crate::connection::{Connection, Pings, SendFailure, explain};
 use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, PAGE_OBJECTS, ROUND_PAUSE, THROTTLED_MAX};
 use crate::newest_epoch::epoch_of;
 use crate::watch::{Watch, watch_path};
@@ -39,6 +39,11 @@ pub struct Options {
     pub answer_bytes_max: usize,
     /// The newest epoch of the cluster that was seen.
     pub epoch: NewestEpoch,
+    /// How a frozen master is noticed.
+    pub pings: Pings,
+    /// Whether watches use the connection of calls instead of their own. Only for callers that read all their watches
+    /// without delay, as reflectors do.
+    pub single_connection: bool,
 }
 
 impl Default for Options {
@@ -48,6 +53,8 @@ impl Default for Options {
             call_deadline: CALL_DEADLINE,
             answer_bytes_max: ANSWER_BYTES_MAX,
             epoch: NewestEpoch::default(),
+            pings: Pings::default(),
+            single_connection: false,
         }
     }
 }
@@ -478,7 +485,8 @@ impl Client {
             return Err(SendFailure { sent: false, reason: reason.clone() });
         }
         state.open = None;
-        match Connection::open(master, self.shared.tls.clone(), self.shared.options.connect_deadline).await {
+        let Options { connect_deadline, pings, .. } = self.shared.options;
+        match Connection::open(master, self.shared.tls.clone(), connect_deadline, pings).await {
             Ok(Connection::Http2(sender)) => {
                 state.open = Some(Connection::Http2(sender.clone()));
                 Ok(Connection::Http2(sender))
@@ -493,7 +501,7 @@ impl Client {
 
     fn slot(&self, master: &Address, purpose: Purpose) -> Arc<Slot> {
         let mut slots = self.shared.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (master.clone(), purpose);
+        let key = (master.clone(), if self.shared.options.single_connection { Purpose::Calls } else { purpose });
         if !slots.contains_key(&key) {
             // Connections to masters that left the list are not kept.
             let known = self.endpoints().addresses();

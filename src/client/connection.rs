@@ -18,6 +18,21 @@ use tokio::time::Instant;
 /// The protocol that a server must agree to for HTTP/2.
 const ALPN_HTTP2: &[u8] = b"h2";
 
+/// How an HTTP/2 connection with open requests is checked.
+#[derive(Debug, Clone, Copy)]
+pub struct Pings {
+    /// How long it may be silent before it is pinged.
+    pub interval: Duration,
+    /// How long the answer may take before the connection is closed.
+    pub deadline: Duration,
+}
+
+impl Default for Pings {
+    fn default() -> Self {
+        Self { interval: PING_INTERVAL, deadline: PING_DEADLINE }
+    }
+}
+
 /// A connection on which requests can be sent.
 #[derive(Debug)]
 pub(crate) enum Connection {
@@ -42,12 +57,18 @@ impl Connection {
         address: &Address,
         tls: Arc<ClientConfig>,
         deadline: Duration,
+        pings: Pings,
     ) -> Result<Self, ConnectFailure> {
         // In a box, or every call would carry the room for a handshake that few of them make.
-        Box::pin(Self::connect(address, tls, deadline)).await
+        Box::pin(Self::connect(address, tls, deadline, pings)).await
     }
 
-    async fn connect(address: &Address, tls: Arc<ClientConfig>, deadline: Duration) -> Result<Self, ConnectFailure> {
+    async fn connect(
+        address: &Address,
+        tls: Arc<ClientConfig>,
+        deadline: Duration,
+        pings: Pings,
+    ) -> Result<Self, ConnectFailure> {
         let end = Instant::now() + deadline;
         let connecting = TcpStream::connect((address.host(), address.port()));
         let stream = match tokio::time::timeout_at(end, connecting).await {
@@ -68,7 +89,7 @@ impl Connection {
         };
         let speaks_http2 = stream.get_ref().1.alpn_protocol() == Some(ALPN_HTTP2);
         let io = TokioIo::new(stream);
-        let opening = async { if speaks_http2 { open_http2(io).await } else { open_http1(io).await } };
+        let opening = async { if speaks_http2 { open_http2(io, pings).await } else { open_http1(io).await } };
         match tokio::time::timeout_at(end, opening).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => Err(ConnectFailure::other(error)),
@@ -141,14 +162,14 @@ pub(crate) fn explain(error: &dyn std::error::Error) -> String {
     text
 }
 
-async fn open_http2<S>(io: TokioIo<S>) -> Result<Connection, hyper::Error>
+async fn open_http2<S>(io: TokioIo<S>, pings: Pings) -> Result<Connection, hyper::Error>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
     let (sender, driver) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_DEADLINE)
+        .keep_alive_interval(pings.interval)
+        .keep_alive_timeout(pings.deadline)
         .handshake(io)
         .await?;
     tokio::spawn(drive(driver));

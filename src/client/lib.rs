@@ -21,6 +21,7 @@ mod watch;
 pub use address::Address;
 pub use call::{Call, PatchKind, Response};
 pub use client::{Client, Options};
+pub use connection::Pings;
 pub use endpoints::Endpoints;
 pub use error::Error;
 pub use floor::{Marker, RevisionFloor, Rollback, Seen};

@@ -3,6 +3,9 @@
 //!
 //! Follows upstream's `k8s.io/kubelet/pkg/apis/well_known_labels.go`.
 
+/// The label of the simulated nodes of `barque hollow`, and the key of their taint.
+pub const HOLLOW: &str = "barque.io/hollow";
+
 /// Domains whose labels only administrators set, except those below.
 const RESERVED: [&str; 2] = ["kubernetes.io", "k8s.io"];
 /// Domains in them whose labels agents may set.

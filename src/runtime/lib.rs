@@ -74,6 +74,9 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`start_container`](Self::start_container) for it is in progress.
     fn list(&self) -> Answer<'_, Listing>;
 
+    /// The part of [`list`](Self::list) that belongs to the pod with this uid.
+    fn list_pod<'a>(&'a self, uid: &'a str) -> Answer<'a, Listing>;
+
     /// Creates and starts a sandbox and returns it with its address. With an address of the caller's choice
     /// ([`SandboxSpec::address`]) nothing but its own programs reaches it before the caller has put a link into its
     /// [`namespace`](Sandbox::namespace).

@@ -89,8 +89,9 @@ pub const CPU_PERIOD_MICROS: i64 = 100_000;
 /// The smallest processor weight that the kernel knows; smaller wishes are raised to it.
 pub const CPU_SHARES_MIN: i64 = 2;
 
-/// Simulated events that a slow listener may leave unread before it gets a resync instead.
-pub const SIM_EVENTS_MAX: usize = 1024;
+/// Simulated events that a slow listener may leave unread before it gets a resync instead. Every simulated
+/// node allocates room for all of them.
+pub const SIM_EVENTS_MAX: usize = 64;
 
 /// Bytes in flight between a caller and a simulated process, per direction: beyond it the writer waits.
 pub const SIM_PIPE_BYTES: usize = 64 * 1024;

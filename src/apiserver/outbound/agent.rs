@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use identity::{handshake, names};
+use identity::{handshake, names, node_labels};
 use objects::{Key, Status};
 use rustls::ClientConfig;
 use serde_json::Value;
@@ -58,8 +58,9 @@ impl AgentAddress {
     /// The agent of a node.
     ///
     /// # Errors
-    /// 500 when the agent has not reported its address yet.
+    /// 400 for a hollow node; 500 when the agent has not reported its address yet.
     pub fn of_node(node: &Value) -> Result<Self, Status> {
+        let is_hollow = node["metadata"]["labels"][node_labels::HOLLOW].is_string();
         let (node, status) = (node["metadata"]["name"].as_str().unwrap_or(""), &node["status"]);
         let address = status["addresses"]
             .as_array()
@@ -73,6 +74,9 @@ impl AgentAddress {
             (Some(address), Some(port)) if port > 0 => {
                 Ok(Self { node: node.to_owned(), address: SocketAddr::new(address, port) })
             }
+            _ if is_hollow => Err(Status::bad_request(format!(
+                "node {node} is a hollow node: its pods are simulated, and have no logs, exec or ports"
+            ))),
             _ => Err(Status::internal(format!("node {node} has not reported its agent's address yet"))),
         }
     }

@@ -99,7 +99,7 @@ async fn probe(shared: &Shared, address: &Address, kept: &mut Option<Connection>
     }
     // A connection that broke says little: a master may have restarted. A new one decides.
     *kept = None;
-    match Connection::open(address, shared.tls.clone(), shared.options.probe_deadline).await {
+    match Connection::open(address, shared.tls.clone(), shared.options.probe_deadline, crate::Pings::default()).await {
         Ok(mut connection) => {
             let finding = ask(shared, address, &mut connection).await;
             *kept = Some(connection);

@@ -48,6 +48,8 @@ pub async fn a_container_lives_and_leaves_its_exit(fixture: &Fixture) {
     assert_eq!(read(logs).await.0, "hello world\n");
     let listing = fixture.runtime.list().await.unwrap();
     assert_eq!(listing.sandboxes, [sandbox], "the list and the answer to the start agree");
+    assert_eq!(fixture.runtime.list_pod(&pod("web").uid).await.unwrap(), listing);
+    assert_eq!(fixture.runtime.list_pod("another").await.unwrap(), crate::Listing::default());
 }
 
 pub async fn a_new_handle_finds_everything(fixture: &Fixture) {

@@ -40,6 +40,8 @@ struct Shared {
     connection: Mutex<Option<Connection>>,
     cache: Mutex<HashMap<String, CachedItem>>,
     network: Mutex<Option<ClusterNetwork>>,
+    // Held while the image is loaded, so that pods that start together load it once.
+    sandbox_image: tokio::sync::Mutex<Option<String>>,
     lowers_oom_score: OnceLock<bool>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
@@ -215,6 +217,10 @@ impl Docker {
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {
         &self.shared.namespace_warned
+    }
+
+    pub(super) async fn cached_sandbox_image(&self) -> tokio::sync::MutexGuard<'_, Option<String>> {
+        self.shared.sandbox_image.lock().await
     }
 
     pub(super) fn cached_network(&self) -> MutexGuard<'_, Option<ClusterNetwork>> {

@@ -103,8 +103,18 @@ impl Docker {
         }
     }
 
-    /// The sandbox image's name, after making sure that the engine has it.
+    /// The name of the sandbox image, which the engine had when it was last asked. Asking is expensive: the engine runs
+    /// three programs to report its version.
     pub(super) async fn sandbox_image(&self) -> Result<String> {
+        let mut cached = self.cached_sandbox_image().await;
+        match &*cached {
+            Some(reference) => Ok(reference.clone()),
+            None => Ok(cached.insert(self.load_sandbox_image().await?).clone()),
+        }
+    }
+
+    /// The sandbox image's name, after making sure that the engine has it.
+    pub(super) async fn load_sandbox_image(&self) -> Result<String> {
         let architecture = self.engine_architecture().await?;
         let Some(program) = sandbox_program::elf(&architecture) else {
             return Err(Error::invalid(format!(

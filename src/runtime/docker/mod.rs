@@ -57,11 +57,15 @@ impl Runtime for Docker {
     }
 
     fn ensure_sandbox_image(&self) -> Answer<'_, ()> {
-        Box::pin(async { self.sandbox_image().await.map(drop) })
+        Box::pin(async { self.load_sandbox_image().await.map(drop) })
     }
 
     fn list(&self) -> Answer<'_, Listing> {
         Box::pin(self.list_own())
+    }
+
+    fn list_pod<'a>(&'a self, uid: &'a str) -> Answer<'a, Listing> {
+        Box::pin(self.list_of_pod(uid))
     }
 
     fn run_sandbox(&self, spec: SandboxSpec) -> Answer<'_, Sandbox> {

@@ -4,7 +4,7 @@ use super::cgroups::{self, OomGroup};
 use super::convert::{self, Item, label_filter};
 use super::engine::Docker;
 use super::errors;
-use crate::labels::{CLUSTER, Labels, NODE, SANDBOX_ID};
+use crate::labels::{CLUSTER, Labels, NODE, POD_UID, SANDBOX_ID};
 use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
@@ -52,6 +52,15 @@ impl Docker {
         self.cache().retain(|id, cached| {
             ids.contains(id) || (cached.item.is_none() && cached.at.elapsed() < INSPECT_CACHE_LIFE)
         });
+        self.listing(summaries).await
+    }
+
+    pub(super) async fn list_of_pod(&self, uid: &str) -> Result<Listing> {
+        let labels = [(CLUSTER, self.scope.cluster.as_str()), (NODE, self.scope.node.as_str()), (POD_UID, uid)];
+        self.listing(self.summaries(&labels).await?).await
+    }
+
+    async fn listing(&self, summaries: Vec<ContainerSummary>) -> Result<Listing> {
         let found =
             stream::iter(summaries).map(|summary| self.cached_or_inspected(summary)).buffer_unordered(INSPECT_PARALLEL);
         let found: Vec<Result<Option<Item>>> = found.collect().await;
@@ -169,6 +178,7 @@ impl Docker {
                 Err(error @ (Error::ImageMissing { .. } | Error::NotFound { .. })) if tries < SANDBOX_TRIES => {
                     debug!(%error, pod = %spec.pod, "sandbox image or network is missing, retrying");
                     self.cached_network().take();
+                    self.cached_sandbox_image().await.take();
                 }
                 outcome => return outcome,
             }

@@ -270,7 +270,11 @@ impl Runtime for Sim {
     }
 
     fn list(&self) -> Answer<'_, Listing> {
-        Box::pin(async { self.shared.list() })
+        Box::pin(async { self.shared.list(|_| true) })
+    }
+
+    fn list_pod<'a>(&'a self, uid: &'a str) -> Answer<'a, Listing> {
+        Box::pin(async move { self.shared.list(|pod| pod.uid == uid) })
     }
 
     fn run_sandbox(&self, spec: SandboxSpec) -> Answer<'_, Sandbox> {

@@ -6,7 +6,8 @@ use super::program::OnTerm;
 use super::record::{ContainerRecord, Record, SandboxRecord};
 use crate::labels::Identity;
 use crate::{
-    Change, ContainerSpec, Error, Exit, Listing, PidNamespace, Resources, Result, Sandbox, SandboxSpec, State, image,
+    Change, ContainerSpec, Error, Exit, Listing, PidNamespace, PodRef, Resources, Result, Sandbox, SandboxSpec, State,
+    image,
 };
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -18,15 +19,18 @@ pub(super) fn is_missing(reference: &str) -> bool {
 }
 
 impl Shared {
-    pub(super) fn list(&self) -> Result<Listing> {
+    pub(super) fn list(&self, is_wanted: impl Fn(&PodRef) -> bool) -> Result<Listing> {
         self.check_idle("listing containers")?;
         let inner = self.reach()?;
         let now = self.clock.now();
         let mut listing = Listing::default();
         for record in inner.records.values() {
             match record {
-                Record::Sandbox(record) => listing.sandboxes.push(record.describe()),
-                Record::Container(record) => listing.containers.push(record.describe(now)),
+                Record::Sandbox(record) if is_wanted(&record.spec.pod) => listing.sandboxes.push(record.describe()),
+                Record::Container(record) if is_wanted(&record.spec.pod) => {
+                    listing.containers.push(record.describe(now));
+                }
+                Record::Sandbox(_) | Record::Container(_) => {}
             }
         }
         Ok(listing)
