@@ -6,6 +6,7 @@
 mod bytes;
 mod check;
 mod parse;
+mod path;
 mod warning;
 
 use serde_json::{Map, Value};
@@ -16,6 +17,7 @@ pub use warning::Warning;
 
 use crate::fields::{self, Field, Label, Message, SCHEMA, Type};
 use crate::quantity::Quantity;
+use crate::values::set_default;
 use crate::{Kind, Status, time};
 
 /// The message of metadata in the field table.
@@ -54,15 +56,12 @@ pub fn decode_value(kind: &Kind, mut value: Value) -> Result<(Value, Vec<Warning
     };
     let api_version = kind.api_version();
     for (key, wanted) in [("apiVersion", &api_version), ("kind", &kind.kind)] {
-        let given = map.entry(key).or_insert(Value::Null);
-        if given.is_null() || given == "" {
-            *given = Value::String(wanted.clone());
-        }
+        set_default(map, key, wanted.as_str());
     }
     if let Some(custom) = &kind.custom {
         return custom.decode(value);
     }
-    let (given_version, given_kind) = (map["apiVersion"].clone(), map["kind"].clone());
+    let (given_version, given_kind) = (&value["apiVersion"], &value["kind"]);
     if given_kind != kind.kind.as_str() {
         let given = given_kind.as_str().unwrap_or("?");
         let version = given_version.as_str().unwrap_or("?");
@@ -162,6 +161,9 @@ fn object(message: &Message, map: &mut Map<String, Value>, typed: bool) -> Resul
 }
 
 fn one(message: &Message, field: &Field, value: &mut Value) -> Result<(), Status> {
+    if field.ty == Type::String && field.label == Label::Single {
+        return Ok(());
+    }
     let typed = carries_type(message, field);
     match field.label {
         Label::Single => scalar(field, value, typed),
@@ -206,16 +208,19 @@ fn scalar(field: &Field, value: &mut Value, typed: bool) -> Result<(), Status> {
             }
             Ok(())
         }
-        Type::Time => respell(value, time::format),
-        Type::MicroTime => respell(value, time::format_micro),
+        Type::Time => respell(value, "0000-00-00T00:00:00Z".len(), time::format),
+        Type::MicroTime => respell(value, "0000-00-00T00:00:00.000000Z".len(), time::format_micro),
         _ => Ok(()),
     }
 }
 
-fn respell(value: &mut Value, format: fn(jiff::Timestamp) -> String) -> Result<(), Status> {
+/// Rewrites a time, unless it is in UTC and has the canonical length already.
+fn respell(value: &mut Value, length: usize, format: fn(jiff::Timestamp) -> String) -> Result<(), Status> {
     if let Some(text) = value.as_str() {
         let time = time::parse(text).map_err(|error| Status::bad_request(error.to_string()))?;
-        *value = Value::String(format(time));
+        if text.len() != length || !text.ends_with('Z') {
+            *value = Value::String(format(time));
+        }
     }
     Ok(())
 }
@@ -271,21 +276,8 @@ fn is_heard_empty(message: &Message, field: &Field) -> bool {
 /// Adds the fields that upstream always writes, so that clients can rely on them, and an absent field is stored like an
 /// empty one: required scalars and lists (`replicas: 0`), and structs that are no pointers (`status: {}`).
 fn fill_required(message: &Message, map: &mut Map<String, Value>) {
-    for field in message.fields() {
-        let filled = match (field.label, field.ty) {
-            (Label::Single, Type::Message(name)) if field.inline => {
-                if let Some(inner) = fields::message(name) {
-                    fill_required(inner, map);
-                }
-                false
-            }
-            _ if field.pointer => false,
-            (Label::Single, Type::Message(_) | Type::Quantity | Type::IntOrString) => true,
-            (Label::Single, Type::String | Type::Bool | Type::Int32 | Type::Int64) => field.required,
-            (Label::Single, _) => false,
-            (Label::Repeated | Label::Map, _) => field.required,
-        };
-        if filled && !map.contains_key(field.json) {
+    for field in message.always_written() {
+        if !map.contains_key(field.json) {
             map.insert(field.json.to_owned(), filling(field));
         }
     }

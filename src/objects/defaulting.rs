@@ -3,6 +3,8 @@
 //! Defaults come from the declaration of each kind (`kinds`), after upstream's `pkg/apis/*/v1/defaults.go`, and from
 //! the field table. [`apply`] runs on every write, [`admission_defaults`] only on creation. Both are idempotent.
 
+use std::sync::LazyLock;
+
 use serde_json::{Map, Value, json};
 
 pub use crate::kinds::pod::admission::TOLERATION_SECONDS;
@@ -12,7 +14,7 @@ pub use crate::kinds::pod::service_account::{
 };
 
 use crate::Kind;
-use crate::fields::{self, Label, Message, Type};
+use crate::fields::{self, Field, Label, Message, NameMap, Type};
 use crate::kinds::declaration::DefaultValue;
 use crate::values::{object, objects, set_default};
 
@@ -31,8 +33,8 @@ pub fn apply(kind: &Kind, value: &mut Value) {
     if let Some(set_defaults) = kind.declared.set_defaults {
         set_defaults(map);
     }
-    if let Some(message) = fields::message(&kind.message) {
-        declared(message, map);
+    if let Some(defaults) = TABLE_DEFAULTS.get(kind.message.as_str()) {
+        defaults.set(map);
     }
 }
 
@@ -62,48 +64,68 @@ fn constant(map: &mut Map<String, Value>, path: &str, default: DefaultValue) {
     }
 }
 
-/// Sets the defaults of the field table, in a message and all messages below it.
-fn declared(message: &Message, map: &mut Map<String, Value>) {
-    for field in message.fields() {
-        match (field.inline, field.ty) {
-            (true, Type::Message(name)) => {
-                if let Some(inner) = fields::message(name) {
-                    declared(inner, map);
-                }
-                continue;
-            }
-            (_, Type::Message(name)) => {
-                if let (Some(inner), Some(value)) = (fields::message(name), map.get_mut(field.json)) {
-                    below(inner, field.label, value);
-                }
-            }
-            _ => {}
+/// The defaults that the field table declares in one message and below it.
+struct TableDefaults {
+    /// Fields with their defaults.
+    values: Vec<(&'static str, Value)>,
+    /// Fields that lead to more defaults, with the name of their message.
+    nested: Vec<(&'static Field, &'static str)>,
+}
+
+/// By message; most messages lead to no default and are absent, so that their values are not visited.
+static TABLE_DEFAULTS: LazyLock<NameMap<TableDefaults>> = LazyLock::new(|| {
+    let mut table = NameMap::default();
+    // Messages can contain themselves, so repeat until no further one is found.
+    loop {
+        let all = fields::messages().map(|message| (message.name, TableDefaults::of(message, &table)));
+        let next: NameMap<_> = all.filter(|(_, found)| !found.values.is_empty() || !found.nested.is_empty()).collect();
+        if next.len() == table.len() {
+            return next;
         }
-        let Some(text) = field.default else { continue };
-        let default: Value = match text {
-            "ref(AzureDataDiskCachingReadWrite)" => json!("ReadWrite"),
-            "ref(AzureSharedBlobDisk)" => json!("Shared"),
-            other => serde_json::from_str(other).unwrap_or_default(),
-        };
-        // The zero value of a plain field is the same as its absence.
-        let zero = default == json!("") || default == json!(0) || default == json!(false);
-        if !default.is_null() && (field.pointer || !zero) {
-            set_default(map, field.json, default);
+        table = next;
+    }
+});
+
+impl TableDefaults {
+    fn of(message: &'static Message, known: &NameMap<Self>) -> Self {
+        let values = message.json_fields().filter_map(|field| Some((field.json, default_of(field)?))).collect();
+        let nested = message.json_fields().filter_map(|field| match field.ty {
+            Type::Message(name) if known.contains_key(name) => Some((field, name)),
+            _ => None,
+        });
+        Self { values, nested: nested.collect() }
+    }
+
+    fn set(&self, map: &mut Map<String, Value>) {
+        for &(field, message) in &self.nested {
+            let Some(value) = map.get_mut(field.json) else { continue };
+            let Some(inner) = TABLE_DEFAULTS.get(message) else { continue };
+            match (field.label, value) {
+                (Label::Single, Value::Object(map)) => inner.set(map),
+                (Label::Repeated, Value::Array(list)) => {
+                    list.iter_mut().filter_map(Value::as_object_mut).for_each(|map| inner.set(map));
+                }
+                (Label::Map, Value::Object(map)) => {
+                    map.values_mut().filter_map(Value::as_object_mut).for_each(|map| inner.set(map));
+                }
+                _ => {}
+            }
+        }
+        for (key, default) in &self.values {
+            set_default(map, key, default.clone());
         }
     }
 }
 
-fn below(message: &Message, label: Label, value: &mut Value) {
-    match (label, value) {
-        (Label::Single, Value::Object(map)) => declared(message, map),
-        (Label::Repeated, Value::Array(list)) => {
-            list.iter_mut().filter_map(Value::as_object_mut).for_each(|map| declared(message, map));
-        }
-        (Label::Map, Value::Object(map)) => {
-            map.values_mut().filter_map(Value::as_object_mut).for_each(|map| declared(message, map));
-        }
-        _ => {}
-    }
+fn default_of(field: &Field) -> Option<Value> {
+    let default: Value = match field.default? {
+        "ref(AzureDataDiskCachingReadWrite)" => json!("ReadWrite"),
+        "ref(AzureSharedBlobDisk)" => json!("Shared"),
+        other => serde_json::from_str(other).ok()?,
+    };
+    // The zero value of a plain field is the same as its absence.
+    let zero = default == json!("") || default == json!(0) || default == json!(false);
+    (field.pointer || !zero).then_some(default)
 }
 
 #[cfg(test)]

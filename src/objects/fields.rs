@@ -4,16 +4,25 @@
 //! agree. The data is in `fields.tsv`, after upstream's type definitions at level 1.37: a header line, then one field
 //! per line. The table says which fields exist; `validation` says which values are allowed.
 
+mod name_map;
+
 use std::collections::HashMap;
 use std::sync::LazyLock;
+
+pub(crate) use name_map::NameMap;
 
 /// One message: an API type with a JSON object (or a protobuf message) of its own.
 #[derive(Debug)]
 pub struct Message {
     /// Full name, as `k8s.io.api.core.v1.Pod`.
     pub name: &'static str,
+    /// The rows of the table, followed by the fields of inline messages.
     fields: Vec<Field>,
-    by_json: HashMap<&'static str, usize>,
+    /// How many of `fields` are rows of the table.
+    rows: usize,
+    /// Positions of the fields that Go writes even when they are empty.
+    always_written: Vec<usize>,
+    by_json: NameMap<usize>,
     by_number: HashMap<u32, usize>,
 }
 
@@ -140,13 +149,7 @@ pub const SCHEMA: &str = "k8s.io.apiextensions_apiserver.pkg.apis.apiextensions.
 impl Message {
     /// The field with a JSON name, looking through inline fields; names are case-sensitive.
     pub fn field(&self, json: &str) -> Option<&Field> {
-        if let Some(&at) = self.by_json.get(json) {
-            return self.fields.get(at);
-        }
-        self.fields.iter().filter(|field| field.inline).find_map(|field| match field.ty {
-            Type::Message(name) => message(name)?.field(json),
-            _ => None,
-        })
+        self.by_json.get(json).and_then(|&at| self.fields.get(at))
     }
 
     /// The field with a protobuf number; inline fields are found as themselves.
@@ -156,7 +159,51 @@ impl Message {
 
     /// All fields in table order; inline ones are rows of their own.
     pub fn fields(&self) -> &[Field] {
-        &self.fields
+        &self.fields[..self.rows]
+    }
+
+    /// The fields of the JSON object, including those of inline messages.
+    pub(crate) fn json_fields(&self) -> impl Iterator<Item = &Field> {
+        self.fields.iter().filter(|field| !field.inline)
+    }
+
+    /// The fields of the JSON object that Go writes even when they are empty.
+    pub(crate) fn always_written(&self) -> impl Iterator<Item = &Field> {
+        self.always_written.iter().map(|&at| &self.fields[at])
+    }
+
+    /// Indexes the rows of a message and the fields of its inline messages.
+    fn new(name: &'static str, table: &NameMap<Vec<Field>>) -> Self {
+        let mut fields = table.get(name).cloned().unwrap_or_default();
+        let rows = fields.len();
+        let by_number = fields.iter().enumerate().map(|(at, field)| (field.number, at)).collect();
+        let (mut by_json, mut always_written) = (NameMap::default(), Vec::new());
+        let mut at = 0;
+        while let Some(field) = fields.get(at) {
+            if let (true, Type::Message(inner)) = (field.inline, field.ty) {
+                fields.extend(table.get(inner).into_iter().flatten().cloned());
+            } else {
+                by_json.entry(field.json).or_insert(at);
+                if field.is_always_written() {
+                    always_written.push(at);
+                }
+            }
+            at += 1;
+        }
+        Self { name, fields, rows, always_written, by_json, by_number }
+    }
+}
+
+impl Field {
+    /// Required scalars and lists (`replicas: 0`), and structs that are not pointers (`status: {}`).
+    fn is_always_written(&self) -> bool {
+        match (self.label, self.ty) {
+            _ if self.pointer => false,
+            (Label::Single, Type::Message(_) | Type::Quantity | Type::IntOrString) => true,
+            (Label::Single, Type::String | Type::Bool | Type::Int32 | Type::Int64) => self.required,
+            (Label::Single, _) => false,
+            (Label::Repeated | Label::Map, _) => self.required,
+        }
     }
 }
 
@@ -170,27 +217,15 @@ pub fn messages() -> impl Iterator<Item = &'static Message> {
     TABLE.values()
 }
 
-static TABLE: LazyLock<HashMap<&'static str, Message>> = LazyLock::new(|| {
-    let mut table: HashMap<&'static str, Message> = HashMap::new();
+static TABLE: LazyLock<NameMap<Message>> = LazyLock::new(|| {
+    let mut rows: NameMap<Vec<Field>> = NameMap::default();
     for line in include_str!("fields.tsv").lines().skip(1) {
         let columns: Vec<&'static str> = line.split('\t').collect();
         let Some(&name) = columns.first() else { continue };
-        let message = table.entry(name).or_insert_with(|| Message {
-            name,
-            fields: Vec::new(),
-            by_json: HashMap::new(),
-            by_number: HashMap::new(),
-        });
         // A message alone on its line has no fields. The tests below find any other row that is cut short.
-        let Some(field) = field(&columns) else { continue };
-        let at = message.fields.len();
-        message.by_number.insert(field.number, at);
-        if !field.inline {
-            message.by_json.insert(field.json, at);
-        }
-        message.fields.push(field);
+        rows.entry(name).or_default().extend(field(&columns));
     }
-    table
+    rows.keys().map(|&name| (name, Message::new(name, &rows))).collect()
 });
 
 /// Reads one row: message, number, JSON name, inline, label, type, list type, list map keys, map or struct type, patch

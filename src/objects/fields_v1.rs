@@ -16,13 +16,17 @@ pub type Step = String;
 
 /// The step to a field of an object.
 pub fn field_step(name: &str) -> Step {
-    format!("f:{name}")
+    ["f:", name].concat()
 }
 
 /// The step to a list element by its key fields.
 pub fn key_step(keys: &Map<String, Value>) -> Step {
     // `Map` is sorted, so equal keys spell equally.
-    format!("k:{}", Value::Object(keys.clone()))
+    let mut step = Vec::with_capacity(64);
+    step.extend_from_slice(b"k:");
+    // Writing a map of values to memory cannot fail, and yields UTF-8.
+    let _ = serde_json::to_writer(&mut step, keys);
+    String::from_utf8(step).unwrap_or_default()
 }
 
 /// The step to an element of a set.
@@ -141,6 +145,21 @@ impl FieldSet {
         rest
     }
 
+    /// Removes the paths of another set, as [`Self::difference`] does in a copy.
+    pub(crate) fn subtract(&mut self, other: &FieldSet) {
+        // Walks this set, so that many small entries cost little against one large change.
+        if !other.members.is_empty() {
+            self.members.retain(|step| !other.members.contains(step));
+        }
+        if !other.children.is_empty() {
+            self.children.retain(|step, child| {
+                let Some(others) = other.children.get(step) else { return true };
+                child.subtract(others);
+                !child.is_empty()
+            });
+        }
+    }
+
     /// Removes one path; the paths below it stay.
     pub fn remove(&mut self, path: &[&str]) {
         match path {
@@ -230,8 +249,14 @@ fn decode(value: &Value, depth: usize) -> Result<FieldSet, String> {
         }
         let Some(step) = step(text)? else { continue };
         let child = decode(below, depth + 1)?;
-        let member = child.is_empty() || below.get(".").is_some();
-        set.put(&step, member, child);
+        if child.is_empty() {
+            set.members.insert(step);
+            continue;
+        }
+        if below.get(".").is_some() {
+            set.members.insert(step.clone());
+        }
+        set.children.insert(step, child);
     }
     Ok(set)
 }
@@ -247,6 +272,7 @@ fn step(text: &str) -> Result<Option<Step>, String> {
     let json = || crate::json::parse(rest.as_bytes()).map_err(|error| format!("bad path element {text}: {error}"));
     Ok(match kind {
         Some('f') => Some(text.to_owned()),
+        Some('k') if is_plain_key(rest) => Some(text.to_owned()),
         Some('k') => match json()? {
             Value::Object(keys) => Some(key_step(&keys)),
             other => return Err(format!("bad path element {text}: keys are {}", kind_of(&other))),
@@ -258,6 +284,14 @@ fn step(text: &str) -> Result<Option<Step>, String> {
         }
         _ => None,
     })
+}
+
+/// Whether the text is an object of one string without escapes, as `{"name":"web"}`, which has only this spelling.
+fn is_plain_key(text: &str) -> bool {
+    let is_plain = |part: &str| part.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\');
+    let inner = text.strip_prefix("{\"").and_then(|rest| rest.strip_suffix("\"}"));
+    let parts = inner.and_then(|inner| inner.split_once('"'));
+    parts.is_some_and(|(name, rest)| is_plain(name) && rest.strip_prefix(":\"").is_some_and(is_plain))
 }
 
 fn kind_of(value: &Value) -> &'static str {
@@ -295,9 +329,12 @@ pub fn show(path: &[Step]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
     use serde_json::json;
 
     use super::*;
+    use crate::property_tests::pick;
 
     #[test]
     fn what_is_no_set_is_refused() {
@@ -340,6 +377,41 @@ mod tests {
         // Steps of kinds that only a later version knows vanish; keys come into one spelling.
         let set = FieldSet::decode(&json!({"z:new": {}, "k:{\"b\": 1, \"a\": 2}": {}})).unwrap();
         assert_eq!(set.encode(), json!({"k:{\"a\":2,\"b\":1}": {}}));
+    }
+
+    #[test]
+    fn plain_keys_are_spelled_as_the_parser_would_spell_them() {
+        let mut random = StdRng::seed_from_u64(1);
+        let parts = ["a", "é", " ", "\"", "\\", "\\u0061", ":", ",", "\n", "\u{7f}", "}", "\":\"", "\",\""];
+        let mut plain = 0;
+        for _ in 0..5_000 {
+            let mut word = || (0..random.random_range(0..3)).map(|_| pick(&mut random, &parts)).collect::<String>();
+            let text = format!("{{\"{}\":\"{}\"}}", word(), word());
+            if is_plain_key(&text) {
+                assert_eq!(crate::json::parse(text.as_bytes()).unwrap().to_string(), text);
+                plain += 1;
+            }
+        }
+        assert!(plain > 500, "{plain}");
+    }
+
+    #[test]
+    fn subtracting_in_place_equals_the_difference() {
+        let mut random = StdRng::seed_from_u64(2);
+        let mut some = || {
+            let mut set = FieldSet::default();
+            for _ in 0..random.random_range(0..10) {
+                let length = random.random_range(1..4);
+                set.insert(&(0..length).map(|_| field_step(pick(&mut random, &["a", "b"]))).collect::<Vec<_>>());
+            }
+            set
+        };
+        for _ in 0..500 {
+            let (mut set, other) = (some(), some());
+            let expected = set.difference(&other);
+            set.subtract(&other);
+            assert_eq!(set, expected);
+        }
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub struct Kind {
     /// The behaviour of a custom resource; `None` for built-in kinds.
     pub custom: Option<Arc<dyn CustomKind>>,
     pub(crate) declared: &'static Declaration,
+    /// Shared by the keys of its objects.
+    resource: Resource,
 }
 
 /// Kinds that are sent and returned but never stored: `(group, plural, kind)`, version v1. `bindings` is the old form
@@ -66,15 +68,12 @@ pub const REVIEWS: &[(&str, &str, &str)] = &[
 impl Kind {
     /// `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
-        if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
+        if self.group.is_empty() { self.version.clone() } else { [self.group.as_str(), "/", &self.version].concat() }
     }
 
     /// The resource under which this kind's objects are stored.
     pub fn resource(&self) -> Resource {
-        match self.declared.stored_as {
-            Some((group, plural)) => Resource::new(group, plural),
-            None => Resource::new(&self.group, &self.plural),
-        }
+        self.resource.clone()
     }
 
     /// Whether objects are sent as they are stored. Custom resources are converted and defaulted whenever they are
@@ -165,6 +164,7 @@ impl Kind {
             list_kind: format!("{kind}List"),
             namespaced,
             message: String::new(),
+            resource: Resource::new(group, plural),
             ..Self::of(&PLAIN)
         }
     }
@@ -176,7 +176,9 @@ impl Kind {
             ("", group) => format!("k8s.io.api.{}", group.split('.').next().unwrap_or(group)),
             (package, _) => package.to_owned(),
         };
+        let (group, plural) = declared.stored_as.unwrap_or((declared.group, declared.plural));
         Self {
+            resource: Resource::new(group, plural),
             group: declared.group.into(),
             version: declared.version.into(),
             kind: declared.kind.into(),
@@ -224,12 +226,13 @@ pub fn stored() -> impl Iterator<Item = &'static Arc<Kind>> {
 
 /// The kind at `/apis/GROUP/VERSION/PLURAL`; the core group is empty.
 pub fn by_plural(group: &str, version: &str, plural: &str) -> Option<&'static Arc<Kind>> {
-    KINDS.iter().find(|kind| kind.group == group && kind.version == version && kind.plural == plural)
+    KINDS.iter().find(|kind| kind.plural == plural && kind.group == group && kind.version == version)
 }
 
 /// The kind that a manifest names with `apiVersion` and `kind`.
 pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static Arc<Kind>> {
-    KINDS.iter().find(|candidate| candidate.kind == kind && candidate.api_version() == api_version)
+    let (group, version) = api_version.split_once('/').filter(|(group, _)| !group.is_empty()).unwrap_or(("", api_version));
+    KINDS.iter().find(|candidate| candidate.kind == kind && candidate.group == group && candidate.version == version)
 }
 
 /// The kind that `/scale` takes and returns. It is never stored, so it is not in [`all`].
@@ -240,7 +243,7 @@ pub fn scale() -> &'static Kind {
 
 /// The kind (in its stored version) of a resource.
 pub fn by_resource(resource: &Resource) -> Option<&'static Arc<Kind>> {
-    stored().find(|kind| kind.group == resource.group() && kind.plural == resource.plural())
+    KINDS.iter().find(|kind| kind.resource == *resource && kind.is_stored())
 }
 
 static KINDS: LazyLock<Vec<Arc<Kind>>> =

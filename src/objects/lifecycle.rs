@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 pub use delete::{DeleteOptions, Deletion, Preconditions, Propagation, prepare_delete, should_delete_after_update};
 
 use crate::kinds::pod::resize;
-use crate::values::{ensure_map, ensure_object, set_or_remove};
+use crate::values::{copy_or_remove, ensure_map, ensure_object, set_or_remove};
 use crate::{Kind, Status};
 
 /// Length of a generated name: upstream cuts the prefix so that the whole stays a DNS label.
@@ -102,7 +102,7 @@ pub fn prepare_update(kind: &Kind, old: &Value, new: &mut Value, subresource: Op
         "deletionGracePeriodSeconds",
         "generation",
     ] {
-        set_or_remove(metadata, key, old_metadata[key].clone());
+        copy_or_remove(metadata, key, &old_metadata[key]);
     }
     metadata.remove("selfLink");
     if old_metadata["deletionTimestamp"].is_string() {
@@ -154,26 +154,27 @@ pub fn restore_after_admission(
 /// Whether two values differ in more than the resource version and the times of managed fields. Only such a write gets
 /// a revision.
 pub fn differs(old: &Value, new: &Value) -> bool {
-    let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else {
-        return old != new;
-    };
-    let rest = |map: &Map<String, Value>| map.iter().filter(|(key, _)| *key != "metadata").count();
-    if rest(old) != rest(new) || old.iter().any(|(key, value)| key != "metadata" && new.get(key) != Some(value)) {
-        return true;
-    }
-    let plain = |map: &Map<String, Value>| {
-        let mut metadata = map.get("metadata").cloned().unwrap_or_default();
-        if let Some(metadata) = metadata.as_object_mut() {
-            metadata.remove("resourceVersion");
-            if let Some(entries) = metadata.get_mut("managedFields").and_then(Value::as_array_mut) {
-                for entry in entries.iter_mut().filter_map(Value::as_object_mut) {
-                    entry.remove("time");
-                }
-            }
+    let same_entry = |(old, new): (&Value, &Value)| equal_by(old, new, &["time"], |_, old, new| old == new);
+    let same_metadata = |key: &str, old: &Value, new: &Value| match (key, old, new) {
+        ("managedFields", Value::Array(old), Value::Array(new)) => {
+            old.len() == new.len() && old.iter().zip(new).all(same_entry)
         }
-        metadata
+        _ => old == new,
     };
-    plain(old) != plain(new)
+    !equal_by(old, new, &["metadata"], |_, old, new| old == new)
+        || !equal_by(&old["metadata"], &new["metadata"], &["resourceVersion"], same_metadata)
+}
+
+/// Whether two objects have the same keys, apart from `ignored`, with values for which `same` holds. Other values are
+/// compared as they are.
+fn equal_by(old: &Value, new: &Value, ignored: &[&str], same: impl Fn(&str, &Value, &Value) -> bool) -> bool {
+    let (Value::Object(old), Value::Object(new)) = (old, new) else { return old == new };
+    let counts = |(key, _): &(&String, &Value)| !ignored.contains(&key.as_str());
+    // Maps are sorted by key.
+    let mut news = new.iter().filter(counts);
+    let mut olds = old.iter().filter(counts);
+    olds.all(|(key, old)| news.next().is_some_and(|(other, new)| key == other && same(key, old, new)))
+        && news.next().is_none()
 }
 
 /// Checks that an update is about the object that its path names.
@@ -211,15 +212,17 @@ pub fn check_same_object(kind: &Kind, old: &Value, new: &Value) -> Result<(), St
 
 /// An update of the status changes the status, and the metadata that upstream's strategies allow.
 fn keep_all_but_status(kind: &Kind, old: &Value, new: &mut Value) {
-    let status = new.get("status").cloned();
-    let metadata = new.get("metadata").cloned().unwrap_or_default();
-    *new = old.clone();
+    let is_written = |key: &str| key == "status" || key == "metadata";
     let map = ensure_object(new);
-    set_or_remove(map, "status", status.unwrap_or_default());
-    map.insert("metadata".into(), metadata);
+    map.retain(|key, value| if is_written(key) { !value.is_null() } else { old.get(key).is_some() });
+    for (key, value) in old.as_object().into_iter().flatten() {
+        if !is_written(key) && map.get(key) != Some(value) {
+            map.insert(key.clone(), value.clone());
+        }
+    }
     let metadata = metadata_of(new);
     for key in kind.declared.reset_on_status_update {
-        set_or_remove(metadata, key, old["metadata"][*key].clone());
+        copy_or_remove(metadata, key, &old["metadata"][*key]);
     }
     if let Some(prepare) = kind.declared.prepare_status_update {
         prepare(old, new);
@@ -267,14 +270,12 @@ fn no_new_finalizers(kind: &Kind, old: &Value, new: &Map<String, Value>) -> Resu
 
 fn spec_differs(kind: &Kind, old: &Value, new: &Value) -> bool {
     // Without the subresource `/status`, the status of a custom resource is a field like any other.
-    let all = kind.custom.is_some() && !kind.has_status;
-    let counted =
-        |key: &&String| !matches!(key.as_str(), "metadata" | "apiVersion" | "kind") && (all || *key != "status");
-    let keys = |value: &Value| -> Vec<String> {
-        value.as_object().map(|map| map.keys().filter(counted).cloned().collect()).unwrap_or_default()
+    let ignored: &[&str] = if kind.custom.is_some() && !kind.has_status {
+        &["metadata", "apiVersion", "kind"]
+    } else {
+        &["metadata", "apiVersion", "kind", "status"]
     };
-    let (before, after) = (keys(old), keys(new));
-    before != after || before.iter().any(|key| old[key] != new[key])
+    !equal_by(old, new, ignored, |_, old, new| old == new)
 }
 
 fn strings(list: &Value) -> Vec<&str> {
@@ -282,7 +283,7 @@ fn strings(list: &Value) -> Vec<&str> {
 }
 
 fn keep(old: &Value, new: &mut Value, key: &str) {
-    set_or_remove(ensure_object(new), key, old[key].clone());
+    copy_or_remove(ensure_object(new), key, &old[key]);
 }
 
 fn text<'a>(map: &'a Map<String, Value>, key: &str) -> &'a str {

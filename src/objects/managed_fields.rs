@@ -43,9 +43,8 @@ impl Entry {
         self.identity() == other.identity()
     }
 
-    fn identity(&self) -> (String, bool, String, String) {
-        let version = if self.applied { String::new() } else { self.api_version.clone() };
-        (self.manager.clone(), self.applied, self.subresource.clone(), version)
+    fn identity(&self) -> Identity<'_> {
+        identity(&self.manager, self.applied, &self.subresource, &self.api_version)
     }
 
     /// As conflicts name the manager: `"kubectl-client-side-apply" using apps/v1`.
@@ -59,6 +58,13 @@ impl Entry {
         }
         text
     }
+}
+
+/// What distinguishes entries: manager, operation, subresource and, for updates, the API version.
+type Identity<'a> = (&'a str, bool, &'a str, &'a str);
+
+fn identity<'a>(manager: &'a str, applied: bool, subresource: &'a str, api_version: &'a str) -> Identity<'a> {
+    (manager, applied, subresource, if applied { "" } else { api_version })
 }
 
 /// Records in `new.metadata.managedFields` what `manager` did: `old` is the object as it was (`None` for a creation),
@@ -93,13 +99,11 @@ pub fn update(
         return Ok(());
     }
     let Some(schema) = Schema::of_kind(kind) else { return Ok(()) };
-    let mut before = empty_object(schema, new);
-    if let Some(old) = old {
-        before = overlay(schema, &before, &without_entries(old));
-    }
-    let diff = compare(schema, &before, new);
+    let diff = changes(schema, old, new);
     release(&mut entries, &diff);
-    let mine = strip(without_ignored(kind, subresource, diff.changed()));
+    let mut changed = diff.added;
+    changed.extend(&diff.modified);
+    let mine = strip(without_ignored(kind, subresource, changed));
     if !mine.is_empty() {
         take_over(
             &mut entries,
@@ -116,6 +120,29 @@ pub fn update(
     fold_oldest(&mut entries);
     put(new, entries);
     Ok(())
+}
+
+/// What a write changes. As upstream, the structs that Go always has count as present before; `new` has no entries.
+fn changes(schema: Schema<'_>, old: Option<&Value>, new: &Value) -> Diff {
+    let empty = empty_object(schema, new);
+    match old {
+        None => compare(schema, &empty, new),
+        // An object in canonical form has all of these structs, and need not be copied.
+        Some(old) if has_all(old, &empty) => {
+            let mut diff = compare(schema, old, new);
+            diff.removed.remove(&["f:metadata", "f:managedFields"]);
+            diff
+        }
+        Some(old) => compare(schema, &overlay(schema, &empty, &without_entries(old)), new),
+    }
+}
+
+/// Whether a value has all structs and lists of an empty object.
+fn has_all(value: &Value, empty: &Value) -> bool {
+    match empty {
+        Value::Object(map) => value.is_object() && map.iter().all(|(key, below)| has_all(&value[key], below)),
+        _ => !value.is_null(),
+    }
 }
 
 /// The manager that a request without `fieldManager` has: its User-Agent up to the first slash, printable characters
@@ -153,18 +180,10 @@ pub(crate) fn put(object: &mut Value, mut entries: Vec<Entry>) {
     if entries.is_empty() {
         return;
     }
-    entries.sort_by(|a, b| {
-        let key = |entry: &Entry| {
-            (
-                !entry.applied,
-                entry.time.clone().unwrap_or_default(),
-                entry.manager.clone(),
-                entry.api_version.clone(),
-                entry.subresource.clone(),
-            )
-        };
-        key(a).cmp(&key(b))
-    });
+    fn order(entry: &Entry) -> (bool, &str, &str, &str, &str) {
+        (!entry.applied, entry.time.as_deref().unwrap_or(""), &entry.manager, &entry.api_version, &entry.subresource)
+    }
+    entries.sort_by(|a, b| order(a).cmp(&order(b)));
     let list = entries.iter().map(encode).collect();
     let metadata = map.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if let Some(metadata) = metadata.as_object_mut() {
@@ -205,9 +224,9 @@ pub(crate) fn decode(list: &Value) -> Result<Vec<Entry>, (String, String)> {
     let mut entries: Vec<Entry> = Vec::with_capacity(items.len());
     let mut positions = HashMap::new();
     for (at, item) in items.iter().enumerate() {
-        let text = |key: &str| item.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+        let text = |key: &str| item.get(key).and_then(Value::as_str).unwrap_or_default();
         let fault = |key: &str, reason: String| (format!("{PATH}[{at}]{key}"), reason);
-        let applied = match text("operation").as_str() {
+        let applied = match text("operation") {
             "Apply" => true,
             "Update" => false,
             _ => return Err(fault(".operation", "must be `Apply` or `Update`".into())),
@@ -228,14 +247,15 @@ pub(crate) fn decode(list: &Value) -> Result<Vec<Entry>, (String, String)> {
             }
         };
         let entry = Entry {
-            manager: text("manager"),
+            manager: text("manager").to_owned(),
             applied,
-            api_version: text("apiVersion"),
-            time: Some(text("time")).filter(|time| !time.is_empty()),
-            subresource: text("subresource"),
+            api_version: text("apiVersion").to_owned(),
+            time: Some(text("time")).filter(|time| !time.is_empty()).map(str::to_owned),
+            subresource: text("subresource").to_owned(),
             fields,
         };
-        let position = *positions.entry(entry.identity()).or_insert(entries.len());
+        let identity = identity(text("manager"), applied, text("subresource"), text("apiVersion"));
+        let position = *positions.entry(identity).or_insert(entries.len());
         match entries.get_mut(position) {
             Some(other) => other.fields.extend(&entry.fields),
             None => entries.push(entry),
@@ -273,12 +293,10 @@ fn refused(kind: &Kind, object: &Value, path: &str, reason: &str) -> Status {
 
 /// Removes changed and deleted fields from all entries.
 pub(crate) fn release(entries: &mut Vec<Entry>, diff: &Diff) {
-    if entries.is_empty() {
-        return;
-    }
-    let lost = diff.changed().union(&diff.removed);
     for entry in entries.iter_mut() {
-        entry.fields = entry.fields.difference(&lost);
+        for lost in [&diff.added, &diff.modified, &diff.removed] {
+            entry.fields.subtract(lost);
+        }
     }
     entries.retain(|entry| !entry.fields.is_empty());
 }

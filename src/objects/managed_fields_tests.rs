@@ -1,5 +1,7 @@
 //! Owners of fields after creations and updates.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;
@@ -217,5 +219,46 @@ fn managers_come_from_user_agents() {
         (long.as_str(), "ü".repeat(64).as_str()),
     ] {
         assert_eq!(manager_from_user_agent(agent), manager);
+    }
+}
+
+#[test]
+fn changes_are_the_same_without_a_copy_of_the_old_object() {
+    let mut random = StdRng::seed_from_u64(3);
+    let mut direct = 0;
+    for sample in crate::kinds::tests::samples::samples() {
+        let kind = kind::by_kind(sample["apiVersion"].as_str().unwrap(), sample["kind"].as_str().unwrap()).unwrap();
+        let schema = Schema::of_kind(kind).unwrap();
+        for round in 0..6 {
+            let (mut old, mut new) = (thinned(&mut random, &sample), thinned(&mut random, &sample));
+            (old["metadata"]["uid"], new["metadata"]["uid"]) = (json!("u"), json!("u"));
+            crate::canonical::canonicalize(kind, &mut new).unwrap();
+            if round % 2 == 0 {
+                crate::canonical::canonicalize(kind, &mut old).unwrap();
+            }
+            update(kind, None, &mut old, "creator", NOW, None).unwrap();
+            let empty = empty_object(schema, &new);
+            direct += usize::from(has_all(&old, &empty));
+            let expected = compare(schema, &overlay(schema, &empty, &without_entries(&old)), &new);
+            let found = changes(schema, Some(&old), &new);
+            assert_eq!(
+                (found.added, found.removed, found.modified),
+                (expected.added, expected.removed, expected.modified),
+                "{old} {new}"
+            );
+        }
+    }
+    assert!(direct > 100, "{direct}");
+}
+
+/// A copy that lacks some fields.
+fn thinned(random: &mut StdRng, value: &Value) -> Value {
+    match value {
+        Value::Object(map) => map
+            .iter()
+            .filter_map(|(key, below)| random.random_ratio(5, 6).then(|| (key.clone(), thinned(random, below))))
+            .collect(),
+        Value::Array(items) => items.iter().map(|item| thinned(random, item)).collect(),
+        other => other.clone(),
     }
 }

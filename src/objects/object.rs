@@ -3,13 +3,20 @@
 //! The bytes do not contain `metadata.resourceVersion`, which only the replicated state machine knows. It is inserted
 //! when an object is sent, so that GET and LIST copy bytes and parse nothing.
 
-use std::borrow::Cow;
+mod parts;
+
+use std::fmt::Write as _;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
+pub use parts::Parts;
+
 use crate::{Error, Kind};
+
+/// Initial size of the buffer in which an object is serialized: enough for most pods.
+const BUFFER_BYTES: usize = 4096;
 
 /// The metadata and selectable fields by which objects are selected, without parsing them. Computed once, when an
 /// object is written.
@@ -74,11 +81,12 @@ impl IndexedMeta {
             .map(|map| map.iter().map(|(key, value)| (key.as_str().into(), text(value))).collect())
             .unwrap_or_default();
         labels.sort();
-        let fields = kind
+        let mut fields: Vec<(Box<str>, Box<str>)> = kind
             .field_selectors
             .iter()
-            .filter_map(|path| Some((path.as_str().into(), selectable(kind, value, path)?)))
+            .filter_map(|path| selectable(kind, value, path).map(|text| (path.as_str().into(), text)))
             .collect();
+        fields.shrink_to_fit();
         let owners = metadata["ownerReferences"]
             .as_array()
             .map(|list| {
@@ -150,33 +158,38 @@ impl Object {
             }
         }
         let map = value.as_object().ok_or_else(|| Error::Malformed("not a JSON object".into()))?;
-        let mut bytes = BytesMut::with_capacity(1024).writer();
-        let mut splice = 0;
-        let malformed = |error: serde_json::Error| Error::Malformed(error.to_string());
-        let mut first = true;
-        for (key, field) in map {
-            bytes.get_mut().put_u8(if first { b'{' } else { b',' });
-            first = false;
-            serde_json::to_writer(&mut bytes, key).map_err(malformed)?;
-            bytes.get_mut().put_u8(b':');
-            if key == "metadata" {
-                splice = bytes.get_ref().len() + 1;
-                let mut metadata = Cow::Borrowed(field);
-                if field.get("resourceVersion").is_some()
-                    && let Some(metadata) = metadata.to_mut().as_object_mut()
-                {
-                    metadata.remove("resourceVersion");
-                }
-                serde_json::to_writer(&mut bytes, &metadata).map_err(malformed)?;
-            } else if let ("apiVersion", Some(version)) = (key.as_str(), version) {
-                serde_json::to_writer(&mut bytes, version).map_err(malformed)?;
-            } else {
-                serde_json::to_writer(&mut bytes, field).map_err(malformed)?;
+        let members = map.iter().map(|(key, value)| (key.as_str(), value));
+        Self::assemble(IndexedMeta::of(kind, value), members, |out, key, field| match (key, field, version) {
+            ("metadata", Value::Object(metadata), _) => {
+                let stored = metadata.iter().filter(|(key, _)| *key != "resourceVersion");
+                serde_json::Serializer::new(out).collect_map(stored)
             }
+            ("apiVersion", _, Some(version)) => serde_json::to_writer(out, version),
+            _ => serde_json::to_writer(out, field),
+        })
+    }
+
+    /// Makes an object of its top-level members, sorted by key, whose values `write` serializes.
+    fn assemble<'a, T>(
+        meta: IndexedMeta,
+        members: impl Iterator<Item = (&'a str, T)>,
+        write: impl Fn(&mut Vec<u8>, &str, T) -> serde_json::Result<()>,
+    ) -> Result<Self, Error> {
+        let mut out: Vec<u8> = Vec::with_capacity(BUFFER_BYTES);
+        let mut splice = 0;
+        for (key, field) in members {
+            out.push(if out.is_empty() { b'{' } else { b',' });
+            serde_json::to_writer(&mut out, key).map_err(malformed)?;
+            out.push(b':');
+            if key == "metadata" {
+                splice = out.len() + 1;
+            }
+            write(&mut out, key, field).map_err(malformed)?;
         }
-        bytes.get_mut().put_u8(b'}');
+        out.push(b'}');
         let splice = u32::try_from(splice).map_err(|_| Error::Malformed("over 4 GiB".into()))?;
-        Ok(Self { meta: IndexedMeta::of(kind, value), bytes: bytes.into_inner().freeze(), splice })
+        // A copy, because the spare capacity of the buffer would stay in memory as long as the object.
+        Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice })
     }
 
     /// The stored bytes: canonical JSON without a resource version, unless the object [is sealed](Self::is_sealed).
@@ -228,7 +241,8 @@ impl Object {
         let at = self.splice as usize;
         out.reserve(self.bytes.len() + 48);
         out.put_slice(&self.bytes[..at]);
-        out.put_slice(format!("\"resourceVersion\":\"{revision}\",").as_bytes());
+        // Writing to memory cannot fail.
+        let _ = write!(out, "\"resourceVersion\":\"{revision}\",");
         out.put_slice(&self.bytes[at..]);
     }
 
@@ -244,10 +258,14 @@ impl Object {
     /// # Errors
     /// [`Error::Malformed`] when the stored bytes are damaged.
     pub fn to_value(&self, revision: u64) -> Result<Value, Error> {
-        let mut value = crate::json::parse(&self.bytes).map_err(|error| Error::Malformed(error.to_string()))?;
+        let mut value = crate::json::parse(&self.bytes).map_err(malformed)?;
         value["metadata"]["resourceVersion"] = Value::String(revision.to_string());
         Ok(value)
     }
+}
+
+fn malformed(error: serde_json::Error) -> Error {
+    Error::Malformed(error.to_string())
 }
 
 /// The value that a field selector compares.

@@ -3,6 +3,7 @@
 //! The rules are those of `apimachinery/pkg/api/resource/quantity.go`: nothing finer than a billionth (rounded away
 //! from zero), nothing beyond 2^63-1 (capped). Exponents and texts of absurd size are refused instead of computed.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -157,7 +158,7 @@ impl FromStr for Quantity {
             return Err(fault(text, "it has more than 100 digits"));
         }
         let (format, ten, two) = scale(suffix).map_err(|reason| fault(text, reason.unwrap_or(GRAMMAR)))?;
-        let digits = format!("{whole}{fraction}");
+        let digits = if fraction.is_empty() { Cow::Borrowed(whole) } else { Cow::Owned([whole, fraction].concat()) };
         // The value is digits * 10^exponent * 2^two billionths.
         let exponent = i64::from(ten) + 9 - fraction.len() as i64;
         let nanos = billionths(digits.trim_start_matches('0'), exponent, two);

@@ -8,6 +8,7 @@ mod metadata;
 pub mod names;
 mod object;
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use serde_json::Value;
@@ -24,21 +25,21 @@ const CAUSES_MAX: usize = 100;
 const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 /// The error for a missing value.
-pub fn required(field: &str, detail: impl std::fmt::Display) -> Cause {
+pub fn required(field: &str, detail: impl Display) -> Cause {
     cause("FieldValueRequired", field, "Required value", detail)
 }
 
 /// The error for a value that is not allowed here.
-pub fn forbidden(field: &str, detail: impl std::fmt::Display) -> Cause {
+pub fn forbidden(field: &str, detail: impl Display) -> Cause {
     cause("FieldValueForbidden", field, "Forbidden", detail)
 }
 
 /// The error for an invalid value.
-pub fn invalid(field: &str, value: &Value, detail: impl std::fmt::Display) -> Cause {
+pub fn invalid(field: &str, value: &Value, detail: impl Display) -> Cause {
     cause("FieldValueInvalid", field, &format!("Invalid value: {}", shown(value)), detail)
 }
 
-fn cause(reason: &str, field: &str, head: &str, detail: impl std::fmt::Display) -> Cause {
+fn cause(reason: &str, field: &str, head: &str, detail: impl Display) -> Cause {
     let detail = detail.to_string();
     let message = if detail.is_empty() { head.to_owned() } else { format!("{head}: {detail}") };
     Cause { reason: reason.into(), message, field: field.into() }
@@ -58,6 +59,9 @@ fn shown(value: &Value) -> String {
 }
 
 /// The errors found so far.
+///
+/// Most checks take the path of a field as anything that displays: with `&format_args!(…)` it is formatted only for an
+/// error.
 #[derive(Default)]
 pub(crate) struct Faults {
     causes: Vec<Cause>,
@@ -95,26 +99,26 @@ impl Faults {
         causes.into_iter().filter(|cause| !(is_whole && known.contains(cause))).for_each(|cause| self.push(cause));
     }
 
-    pub(crate) fn required(&mut self, field: &str, detail: &str) {
-        self.push(required(field, detail));
+    pub(crate) fn required(&mut self, field: &(impl Display + ?Sized), detail: &str) {
+        self.push(required(&field.to_string(), detail));
     }
 
-    pub(crate) fn forbidden(&mut self, field: &str, detail: impl std::fmt::Display) {
-        self.push(forbidden(field, detail));
+    pub(crate) fn forbidden(&mut self, field: &(impl Display + ?Sized), detail: impl Display) {
+        self.push(forbidden(&field.to_string(), detail));
     }
 
-    pub(crate) fn invalid(&mut self, field: &str, value: &Value, detail: impl std::fmt::Display) {
+    pub(crate) fn invalid(&mut self, field: &(impl Display + ?Sized), value: &Value, detail: impl Display) {
         if !self.is_full() {
-            self.push(invalid(field, value, detail));
+            self.push(invalid(&field.to_string(), value, detail));
         }
     }
 
-    pub(crate) fn duplicate(&mut self, field: &str, value: &Value) {
-        self.push(cause("FieldValueDuplicate", field, &format!("Duplicate value: {}", shown(value)), ""));
+    pub(crate) fn duplicate(&mut self, field: &(impl Display + ?Sized), value: &Value) {
+        self.push(cause("FieldValueDuplicate", &field.to_string(), &format!("Duplicate value: {}", shown(value)), ""));
     }
 
-    pub(crate) fn not_found(&mut self, field: &str, value: &Value) {
-        self.push(cause("FieldValueNotFound", field, &format!("Not found: {}", shown(value)), ""));
+    pub(crate) fn not_found(&mut self, field: &(impl Display + ?Sized), value: &Value) {
+        self.push(cause("FieldValueNotFound", &field.to_string(), &format!("Not found: {}", shown(value)), ""));
     }
 
     pub(crate) fn too_long(&mut self, field: &str, most: usize) {
@@ -127,20 +131,20 @@ impl Faults {
     }
 
     /// Adds one error for each message of a check of names.
-    pub(crate) fn named(&mut self, field: &str, name: &str, faults: Vec<String>) {
+    pub(crate) fn named(&mut self, field: &(impl Display + ?Sized), name: &str, faults: Vec<String>) {
         for fault in faults {
             self.invalid(field, &Value::String(name.to_owned()), fault);
         }
     }
 
     /// The value must be one of a few; an absent one passes.
-    pub(crate) fn one_of(&mut self, field: &str, value: &Value, supported: &[&str]) {
+    pub(crate) fn one_of(&mut self, field: &(impl Display + ?Sized), value: &Value, supported: &[&str]) {
         let Some(text) = value.as_str() else { return };
         if !supported.contains(&text) {
             let list: Vec<String> = supported.iter().map(|name| format!("{name:?}")).collect();
             self.push(cause(
                 "FieldValueNotSupported",
-                field,
+                &field.to_string(),
                 &format!("Unsupported value: {text:?}"),
                 format!("supported values: {}", list.join(", ")),
             ));
@@ -148,7 +152,7 @@ impl Faults {
     }
 
     /// The value must be there, and be one of a few.
-    pub(crate) fn supported(&mut self, field: &str, value: &Value, supported: &[&str]) {
+    pub(crate) fn supported(&mut self, field: &(impl Display + ?Sized), value: &Value, supported: &[&str]) {
         if value.as_str().is_none_or(str::is_empty) {
             self.required(field, "");
         } else {
@@ -157,7 +161,7 @@ impl Faults {
     }
 
     /// A text that must not be empty; returns whether it is set.
-    pub(crate) fn needs(&mut self, field: &str, value: &Value) -> bool {
+    pub(crate) fn needs(&mut self, field: &(impl Display + ?Sized), value: &Value) -> bool {
         let there = value.as_str().is_some_and(|text| !text.is_empty());
         if !there {
             self.required(field, "");
@@ -166,14 +170,14 @@ impl Faults {
     }
 
     /// A name that must be there and follow a grammar.
-    pub(crate) fn needs_name(&mut self, field: &str, value: &Value, grammar: fn(&str) -> Vec<String>) {
+    pub(crate) fn needs_name(&mut self, field: &(impl Display + ?Sized), value: &Value, grammar: fn(&str) -> Vec<String>) {
         if self.needs(field, value) {
             self.may_be_named(field, value, grammar);
         }
     }
 
     /// A name that follows a grammar where it is there.
-    pub(crate) fn may_be_named(&mut self, field: &str, value: &Value, grammar: fn(&str) -> Vec<String>) {
+    pub(crate) fn may_be_named(&mut self, field: &(impl Display + ?Sized), value: &Value, grammar: fn(&str) -> Vec<String>) {
         if let Some(name) = value.as_str().filter(|name| !name.is_empty()) {
             self.named(field, name, grammar(name));
         }
@@ -249,19 +253,19 @@ impl Faults {
         }
     }
 
-    pub(crate) fn not_negative(&mut self, field: &str, value: &Value) {
+    pub(crate) fn not_negative(&mut self, field: &(impl Display + ?Sized), value: &Value) {
         if value.as_i64().is_some_and(|number| number < 0) {
             self.invalid(field, value, "must be greater than or equal to 0");
         }
     }
 
-    pub(crate) fn positive(&mut self, field: &str, value: &Value) {
+    pub(crate) fn positive(&mut self, field: &(impl Display + ?Sized), value: &Value) {
         if value.as_i64().is_some_and(|number| number <= 0) {
             self.invalid(field, value, "must be greater than 0");
         }
     }
 
-    pub(crate) fn between(&mut self, field: &str, value: &Value, least: i64, most: i64) {
+    pub(crate) fn between(&mut self, field: &(impl Display + ?Sized), value: &Value, least: i64, most: i64) {
         if value.as_i64().is_some_and(|number| number < least || number > most) {
             self.invalid(field, value, format!("must be between {least} and {most}, inclusive"));
         }
@@ -327,8 +331,8 @@ pub(crate) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 }
 
 /// The elements of a list with their paths.
-pub(crate) fn list<'a>(path: &str, value: &'a Value) -> impl Iterator<Item = (String, &'a Value)> + use<'a> {
-    let path = path.to_owned();
+pub(crate) fn list<'a, P: Display + ?Sized>(path: &P, value: &'a Value) -> impl Iterator<Item = (String, &'a Value)> + use<'a, P> {
+    let path = if value.is_array() { path.to_string() } else { String::new() };
     value
         .as_array()
         .into_iter()

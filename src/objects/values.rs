@@ -51,9 +51,8 @@ pub(crate) fn objects(value: Option<&mut Value>) -> impl Iterator<Item = &mut Ma
 
 /// Sets a field that is absent, null or the empty string.
 pub(crate) fn set_default(map: &mut Map<String, Value>, key: &str, default: impl Into<Value>) {
-    let value = map.entry(key).or_insert(Value::Null);
-    if value.is_null() || value == "" {
-        *value = default.into();
+    if map.get(key).is_none_or(|value| value.is_null() || value == "") {
+        map.insert(key.to_owned(), default.into());
     }
 }
 
@@ -68,8 +67,11 @@ pub(crate) fn ensure_struct<'a>(map: &'a mut Map<String, Value>, key: &str) -> O
 
 /// The object in a field, created where the field is absent or has another type.
 pub(crate) fn ensure_map<'a>(value: &'a mut Value, key: &str) -> &'a mut Map<String, Value> {
-    let slot = ensure_object(value).entry(key).or_insert_with(|| Value::Object(Map::new()));
-    ensure_object(slot)
+    let map = ensure_object(value);
+    if !map.contains_key(key) {
+        map.insert(key.to_owned(), Value::Null);
+    }
+    ensure_object(&mut map[key])
 }
 
 /// The value as an object; a value of another type, which decoding has refused before, becomes an empty one.
@@ -86,5 +88,12 @@ pub(crate) fn set_or_remove(map: &mut Map<String, Value>, key: &str, value: Valu
         map.remove(key);
     } else {
         map.insert(key.to_owned(), value);
+    }
+}
+
+/// As [`set_or_remove`], for a borrowed value, which is copied only if the field differs.
+pub(crate) fn copy_or_remove(map: &mut Map<String, Value>, key: &str, value: &Value) {
+    if value.is_null() || map.get(key) != Some(value) {
+        set_or_remove(map, key, value.clone());
     }
 }

@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value};
 
+use super::path::Path;
 use super::warning::{WARNINGS_MAX, Warning};
 use super::{bytes, carries_type, is_type_key};
-use crate::fields::{self, Field, Label, Message, SCHEMA, SchemaAlternative, Type};
+use crate::fields::{self, Label, Message, SCHEMA, SchemaAlternative, Type};
 use crate::quantity::Quantity;
 use crate::time;
 
@@ -13,79 +14,74 @@ use crate::time;
 pub(super) fn check(message: &str, value: &Value) -> Result<Vec<Warning>, String> {
     let message = fields::message(message).ok_or_else(|| format!("no field table for {message}"))?;
     let mut warnings = Vec::new();
-    let place = Place { path: "", go: "", message };
-    let map = value.as_object().ok_or_else(|| wrong(&place, value, "", message.name))?;
-    object(&place, map, true, &mut warnings)?;
+    let map = value.as_object().ok_or_else(|| wrong(message, &Path::Root, value, message.name))?;
+    object(message, &Path::Root, map, true, &mut warnings)?;
     Ok(warnings)
 }
 
-/// Where a value is: its path for messages, and Go's path, which has no indices.
-struct Place<'a> {
-    path: &'a str,
-    go: &'a str,
-    message: &'static Message,
-}
-
-fn object(place: &Place<'_>, map: &Map<String, Value>, typed: bool, warnings: &mut Vec<Warning>) -> Result<(), String> {
+fn object(
+    message: &Message,
+    parent: &Path<'_>,
+    map: &Map<String, Value>,
+    typed: bool,
+    warnings: &mut Vec<Warning>,
+) -> Result<(), String> {
     for (key, value) in map {
-        let path = join(place.path, key);
-        let Some(field) = place.message.field(key) else {
+        let path = Path::Field(parent, key);
+        let Some(field) = message.field(key) else {
             if typed && is_type_key(key) {
                 if !value.is_string() && !value.is_null() {
-                    return Err(wrong(place, value, key, "string"));
+                    return Err(wrong(message, &path, value, "string"));
                 }
             } else if warnings.len() < WARNINGS_MAX {
-                warnings.push(Warning::Unknown(path));
+                warnings.push(Warning::Unknown(path.text()));
             }
             continue;
         };
         if value.is_null() {
             continue;
         }
-        let inner = carries_type(place.message, field);
+        let (ty, inner) = (field.ty, carries_type(message, field));
         match (field.label, value) {
-            (Label::Single, value) => one(place, field, key, &path, value, inner, warnings)?,
+            (Label::Single, value) => one(message, ty, &path, value, inner, warnings)?,
             (Label::Repeated, Value::Array(list)) => {
                 for (index, element) in list.iter().enumerate() {
-                    one(place, field, key, &format!("{path}[{index}]"), element, inner, warnings)?;
+                    one(message, ty, &Path::Index(&path, index), element, inner, warnings)?;
                 }
             }
             (Label::Map, Value::Object(map)) => {
                 for (name, element) in map {
-                    one(place, field, key, &join(&path, name), element, inner, warnings)?;
+                    one(message, ty, &Path::Entry(&path, name), element, inner, warnings)?;
                 }
             }
-            (Label::Repeated, value) => return Err(wrong(place, value, key, &format!("[]{}", go_type(field.ty)))),
-            (Label::Map, value) => return Err(wrong(place, value, key, &format!("map[string]{}", go_type(field.ty)))),
+            (Label::Repeated, value) => return Err(wrong(message, &path, value, &format!("[]{}", go_type(ty)))),
+            (Label::Map, value) => return Err(wrong(message, &path, value, &format!("map[string]{}", go_type(ty)))),
         }
     }
     Ok(())
 }
 
+/// Checks one value of a field of `message`.
 fn one(
-    place: &Place<'_>,
-    field: &Field,
-    key: &str,
-    path: &str,
+    message: &Message,
+    ty: Type,
+    path: &Path<'_>,
     value: &Value,
     typed: bool,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), String> {
-    let wrong_type = || wrong(place, value, key, go_type(field.ty));
-    let fits = match (field.ty, value) {
+    let fits = match (ty, value) {
         (_, Value::Null) => true,
         (Type::Message(name), Value::Object(map)) => {
-            let message = fields::message(name).ok_or_else(|| format!("no field table for {name}"))?;
-            let go = join(place.go, key);
-            return object(&Place { path, go: &go, message }, map, typed, warnings);
+            let inner = fields::message(name).ok_or_else(|| format!("no field table for {name}"))?;
+            return object(inner, path, map, typed, warnings);
         }
         (Type::SchemaOr(_), Value::Object(_)) => {
-            let schema = Field { ty: Type::Message(SCHEMA), ..field.clone() };
-            return one(place, &schema, key, path, value, typed, warnings);
+            return one(message, Type::Message(SCHEMA), path, value, typed, warnings);
         }
         (Type::SchemaOr(SchemaAlternative::Schemas), Value::Array(list)) => {
             return list.iter().enumerate().try_for_each(|(index, element)| {
-                one(place, field, key, &format!("{path}[{index}]"), element, typed, warnings)
+                one(message, ty, &Path::Index(path, index), element, typed, warnings)
             });
         }
         (Type::SchemaOr(SchemaAlternative::Flag), Value::Bool(_)) => true,
@@ -100,26 +96,26 @@ fn one(
         (Type::Double, Value::Number(_)) | (Type::IntOrString, Value::String(_)) => true,
         (Type::Bytes, Value::String(text)) => {
             bytes::check(text)
-                .map_err(|error| format!("error decoding from json: illegal base64 data in field {path}: {error}"))?;
+                .map_err(|error| format!("error decoding from json: illegal base64 data in field {}: {error}", path.text()))?;
             true
         }
         (Type::Quantity, Value::String(_) | Value::Number(_)) => {
-            Quantity::from_value(value).map_err(|error| format!("field {path}: {error}"))?;
+            Quantity::from_value(value).map_err(|error| format!("field {}: {error}", path.text()))?;
             true
         }
         (Type::Time | Type::MicroTime, Value::String(text)) => {
-            time::parse(text).map_err(|error| format!("field {path}: {error}"))?;
+            time::parse(text).map_err(|error| format!("field {}: {error}", path.text()))?;
             true
         }
         (Type::FieldsV1, Value::Object(_)) | (Type::RawExtension, _) => true,
         (Type::Strings, Value::Array(list)) => list.iter().all(Value::is_string),
         _ => false,
     };
-    if fits { Ok(()) } else { Err(wrong_type()) }
+    if fits { Ok(()) } else { Err(wrong(message, path, value, go_type(ty))) }
 }
 
 /// `json: cannot unmarshal string into Go struct field Container.spec.containers.ports of type int32`.
-fn wrong(place: &Place<'_>, value: &Value, key: &str, expected: &str) -> String {
+fn wrong(message: &Message, path: &Path<'_>, value: &Value, expected: &str) -> String {
     let found = match value {
         Value::Null => "null".to_owned(),
         Value::Bool(_) => "bool".to_owned(),
@@ -133,10 +129,10 @@ fn wrong(place: &Place<'_>, value: &Value, key: &str, expected: &str) -> String 
         Value::Array(_) => "array".to_owned(),
         Value::Object(_) => "object".to_owned(),
     };
-    let structure = short(place.message.name);
+    let structure = short(message.name);
     format!(
         "json: cannot unmarshal {found} into Go struct field {structure}.{} of type {expected}",
-        join(place.go, key)
+        path.go_text()
     )
 }
 
@@ -172,8 +168,4 @@ fn qualified(name: &'static str) -> &'static str {
 
 fn short(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
-}
-
-fn join(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }

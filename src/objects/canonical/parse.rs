@@ -5,8 +5,10 @@ use std::collections::HashMap;
 use std::fmt::{self, Write as _};
 
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
+use super::path::Path;
 use super::warning::{WARNINGS_MAX, Warning};
 use crate::{Status, json};
 
@@ -34,7 +36,7 @@ fn read(text: &[u8], state: State) -> Result<(Value, State), String> {
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     // The scan above limits the depth; serde's own limit of 128 is less than custom resources may need.
     deserializer.disable_recursion_limit();
-    let value = Seed(&state).deserialize(&mut deserializer).map_err(|error| error.to_string())?;
+    let value = Seed(&state, &Path::Root).deserialize(&mut deserializer).map_err(|error| error.to_string())?;
     deserializer.end().map_err(|error| error.to_string())?;
     Ok((value, state.into_inner()))
 }
@@ -128,6 +130,10 @@ pub(super) fn summary(body: &[u8]) -> String {
 
 /// Where the text first nests deeper than [`BODY_DEPTH_MAX`] levels. Text that is no JSON is left to the parser.
 fn too_deep(text: &[u8]) -> Option<usize> {
+    // Counting is much faster than the scan, and few bodies have that many brackets at all.
+    if text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() <= BODY_DEPTH_MAX {
+        return None;
+    }
     let mut depth = 0_usize;
     let (mut quoted, mut escaped) = (false, false);
     for (at, &byte) in text.iter().enumerate() {
@@ -150,7 +156,6 @@ fn too_deep(text: &[u8]) -> Option<usize> {
 
 #[derive(Default)]
 struct State {
-    path: Vec<Step>,
     warnings: Vec<Warning>,
     /// Paths of keys whose places are looked for, with those found so far.
     sought: HashMap<String, Vec<usize>>,
@@ -159,53 +164,18 @@ struct State {
 }
 
 impl State {
-    fn pass(&mut self, key: &str) {
+    fn pass(&mut self, path: &Path<'_>) {
         if !self.sought.is_empty() {
             self.keys += 1;
-            if let Some(places) = self.sought.get_mut(&path_of(&self.path, key)) {
+            if let Some(places) = self.sought.get_mut(&path.text()) {
                 places.push(self.keys);
             }
         }
     }
 }
 
-enum Step {
-    Key(String),
-    Index(usize),
-}
-
-fn path_of(steps: &[Step], last: &str) -> String {
-    let mut path = String::new();
-    for step in steps {
-        match step {
-            Step::Key(key) => {
-                if !path.is_empty() {
-                    path.push('.');
-                }
-                path.push_str(key);
-            }
-            // Writing to a String cannot fail.
-            Step::Index(index) => {
-                let _ = write!(path, "[{index}]");
-            }
-        }
-    }
-    if !path.is_empty() {
-        path.push('.');
-    }
-    path + last
-}
-
-struct Seed<'a>(&'a RefCell<State>);
-
-impl Seed<'_> {
-    fn within<T>(&self, step: Step, read: impl FnOnce(Seed<'_>) -> T) -> T {
-        self.0.borrow_mut().path.push(step);
-        let result = read(Seed(self.0));
-        self.0.borrow_mut().path.pop();
-        result
-    }
-}
+/// Reads the value at a path.
+struct Seed<'a>(&'a RefCell<State>, &'a Path<'a>);
 
 impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
@@ -252,7 +222,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(element) = self.within(Step::Index(list.len()), |seed| elements.next_element_seed(seed))? {
+        while let Some(element) = elements.next_element_seed(Seed(self.0, &Path::Index(self.1, list.len())))? {
             list.push(element);
         }
         Ok(Value::Array(list))
@@ -264,16 +234,17 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if key.len() > 64 * 1024 {
                 return Err(A::Error::custom("a key is longer than 64 KiB"));
             }
-            self.0.borrow_mut().pass(&key);
-            if map.contains_key(&key) {
+            let entry = map.entry(key);
+            let path = Path::Field(self.1, entry.key());
+            self.0.borrow_mut().pass(&path);
+            if matches!(entry, Entry::Occupied(_)) {
                 let mut state = self.0.borrow_mut();
                 if state.warnings.len() < WARNINGS_MAX {
-                    let path = path_of(&state.path, &key);
-                    state.warnings.push(Warning::Duplicate(path));
+                    state.warnings.push(Warning::Duplicate(path.text()));
                 }
             }
-            let value = self.within(Step::Key(key.clone()), |seed| entries.next_value_seed(seed))?;
-            map.insert(key, value);
+            let value = entries.next_value_seed(Seed(self.0, &path))?;
+            *entry.or_insert(Value::Null) = value;
         }
         Ok(Value::Object(map))
     }

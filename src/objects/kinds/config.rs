@@ -66,14 +66,14 @@ const DATA_MAX: usize = 1024 * 1024;
 fn config_map(faults: &mut Faults, value: &Value) {
     let mut size = 0;
     for (key, data) in value["data"].as_object().into_iter().flatten() {
-        faults.named(&format!("data[{key}]"), key, names::config_key(key));
+        faults.named(&format_args!("data[{key}]"), key, names::config_key(key));
         if value["binaryData"].get(key).is_some() {
             faults.invalid(&format!("data[{key}]"), &json!(key), "duplicate of key present in binaryData");
         }
         size += data.as_str().map_or(0, str::len);
     }
     for (key, data) in value["binaryData"].as_object().into_iter().flatten() {
-        faults.named(&format!("binaryData[{key}]"), key, names::config_key(key));
+        faults.named(&format_args!("binaryData[{key}]"), key, names::config_key(key));
         size += decoded_length(data);
     }
     if size > DATA_MAX {
@@ -85,7 +85,7 @@ fn config_map(faults: &mut Faults, value: &Value) {
 fn secret(faults: &mut Faults, value: &Value) {
     let mut size = 0;
     for (key, data) in value["data"].as_object().into_iter().flatten() {
-        faults.named(&format!("data[{key}]"), key, names::config_key(key));
+        faults.named(&format_args!("data[{key}]"), key, names::config_key(key));
         size += decoded_length(data);
     }
     if size > DATA_MAX {

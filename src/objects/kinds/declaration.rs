@@ -65,6 +65,9 @@ pub(crate) struct Declaration {
     pub validate: Option<fn(&mut Faults, &Value)>,
     /// Validates an update, from the old object to the new one.
     pub validate_update: Option<fn(&mut Faults, &Value, &Value)>,
+    /// Validates an update that leaves the spec as it is, in place of the two above: frequent updates of the status need
+    /// not check a pod spec again.
+    pub validate_without_spec: Option<fn(&mut Faults, &Value, &Value)>,
     /// Fields that no update may change.
     pub immutable: &'static [&'static str],
     /// Adds the warnings that the writer of an accepted object gets.
@@ -153,6 +156,7 @@ impl Declaration {
             admission_defaults: None,
             validate: None,
             validate_update: None,
+            validate_without_spec: None,
             immutable: &[],
             warn: None,
             deprecated: "",

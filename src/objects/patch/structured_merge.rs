@@ -3,7 +3,7 @@
 //! The semantics are upstream's (`structured-merge-diff/typed`). Null counts as absent, except where [`merge`] says
 //! otherwise.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
@@ -398,8 +398,8 @@ fn compare_lists(schema: Schema<'_>, old: &[Value], new: &[Value], diff: &mut Di
     }
 }
 
-fn by_step<'a>(schema: Schema<'_>, items: &'a [Value]) -> HashMap<Step, Vec<&'a Value>> {
-    let mut found: HashMap<Step, Vec<&Value>> = HashMap::new();
+fn by_step<'a>(schema: Schema<'_>, items: &'a [Value]) -> BTreeMap<Step, Vec<&'a Value>> {
+    let mut found: BTreeMap<Step, Vec<&Value>> = BTreeMap::new();
     for item in items {
         if let Ok(step) = schema.step_of(item) {
             found.entry(step).or_default().push(item);

@@ -31,7 +31,7 @@ pub(super) fn update(faults: &mut Faults, kind: &Kind, old: &Value, new: &Value)
     for key in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         // An absent field keeps its old value. Cluster-scoped kinds have no namespace.
         let skip = new[key].is_null() || (key == "namespace" && !kind.namespaced);
-        if !skip {
+        if !skip && old[key] != new[key] {
             faults.immutable(&format!("metadata.{key}"), &old[key], &new[key]);
         }
     }

@@ -111,15 +111,15 @@ pub fn label_key(key: &str) -> Vec<String> {
                         character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is \
                         '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
     let mut faults = Vec::new();
-    let name = match key.split('/').collect::<Vec<_>>().as_slice() {
-        [name] => *name,
-        [prefix, name] => {
+    let name = match key.split_once('/') {
+        None => key,
+        Some((prefix, name)) if !name.contains('/') => {
             if prefix.is_empty() {
                 faults.push("prefix part must be non-empty".to_owned());
             } else {
                 faults.extend(dns_subdomain(prefix).into_iter().map(|fault| format!("prefix part {fault}")));
             }
-            *name
+            name
         }
         _ => {
             return vec![format!(

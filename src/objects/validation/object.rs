@@ -28,9 +28,10 @@ pub fn update(kind: &Kind, old: &Value, new: &Value) -> Vec<Cause> {
         return custom.validate_update(old, new);
     }
     let mut faults = Faults::default();
+    let without_spec = kind.declared.validate_without_spec.filter(|_| old["spec"] == new["spec"]);
     faults.brought_in(old, new, |faults, new| {
         metadata::update(faults, kind, &old["metadata"], &new["metadata"]);
-        match (kind.declared.validate_update, kind.declared.validate) {
+        match (without_spec.or(kind.declared.validate_update), kind.declared.validate) {
             (Some(validate), _) => validate(faults, old, new),
             (None, Some(validate)) => validate(faults, new),
             (None, None) => {}

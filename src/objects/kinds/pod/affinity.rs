@@ -59,7 +59,7 @@ fn label_keys(faults: &mut Faults, path: &str, term: &Value) {
             faults.forbidden(&format!("{path}.{field}"), "must not be specified when labelSelector is not set");
             continue;
         }
-        for (path, key) in list(&format!("{path}.{field}"), &term[field]) {
+        for (path, key) in list(&format_args!("{path}.{field}"), &term[field]) {
             let key = key.as_str().unwrap_or("");
             faults.named(&path, key, names::label_key(key));
         }
@@ -69,7 +69,7 @@ fn label_keys(faults: &mut Faults, path: &str, term: &Value) {
         *expressions.entry(&expression["key"]).or_default() += 1;
     }
     let mismatched: HashSet<&Value> = values::list(&term["mismatchLabelKeys"]).iter().collect();
-    for (path, key) in list(&format!("{path}.matchLabelKeys"), &term["matchLabelKeys"]) {
+    for (path, key) in list(&format_args!("{path}.matchLabelKeys"), &term["matchLabelKeys"]) {
         let named = expressions.get(key).copied().unwrap_or(0);
         if named > 1 || named == 1 && !selector["matchLabels"][key.as_str().unwrap_or("")].is_null() {
             faults.invalid(&path, key, "exists in both matchLabelKeys and labelSelector");
@@ -87,16 +87,16 @@ pub(in crate::kinds) fn affinity(faults: &mut Faults, path: &str, affinity: &Val
         node_selector(faults, &format!("{node}.requiredDuringSchedulingIgnoredDuringExecution"), needed);
     }
     let preferred = "preferredDuringSchedulingIgnoredDuringExecution";
-    for (path, term) in list(&format!("{node}.{preferred}"), &affinity["nodeAffinity"][preferred]) {
+    for (path, term) in list(&format_args!("{node}.{preferred}"), &affinity["nodeAffinity"][preferred]) {
         weight(faults, &path, term);
         node_term(faults, &format!("{path}.preference"), &term["preference"]);
     }
     for side in ["podAffinity", "podAntiAffinity"] {
         let needed = "requiredDuringSchedulingIgnoredDuringExecution";
-        for (path, term) in list(&format!("{path}.{side}.{needed}"), &affinity[side][needed]) {
+        for (path, term) in list(&format_args!("{path}.{side}.{needed}"), &affinity[side][needed]) {
             pod_term(faults, &path, term);
         }
-        for (path, term) in list(&format!("{path}.{side}.{preferred}"), &affinity[side][preferred]) {
+        for (path, term) in list(&format_args!("{path}.{side}.{preferred}"), &affinity[side][preferred]) {
             weight(faults, &path, term);
             pod_term(faults, &format!("{path}.podAffinityTerm"), &term["podAffinityTerm"]);
         }
@@ -121,12 +121,12 @@ fn weight(faults: &mut Faults, path: &str, term: &Value) {
 }
 
 fn node_term(faults: &mut Faults, path: &str, term: &Value) {
-    for (path, expression) in list(&format!("{path}.matchExpressions"), &term["matchExpressions"]) {
+    for (path, expression) in list(&format_args!("{path}.matchExpressions"), &term["matchExpressions"]) {
         let key = text(expression, "key");
         node_requirement(faults, &path, expression);
-        faults.named(&format!("{path}.key"), key, names::label_key(key));
+        faults.named(&format_args!("{path}.key"), key, names::label_key(key));
     }
-    for (path, expression) in list(&format!("{path}.matchFields"), &term["matchFields"]) {
+    for (path, expression) in list(&format_args!("{path}.matchFields"), &term["matchFields"]) {
         if text(expression, "key") != "metadata.name" {
             faults.invalid(&format!("{path}.key"), &expression["key"], "not a valid field selector key");
         }
@@ -159,7 +159,7 @@ fn pod_term(faults: &mut Faults, path: &str, term: &Value) {
         label_selector::validate(faults, &format!("{path}.{selector}"), &term[selector]);
     }
     label_keys(faults, path, term);
-    for (path, namespace) in list(&format!("{path}.namespaces"), &term["namespaces"]) {
+    for (path, namespace) in list(&format_args!("{path}.namespaces"), &term["namespaces"]) {
         let name = namespace.as_str().unwrap_or("");
         faults.named(&path, name, names::dns_label(name));
     }
@@ -167,7 +167,7 @@ fn pod_term(faults: &mut Faults, path: &str, term: &Value) {
     if key.is_empty() {
         faults.required(&format!("{path}.topologyKey"), "can not be empty");
     } else {
-        faults.named(&format!("{path}.topologyKey"), key, names::label_key(key));
+        faults.named(&format_args!("{path}.topologyKey"), key, names::label_key(key));
     }
 }
 
@@ -175,7 +175,7 @@ pub(in crate::kinds) fn tolerations(faults: &mut Faults, path: &str, tolerations
     for (path, toleration) in list(path, tolerations) {
         let (key, operator) = (text(toleration, "key"), text(toleration, "operator"));
         if !key.is_empty() {
-            faults.named(&format!("{path}.key"), key, names::label_key(key));
+            faults.named(&format_args!("{path}.key"), key, names::label_key(key));
         } else if operator != "Exists" {
             let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
             faults.invalid(&format!("{path}.operator"), &json!(operator), detail);
@@ -199,10 +199,10 @@ pub(in crate::kinds) fn tolerations(faults: &mut Faults, path: &str, tolerations
                 );
             }
             "Exists" => {}
-            _ => faults.one_of(&format!("{path}.operator"), &toleration["operator"], &["Equal", "Exists"]),
+            _ => faults.one_of(&format_args!("{path}.operator"), &toleration["operator"], &["Equal", "Exists"]),
         }
         if !text(toleration, "effect").is_empty() {
-            faults.one_of(&format!("{path}.effect"), &toleration["effect"], &EFFECTS);
+            faults.one_of(&format_args!("{path}.effect"), &toleration["effect"], &EFFECTS);
         }
     }
 }
@@ -211,20 +211,20 @@ pub(in crate::kinds) fn topology_spread(faults: &mut Faults, path: &str, constra
     let mut seen = HashSet::new();
     for (path, constraint) in list(path, constraints) {
         let (key, when) = (text(constraint, "topologyKey"), text(constraint, "whenUnsatisfiable"));
-        faults.positive(&format!("{path}.maxSkew"), &constraint["maxSkew"]);
+        faults.positive(&format_args!("{path}.maxSkew"), &constraint["maxSkew"]);
         if key.is_empty() {
             faults.required(&format!("{path}.topologyKey"), "can not be empty");
         } else {
-            faults.named(&format!("{path}.topologyKey"), key, names::label_key(key));
+            faults.named(&format_args!("{path}.topologyKey"), key, names::label_key(key));
         }
-        faults.one_of(&format!("{path}.whenUnsatisfiable"), &json!(when), &["DoNotSchedule", "ScheduleAnyway"]);
-        faults.positive(&format!("{path}.minDomains"), &constraint["minDomains"]);
+        faults.one_of(&format_args!("{path}.whenUnsatisfiable"), &json!(when), &["DoNotSchedule", "ScheduleAnyway"]);
+        faults.positive(&format_args!("{path}.minDomains"), &constraint["minDomains"]);
         if !constraint["minDomains"].is_null() && when != "DoNotSchedule" {
             let detail = "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not ScheduleAnyway";
             faults.invalid(&format!("{path}.minDomains"), &constraint["minDomains"], detail);
         }
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
-            faults.one_of(&format!("{path}.{policy}"), &constraint[policy], &["Honor", "Ignore"]);
+            faults.one_of(&format_args!("{path}.{policy}"), &constraint[policy], &["Honor", "Ignore"]);
         }
         label_selector::validate(faults, &format!("{path}.labelSelector"), &constraint["labelSelector"]);
         label_keys(faults, &path, constraint);
@@ -247,7 +247,7 @@ pub(in crate::kinds) fn host_aliases(faults: &mut Faults, path: &str, aliases: &
         }
         for (_, name) in list("", &alias["hostnames"]) {
             let name = name.as_str().unwrap_or("");
-            faults.named(&format!("{path}.hostnames"), name, names::dns_subdomain(name));
+            faults.named(&format_args!("{path}.hostnames"), name, names::dns_subdomain(name));
         }
     }
 }

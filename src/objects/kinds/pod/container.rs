@@ -31,7 +31,7 @@ pub(super) struct Surroundings<'a> {
 pub(super) fn container(faults: &mut Faults, path: &str, container: &Value, pod: &Surroundings<'_>) {
     match text(container, "name") {
         "" => faults.required(&format!("{path}.name"), ""),
-        name => faults.named(&format!("{path}.name"), name, names::dns_label(name)),
+        name => faults.named(&format_args!("{path}.name"), name, names::dns_label(name)),
     }
     let image = text(container, "image");
     if image.is_empty() {
@@ -41,12 +41,12 @@ pub(super) fn container(faults: &mut Faults, path: &str, container: &Value, pod:
         faults.invalid(&format!("{path}.image"), &container["image"], "must not have leading or trailing whitespace");
     }
     faults.one_of(
-        &format!("{path}.imagePullPolicy"),
+        &format_args!("{path}.imagePullPolicy"),
         &container["imagePullPolicy"],
         &["Always", "IfNotPresent", "Never"],
     );
     let policy = &container["terminationMessagePolicy"];
-    faults.one_of(&format!("{path}.terminationMessagePolicy"), policy, &["FallbackToLogsOnError", "File"]);
+    faults.one_of(&format_args!("{path}.terminationMessagePolicy"), policy, &["FallbackToLogsOnError", "File"]);
     ports(faults, &format!("{path}.ports"), &container["ports"]);
     environment(faults, path, container);
     mounts(faults, path, container, &pod.volumes);
@@ -82,43 +82,43 @@ fn ports(faults: &mut Faults, path: &str, ports: &Value) {
     for (path, port) in list(path, ports) {
         let name = text(port, "name");
         if !name.is_empty() {
-            faults.named(&format!("{path}.name"), name, names::port_name(name));
+            faults.named(&format_args!("{path}.name"), name, names::port_name(name));
             if !seen.insert(name) {
                 faults.duplicate(&format!("{path}.name"), &port["name"]);
             }
         }
         match port["containerPort"].as_i64().unwrap_or(0) {
             0 => faults.required(&format!("{path}.containerPort"), ""),
-            _ => faults.between(&format!("{path}.containerPort"), &port["containerPort"], 1, 65535),
+            _ => faults.between(&format_args!("{path}.containerPort"), &port["containerPort"], 1, 65535),
         }
         if port["hostPort"].as_i64().unwrap_or(0) != 0 {
-            faults.between(&format!("{path}.hostPort"), &port["hostPort"], 1, 65535);
+            faults.between(&format_args!("{path}.hostPort"), &port["hostPort"], 1, 65535);
         }
-        faults.one_of(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+        faults.one_of(&format_args!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
     }
 }
 
 fn environment(faults: &mut Faults, path: &str, container: &Value) {
-    for (path, variable) in list(&format!("{path}.env"), &container["env"]) {
+    for (path, variable) in list(&format_args!("{path}.env"), &container["env"]) {
         match text(variable, "name") {
             "" => faults.required(&format!("{path}.name"), ""),
-            name => faults.named(&format!("{path}.name"), name, names::env_name(name)),
+            name => faults.named(&format_args!("{path}.name"), name, names::env_name(name)),
         }
         if !variable["valueFrom"].is_null() {
             value_from(faults, &format!("{path}.valueFrom"), variable);
         }
     }
-    for (path, source) in list(&format!("{path}.envFrom"), &container["envFrom"]) {
+    for (path, source) in list(&format_args!("{path}.envFrom"), &container["envFrom"]) {
         let prefix = text(source, "prefix");
         if !prefix.is_empty() {
-            faults.named(&format!("{path}.prefix"), prefix, names::env_name(prefix));
+            faults.named(&format_args!("{path}.prefix"), prefix, names::env_name(prefix));
         }
         let kinds: Vec<&str> =
             ["configMapRef", "secretRef"].into_iter().filter(|kind| !source[*kind].is_null()).collect();
         match kinds.as_slice() {
             [] => faults.invalid(&path, &json!(""), "must specify one of: `configMapRef` or `secretRef`"),
             [kind] => {
-                faults.needs_name(&format!("{path}.{kind}.name"), &source[*kind]["name"], names::dns_subdomain);
+                faults.needs_name(&format_args!("{path}.{kind}.name"), &source[*kind]["name"], names::dns_subdomain);
             }
             _ => faults.invalid(&path, &json!(""), "may not have more than one field specified at a time"),
         }
@@ -146,16 +146,16 @@ fn value_from(faults: &mut Faults, path: &str, variable: &Value) {
             "fieldRef" => downward_api::field(faults, &path, reference, &downward_api::IN_ENVIRONMENTS),
             "resourceFieldRef" => downward_api::resource(faults, &path, reference, false),
             "configMapKeyRef" | "secretKeyRef" => {
-                faults.needs_name(&format!("{path}.name"), &reference["name"], names::dns_subdomain);
+                faults.needs_name(&format_args!("{path}.name"), &reference["name"], names::dns_subdomain);
                 match text(reference, "key") {
                     "" => faults.required(&format!("{path}.key"), ""),
-                    key => faults.named(&format!("{path}.key"), key, names::config_key(key)),
+                    key => faults.named(&format_args!("{path}.key"), key, names::config_key(key)),
                 }
             }
             _ => {
-                faults.needs(&format!("{path}.key"), &reference["key"]);
-                faults.needs_name(&format!("{path}.volumeName"), &reference["volumeName"], names::dns_label);
-                super::volumes::local_path(faults, &format!("{path}.path"), text(reference, "path"));
+                faults.needs(&format_args!("{path}.key"), &reference["key"]);
+                faults.needs_name(&format_args!("{path}.volumeName"), &reference["volumeName"], names::dns_label);
+                super::volumes::local_path(faults, &format_args!("{path}.path"), text(reference, "path"));
             }
         }
     }
@@ -163,7 +163,7 @@ fn value_from(faults: &mut Faults, path: &str, variable: &Value) {
 
 fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<'_>) {
     let mut seen = HashSet::new();
-    for (path, mount) in list(&format!("{path}.volumeMounts"), &container["volumeMounts"]) {
+    for (path, mount) in list(&format_args!("{path}.volumeMounts"), &container["volumeMounts"]) {
         match text(mount, "name") {
             "" => faults.required(&format!("{path}.name"), ""),
             name if !volumes.contains_key(name) => faults.not_found(&format!("{path}.name"), &mount["name"]),
@@ -178,7 +178,7 @@ fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<
             }
         }
         for field in ["subPath", "subPathExpr"] {
-            relative(faults, &format!("{path}.{field}"), text(mount, field));
+            relative(faults, &format_args!("{path}.{field}"), text(mount, field));
         }
         if !text(mount, "subPath").is_empty() && !text(mount, "subPathExpr").is_empty() {
             faults.invalid(
@@ -207,13 +207,16 @@ fn mounts(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<
 
 /// Validates block devices of a container. None of them may be mounted as well.
 fn devices(faults: &mut Faults, path: &str, container: &Value, volumes: &Volumes<'_>) {
+    if container["volumeDevices"].is_null() {
+        return;
+    }
     let mounted = |field: &str| -> HashSet<&str> {
         let mounts = values::list(&container["volumeMounts"]).iter();
         mounts.map(|mount| text(mount, field)).filter(|text| !text.is_empty()).collect()
     };
     let (mounted_names, mounted_paths) = (mounted("name"), mounted("mountPath"));
     let (mut named, mut placed) = (HashSet::new(), HashSet::new());
-    for (path, device) in list(&format!("{path}.volumeDevices"), &container["volumeDevices"]) {
+    for (path, device) in list(&format_args!("{path}.volumeDevices"), &container["volumeDevices"]) {
         let (at, name) = (format!("{path}.name"), &device["name"]);
         if faults.needs(&at, name) {
             match volumes.get(text(device, "name")) {
@@ -318,7 +321,7 @@ pub(super) fn resize_policies(faults: &mut Faults, path: &str, policies: &Value,
 fn probe(faults: &mut Faults, path: &str, kind: &str, probe: &Value) {
     handler(faults, path, probe, &["exec", "httpGet", "tcpSocket", "grpc"]);
     for field in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
-        faults.not_negative(&format!("{path}.{field}"), &probe[field]);
+        faults.not_negative(&format_args!("{path}.{field}"), &probe[field]);
     }
     let grace = format!("{path}.terminationGracePeriodSeconds");
     faults.positive(&grace, &probe["terminationGracePeriodSeconds"]);
@@ -351,7 +354,7 @@ fn handler(faults: &mut Faults, path: &str, handler: &Value, kinds: &[&str]) {
                 faults.required(&format!("{path}.path"), "");
             }
             port(faults, &format!("{path}.port"), &action["port"]);
-            faults.one_of(&format!("{path}.scheme"), &action["scheme"], &["HTTP", "HTTPS"]);
+            faults.one_of(&format_args!("{path}.scheme"), &action["scheme"], &["HTTP", "HTTPS"]);
             for (_, header) in list("", &action["httpHeaders"]) {
                 let name = text(header, "name");
                 if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {

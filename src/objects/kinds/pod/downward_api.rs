@@ -81,7 +81,7 @@ pub(super) fn resource(faults: &mut Faults, path: &str, reference: &Value, outsi
     } else if name.is_empty() {
         faults.required(&format!("{path}.resource"), "");
     } else if !pages {
-        faults.one_of(&format!("{path}.resource"), &reference["resource"], &AMOUNTS);
+        faults.one_of(&format_args!("{path}.resource"), &reference["resource"], &AMOUNTS);
     }
     let Ok(divisor) = Quantity::from_value(&reference["divisor"]) else { return };
     if divisor.sign() == 0 {

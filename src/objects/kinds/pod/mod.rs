@@ -53,6 +53,7 @@ pub(super) static POD: Declaration = Declaration {
     admission_defaults: Some(admission::set_defaults),
     validate: Some(validation::create),
     validate_update: Some(validation::update),
+    validate_without_spec: Some(app_armor::validate_update),
     warn: Some(|found, old, pod| {
         // Warnings about updates would be frequent, and seldom read by people.
         if let Some(old) = old {

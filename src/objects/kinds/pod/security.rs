@@ -3,6 +3,7 @@
 //! Follows `pkg/apis/core/validation/validation.go` (`validatePodSpecSecurityContext`, `ValidateSecurityContext`).
 
 use std::collections::HashSet;
+use std::fmt::Display;
 
 use serde_json::Value;
 
@@ -18,15 +19,14 @@ const PROFILE_MAX: usize = 4095;
 /// Validates the security context of a pod, in the `spec` at `path`.
 pub(super) fn of_pod(faults: &mut Faults, path: &str, spec: &Value) {
     let context = &spec["securityContext"];
-    let at = |field: &str| format!("{path}.securityContext.{field}");
     for field in ["runAsUser", "runAsGroup", "fsGroup"] {
-        id(faults, &at(field), &context[field]);
+        id(faults, &format_args!("{path}.securityContext.{field}"), &context[field]);
     }
-    for (path, group) in list(&at("supplementalGroups"), &context["supplementalGroups"]) {
+    for (path, group) in list(&format_args!("{path}.securityContext.supplementalGroups"), &context["supplementalGroups"]) {
         id(faults, &path, group);
     }
     let mut seen = HashSet::new();
-    for (path, sysctl) in list(&at("sysctls"), &context["sysctls"]) {
+    for (path, sysctl) in list(&format_args!("{path}.securityContext.sysctls"), &context["sysctls"]) {
         let (path, name) = (format!("{path}.name"), text(sysctl, "name"));
         if !faults.needs(&path, &sysctl["name"]) {
             continue;
@@ -44,7 +44,7 @@ pub(super) fn of_pod(faults: &mut Faults, path: &str, spec: &Value) {
         ("supplementalGroupsPolicy", ["Merge", "Strict"]),
         ("seLinuxChangePolicy", ["MountOption", "Recursive"]),
     ] {
-        faults.one_of(&at(field), &context[field], &known);
+        faults.one_of(&format_args!("{path}.securityContext.{field}"), &context[field], &known);
     }
     profiles(faults, &format!("{path}.securityContext"), context);
     for field in ["hostNetwork", "hostPID", "hostIPC"] {
@@ -55,20 +55,19 @@ pub(super) fn of_pod(faults: &mut Faults, path: &str, spec: &Value) {
     let shared = &spec["shareProcessNamespace"];
     if *shared == true && spec["hostPID"] == true {
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
-        faults.invalid(&at("shareProcessNamespace"), shared, detail);
+        faults.invalid(&format!("{path}.securityContext.shareProcessNamespace"), shared, detail);
     }
 }
 
 /// Validates the security context of a container; `own_users` says whether the pod has a user namespace of its own.
 pub(super) fn of_container(faults: &mut Faults, path: &str, context: &Value, own_users: bool) {
-    let at = |field: &str| format!("{path}.{field}");
     for field in ["runAsUser", "runAsGroup"] {
-        id(faults, &at(field), &context[field]);
+        id(faults, &format_args!("{path}.{field}"), &context[field]);
     }
     let unmasked = &context["procMount"];
-    faults.one_of(&at("procMount"), unmasked, &["Default", "Unmasked"]);
+    faults.one_of(&format_args!("{path}.procMount"), unmasked, &["Default", "Unmasked"]);
     if *unmasked == "Unmasked" && !own_users {
-        faults.invalid(&at("procMount"), unmasked, "`hostUsers` must be false to use `Unmasked`");
+        faults.invalid(&format!("{path}.procMount"), unmasked, "`hostUsers` must be false to use `Unmasked`");
     }
     profiles(faults, path, context);
     if context["allowPrivilegeEscalation"] == false {
@@ -83,7 +82,7 @@ pub(super) fn of_container(faults: &mut Faults, path: &str, context: &Value, own
 }
 
 /// Validates the id of a user or a group.
-pub(super) fn id(faults: &mut Faults, path: &str, value: &Value) {
+pub(super) fn id(faults: &mut Faults, path: &(impl Display + ?Sized), value: &Value) {
     faults.between(path, value, 0, i64::from(i32::MAX));
 }
 
@@ -98,7 +97,7 @@ fn profiles(faults: &mut Faults, path: &str, context: &Value) {
         if kind.is_empty() {
             faults.required(&format!("{path}.{field}.type"), &format!("type is required when {field} is set"));
         } else {
-            faults.one_of(&format!("{path}.{field}.type"), &profile["type"], &PROFILES);
+            faults.one_of(&format_args!("{path}.{field}.type"), &profile["type"], &PROFILES);
         }
         let path = format!("{path}.{field}.localhostProfile");
         let missing = format!("must be set when {what} type is Localhost");

@@ -34,7 +34,7 @@ const VOLUMES: [&str; 11] = [
 
 /// Adds the warnings about the pod spec at `path`.
 pub(super) fn warn(warnings: &mut Vec<String>, path: &str, spec: &Value) {
-    Walk { warnings, spec, path: path.to_owned() }.object(&format!("{CORE}PodSpec"), spec);
+    Walk { warnings, spec, path: path.to_owned() }.object("k8s.io.api.core.v1.PodSpec", spec);
 }
 
 /// Adds the warnings about the ephemeral containers that an update adds to a pod.

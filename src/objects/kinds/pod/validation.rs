@@ -53,13 +53,13 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
     containers(faults, path, spec, &pod);
     match text(spec, "restartPolicy") {
         "" => faults.required(&at("restartPolicy"), ""),
-        _ => faults.one_of(&at("restartPolicy"), &spec["restartPolicy"], &["Always", "Never", "OnFailure"]),
+        _ => faults.one_of(&format_args!("{path}.restartPolicy"), &spec["restartPolicy"], &["Always", "Never", "OnFailure"]),
     }
     match text(spec, "dnsPolicy") {
         "" => faults.required(&at("dnsPolicy"), ""),
         _ => {
             let supported = ["ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"];
-            faults.one_of(&at("dnsPolicy"), &spec["dnsPolicy"], &supported);
+            faults.one_of(&format_args!("{path}.dnsPolicy"), &spec["dnsPolicy"], &supported);
         }
     }
     dns::config(faults, &at("dnsConfig"), spec);
@@ -71,33 +71,35 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
     for field in ["serviceAccountName", "nodeName", "priorityClassName", "runtimeClassName"] {
         let name = text(spec, field);
         if !name.is_empty() {
-            faults.named(&at(field), name, names::dns_subdomain(name));
+            faults.named(&format_args!("{path}.{field}"), name, names::dns_subdomain(name));
         }
     }
     for field in ["hostname", "subdomain"] {
         let name = text(spec, field);
         if !name.is_empty() {
-            faults.named(&at(field), name, names::dns_label(name));
+            faults.named(&format_args!("{path}.{field}"), name, names::dns_label(name));
         }
     }
-    faults.between(&at("activeDeadlineSeconds"), &spec["activeDeadlineSeconds"], 1, i64::from(i32::MAX));
+    faults.between(&format_args!("{path}.activeDeadlineSeconds"), &spec["activeDeadlineSeconds"], 1, i64::from(i32::MAX));
     resources(faults, &at("resources"), &spec["resources"]);
     if !is_empty(&spec["resources"]["claims"]) {
         faults.forbidden(&at("resources.claims"), "claims cannot be set for Resources at pod-level");
     }
     // The overhead has the same rules as limits.
-    resources(faults, &at("overhead"), &json!({"limits": spec["overhead"]}));
-    security::of_pod(faults, path, spec);
-    faults.one_of(&at("preemptionPolicy"), &spec["preemptionPolicy"], &["PreemptLowerPriority", "Never"]);
-    if !spec["os"].is_null() && faults.needs(&at("os.name"), &spec["os"]["name"]) {
-        faults.one_of(&at("os"), &spec["os"]["name"], &["linux", "windows"]);
+    if !spec["overhead"].is_null() {
+        resources(faults, &at("overhead"), &json!({"limits": spec["overhead"]}));
     }
-    for (path, gate) in list(&at("readinessGates"), &spec["readinessGates"]) {
+    security::of_pod(faults, path, spec);
+    faults.one_of(&format_args!("{path}.preemptionPolicy"), &spec["preemptionPolicy"], &["PreemptLowerPriority", "Never"]);
+    if !spec["os"].is_null() && faults.needs(&format_args!("{path}.os.name"), &spec["os"]["name"]) {
+        faults.one_of(&format_args!("{path}.os"), &spec["os"]["name"], &["linux", "windows"]);
+    }
+    for (path, gate) in list(&format_args!("{path}.readinessGates"), &spec["readinessGates"]) {
         let name = text(gate, "conditionType");
-        faults.named(&format!("{path}.conditionType"), name, names::label_key(name));
+        faults.named(&format_args!("{path}.conditionType"), name, names::label_key(name));
     }
     let mut gates = HashSet::new();
-    for (path, gate) in list(&at("schedulingGates"), &spec["schedulingGates"]) {
+    for (path, gate) in list(&format_args!("{path}.schedulingGates"), &spec["schedulingGates"]) {
         let name = text(gate, "name");
         faults.named(&path, name, names::label_key(name));
         if !gates.insert(name) {
@@ -111,7 +113,7 @@ fn claims(faults: &mut Faults, path: &str, claims: &Value) {
     let mut seen = HashSet::new();
     for (path, claim) in list(path, claims) {
         let name = text(claim, "name");
-        faults.needs_name(&format!("{path}.name"), &claim["name"], names::dns_label);
+        faults.needs_name(&format_args!("{path}.name"), &claim["name"], names::dns_label);
         if !name.is_empty() && !seen.insert(name) {
             faults.duplicate(&format!("{path}.name"), &claim["name"]);
         }
@@ -127,8 +129,8 @@ fn claims(faults: &mut Faults, path: &str, claims: &Value) {
             }
             _ => {}
         }
-        faults.may_be_named(&format!("{path}.resourceClaimName"), given, names::dns_subdomain);
-        faults.may_be_named(&format!("{path}.resourceClaimTemplateName"), made, names::dns_subdomain);
+        faults.may_be_named(&format_args!("{path}.resourceClaimName"), given, names::dns_subdomain);
+        faults.may_be_named(&format_args!("{path}.resourceClaimTemplateName"), made, names::dns_subdomain);
     }
 }
 
@@ -141,7 +143,7 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
     let targets: HashSet<&str> = targets.map(|part| text(part, "name")).collect();
     for kind in ["containers", "initContainers", "ephemeralContainers"] {
         let mut host_ports = HashSet::new();
-        for (path, part) in list(&format!("{path}.{kind}"), &spec[kind]) {
+        for (path, part) in list(&format_args!("{path}.{kind}"), &spec[kind]) {
             container(faults, &path, part, pod);
             resize_policies(
                 faults,
@@ -167,7 +169,7 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
                 }
             }
             if kind == "initContainers" {
-                faults.one_of(&format!("{path}.restartPolicy"), &part["restartPolicy"], &["Always"]);
+                faults.one_of(&format_args!("{path}.restartPolicy"), &part["restartPolicy"], &["Always"]);
             }
             if kind == "initContainers" {
                 // Init containers run one after the other, and can use the same port.
@@ -220,7 +222,7 @@ fn ephemeral(faults: &mut Faults, path: &str, part: &Value, targets: &HashSet<&s
             faults.forbidden(&format!("{path}.{field}"), DETAIL);
         }
     }
-    for (path, mount) in list(&format!("{path}.volumeMounts"), &part["volumeMounts"]) {
+    for (path, mount) in list(&format_args!("{path}.volumeMounts"), &part["volumeMounts"]) {
         for field in ["subPath", "subPathExpr"] {
             if !text(mount, field).is_empty() {
                 faults.forbidden(&format!("{path}.{field}"), DETAIL);
@@ -232,7 +234,7 @@ fn ephemeral(faults: &mut Faults, path: &str, part: &Value, targets: &HashSet<&s
 /// Validates ports with `hostNetwork`, where host port and container port are equal. A template may lack the host port,
 /// which a pod gets by defaulting.
 fn on_host(faults: &mut Faults, path: &str, container: &Value, is_pod: bool) {
-    for (path, port) in list(&format!("{path}.ports"), &container["ports"]) {
+    for (path, port) in list(&format_args!("{path}.ports"), &container["ports"]) {
         let number = |field: &str| port[field].as_i64().unwrap_or(0);
         if (is_pod || number("hostPort") != 0) && number("hostPort") != number("containerPort") {
             let detail = "must match `containerPort` when `hostNetwork` is true";
@@ -243,7 +245,7 @@ fn on_host(faults: &mut Faults, path: &str, container: &Value, is_pod: bool) {
 
 /// Validates that no two container ports of a pod have the same host port.
 fn host_ports<'a>(faults: &mut Faults, path: &str, container: &'a Value, seen: &mut HashSet<(&'a str, &'a str, i64)>) {
-    for (path, port) in list(&format!("{path}.ports"), &container["ports"]) {
+    for (path, port) in list(&format_args!("{path}.ports"), &container["ports"]) {
         let number = port["hostPort"].as_i64().unwrap_or(0);
         if number == 0 {
             continue;
@@ -273,7 +275,7 @@ pub(in crate::kinds) fn update(faults: &mut Faults, old: &Value, new: &Value) {
             faults.forbidden(&format!("spec.{kind}"), "pod updates may not add or remove containers");
             return;
         }
-        for (path, part) in list(&format!("spec.{kind}"), &new["spec"][kind]) {
+        for (path, part) in list(&format_args!("spec.{kind}"), &new["spec"][kind]) {
             if text(part, "image").is_empty() {
                 faults.required(&format!("{path}.image"), "");
             } else if text(part, "image").trim() != text(part, "image") {

@@ -3,6 +3,7 @@
 //! Follows `pkg/apis/core/validation/validation.go`.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt::Display;
 
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ pub(super) fn volumes<'a>(faults: &mut Faults, path: &str, volumes: &'a Value) -
         if name.is_empty() {
             faults.required(&format!("{path}.name"), "");
         } else {
-            faults.named(&format!("{path}.name"), name, names::dns_label(name));
+            faults.named(&format_args!("{path}.name"), name, names::dns_label(name));
             if seen.insert(name, volume).is_some() {
                 faults.duplicate(&format!("{path}.name"), &volume["name"]);
             }
@@ -77,18 +78,18 @@ const NEEDED: [(&str, &[&str]); 22] = [
 /// Validates a volume source.
 pub(in crate::kinds) fn source(faults: &mut Faults, path: &str, kind: &str, source: &Value) {
     for field in NEEDED.iter().filter(|(of, _)| *of == kind).flat_map(|(_, fields)| *fields) {
-        faults.needs(&format!("{path}.{field}"), &source[*field]);
+        faults.needs(&format_args!("{path}.{field}"), &source[*field]);
     }
-    security::id(faults, &format!("{path}.defaultUser"), &source["defaultUser"]);
+    security::id(faults, &format_args!("{path}.defaultUser"), &source["defaultUser"]);
     if kind == "emptyDir" {
-        faults.between(&format!("{path}.mode"), &source["mode"], 0, 0o1777);
+        faults.between(&format_args!("{path}.mode"), &source["mode"], 0, 0o1777);
     }
     match kind {
         "emptyDir" if Quantity::from_value(&source["sizeLimit"]).is_ok_and(|size| size.sign() < 0) => {
             faults.forbidden(&format!("{path}.sizeLimit"), "SizeLimit field must be a valid resource quantity");
         }
         "hostPath" => {
-            no_parents(faults, &format!("{path}.path"), text(source, "path"));
+            no_parents(faults, &format_args!("{path}.path"), text(source, "path"));
             if source["type"] != "" {
                 let supported = [
                     "",
@@ -100,12 +101,12 @@ pub(in crate::kinds) fn source(faults: &mut Faults, path: &str, kind: &str, sour
                     "FileOrCreate",
                     "Socket",
                 ];
-                faults.one_of(&format!("{path}.type"), &source["type"], &supported);
+                faults.one_of(&format_args!("{path}.type"), &source["type"], &supported);
             }
         }
         "secret" | "configMap" => files(faults, path, source),
         "downwardAPI" => {
-            mode(faults, &format!("{path}.defaultMode"), &source["defaultMode"]);
+            mode(faults, &format_args!("{path}.defaultMode"), &source["defaultMode"]);
             downward(faults, &format!("{path}.items"), &source["items"]);
         }
         "projected" => projected(faults, path, source),
@@ -128,9 +129,9 @@ pub(in crate::kinds) fn source(faults: &mut Faults, path: &str, kind: &str, sour
 }
 
 fn projected(faults: &mut Faults, path: &str, source: &Value) {
-    mode(faults, &format!("{path}.defaultMode"), &source["defaultMode"]);
+    mode(faults, &format_args!("{path}.defaultMode"), &source["defaultMode"]);
     let (whole, mut taken) = (path, HashSet::new());
-    for (path, part) in list(&format!("{path}.sources"), &source["sources"]) {
+    for (path, part) in list(&format_args!("{path}.sources"), &source["sources"]) {
         let kinds: Vec<&String> =
             part.as_object().into_iter().flatten().filter(|(_, part)| !part.is_null()).map(|(kind, _)| kind).collect();
         for kind in kinds.iter().skip(1) {
@@ -158,12 +159,12 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
             }
             "downwardAPI" => downward(faults, &format!("{path}.items"), &part["items"]),
             "serviceAccountToken" => {
-                security::id(faults, &format!("{path}.user"), &part["user"]);
+                security::id(faults, &format_args!("{path}.user"), &part["user"]);
                 if part["expirationSeconds"].as_i64().is_some_and(|seconds| seconds < 600) {
                     let detail = "may not specify a duration less than 10 minutes";
                     faults.invalid(&format!("{path}.expirationSeconds"), &part["expirationSeconds"], detail);
                 }
-                local_path(faults, &format!("{path}.path"), text(part, "path"));
+                local_path(faults, &format_args!("{path}.path"), text(part, "path"));
             }
             "clusterTrustBundle" => {
                 match (part["name"].is_null(), part["signerName"].is_null()) {
@@ -171,15 +172,15 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
                     (true, true) => faults.required(&path, "either name or signerName must be specified"),
                     (true, false) => {
                         faults.needs_name(
-                            &format!("{path}.signerName"),
+                            &format_args!("{path}.signerName"),
                             &part["signerName"],
                             names::domain_prefixed_path,
                         );
                         label_selector::validate(faults, &format!("{path}.labelSelector"), &part["labelSelector"]);
                     }
-                    (false, true) => drop(faults.needs(&format!("{path}.name"), &part["name"])),
+                    (false, true) => drop(faults.needs(&format_args!("{path}.name"), &part["name"])),
                 }
-                local_path(faults, &format!("{path}.path"), text(part, "path"));
+                local_path(faults, &format_args!("{path}.path"), text(part, "path"));
             }
             _ => {}
         }
@@ -187,22 +188,22 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
 }
 
 fn files(faults: &mut Faults, path: &str, source: &Value) {
-    mode(faults, &format!("{path}.defaultMode"), &source["defaultMode"]);
-    for (path, item) in list(&format!("{path}.items"), &source["items"]) {
+    mode(faults, &format_args!("{path}.defaultMode"), &source["defaultMode"]);
+    for (path, item) in list(&format_args!("{path}.items"), &source["items"]) {
         if text(item, "key").is_empty() {
             faults.required(&format!("{path}.key"), "");
         }
-        local_path(faults, &format!("{path}.path"), text(item, "path"));
-        mode(faults, &format!("{path}.mode"), &item["mode"]);
-        security::id(faults, &format!("{path}.user"), &item["user"]);
+        local_path(faults, &format_args!("{path}.path"), text(item, "path"));
+        mode(faults, &format_args!("{path}.mode"), &item["mode"]);
+        security::id(faults, &format_args!("{path}.user"), &item["user"]);
     }
 }
 
 fn downward(faults: &mut Faults, path: &str, items: &Value) {
     for (path, item) in list(path, items) {
-        local_path(faults, &format!("{path}.path"), text(item, "path"));
-        mode(faults, &format!("{path}.mode"), &item["mode"]);
-        security::id(faults, &format!("{path}.user"), &item["user"]);
+        local_path(faults, &format_args!("{path}.path"), text(item, "path"));
+        mode(faults, &format_args!("{path}.mode"), &item["mode"]);
+        security::id(faults, &format_args!("{path}.user"), &item["user"]);
         if item["fieldRef"].is_object() {
             downward_api::field(faults, &format!("{path}.fieldRef"), &item["fieldRef"], &downward_api::IN_VOLUMES);
         } else if item["resourceFieldRef"].is_object() {
@@ -220,14 +221,14 @@ fn downward(faults: &mut Faults, path: &str, items: &Value) {
     }
 }
 
-fn mode(faults: &mut Faults, path: &str, mode: &Value) {
+fn mode(faults: &mut Faults, path: &(impl Display + ?Sized), mode: &Value) {
     if mode.as_i64().is_some_and(|mode| !(0..=0o777).contains(&mode)) {
         faults.invalid(path, mode, "must be a number between 0 and 0777 (octal), both inclusive");
     }
 }
 
 /// Validates a path inside a volume: relative, and without `..`.
-pub(in crate::kinds) fn local_path(faults: &mut Faults, path: &str, value: &str) {
+pub(in crate::kinds) fn local_path(faults: &mut Faults, path: &(impl Display + ?Sized), value: &str) {
     if value.is_empty() {
         faults.required(path, "");
         return;
@@ -239,14 +240,14 @@ pub(in crate::kinds) fn local_path(faults: &mut Faults, path: &str, value: &str)
 }
 
 /// Validates a path that may be empty, but neither absolute nor with `..`.
-pub(in crate::kinds) fn relative(faults: &mut Faults, path: &str, value: &str) {
+pub(in crate::kinds) fn relative(faults: &mut Faults, path: &(impl Display + ?Sized), value: &str) {
     if value.starts_with('/') {
         faults.invalid(path, &json!(value), "must be a relative path");
     }
     no_parents(faults, path, value);
 }
 
-fn no_parents(faults: &mut Faults, path: &str, value: &str) {
+fn no_parents(faults: &mut Faults, path: &(impl Display + ?Sized), value: &str) {
     if value.split('/').any(|part| part == "..") {
         faults.invalid(path, &json!(value), "must not contain '..'");
     }

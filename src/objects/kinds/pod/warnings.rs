@@ -125,13 +125,13 @@ fn nodes(warnings: &mut Vec<String>, path: &str, spec: &Value) {
     }
     let affinity = &spec["affinity"]["nodeAffinity"];
     let at = format!("{path}.affinity.nodeAffinity");
-    for (path, term) in list(&format!("{at}.{NEEDED}.nodeSelectorTerms"), &affinity[NEEDED]["nodeSelectorTerms"]) {
+    for (path, term) in list(&format_args!("{at}.{NEEDED}.nodeSelectorTerms"), &affinity[NEEDED]["nodeSelectorTerms"]) {
         node_term(warnings, &path, term);
     }
-    for (path, term) in list(&format!("{at}.{PREFERRED}"), &affinity[PREFERRED]) {
+    for (path, term) in list(&format_args!("{at}.{PREFERRED}"), &affinity[PREFERRED]) {
         node_term(warnings, &format!("{path}.preference"), &term["preference"]);
     }
-    for (path, constraint) in list(&format!("{path}.topologySpreadConstraints"), &spec["topologySpreadConstraints"]) {
+    for (path, constraint) in list(&format_args!("{path}.topologySpreadConstraints"), &spec["topologySpreadConstraints"]) {
         let key = text(constraint, "topologyKey");
         warnings.extend(old_label(key).map(|why| format!("{path}.topologyKey: {key} is {why}")));
         if constraint["labelSelector"].is_null() {
@@ -140,12 +140,12 @@ fn nodes(warnings: &mut Vec<String>, path: &str, spec: &Value) {
     }
     for side in ["podAffinity", "podAntiAffinity"] {
         let (at, affinity) = (format!("{path}.affinity.{side}"), &spec["affinity"][side]);
-        for (path, term) in list(&format!("{at}.{NEEDED}"), &affinity[NEEDED]) {
+        for (path, term) in list(&format_args!("{at}.{NEEDED}"), &affinity[NEEDED]) {
             if term["labelSelector"].is_null() {
                 warnings.push(format!("{path}.labelSelector: {NO_POD}"));
             }
         }
-        for (path, term) in list(&format!("{at}.{PREFERRED}"), &affinity[PREFERRED]) {
+        for (path, term) in list(&format_args!("{at}.{PREFERRED}"), &affinity[PREFERRED]) {
             if term["podAffinityTerm"]["labelSelector"].is_null() {
                 warnings.push(format!("{path}.podAffinityTerm.labelSelector: {NO_POD}"));
             }
@@ -155,7 +155,7 @@ fn nodes(warnings: &mut Vec<String>, path: &str, spec: &Value) {
 
 /// Adds the warnings about a term of a node selector.
 pub(in crate::kinds) fn node_term(warnings: &mut Vec<String>, path: &str, term: &Value) {
-    for (path, expression) in list(&format!("{path}.matchExpressions"), &term["matchExpressions"]) {
+    for (path, expression) in list(&format_args!("{path}.matchExpressions"), &term["matchExpressions"]) {
         let key = text(expression, "key");
         warnings.extend(old_label(key).map(|why| format!("{path}.key: {key} is {why}")));
     }

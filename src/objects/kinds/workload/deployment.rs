@@ -27,6 +27,7 @@ pub(in crate::kinds) static DEPLOYMENT: Declaration = Declaration {
     ],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
+    validate_without_spec: Some(|faults, _, new| validate_status(faults, new)),
     warn: Some(warn),
     immutable: &["spec.selector"],
     reset_on_status_update: &["labels"],
@@ -69,6 +70,10 @@ fn validate(faults: &mut Faults, value: &Value) {
             faults.invalid("spec.progressDeadlineSeconds", &spec["progressDeadlineSeconds"], detail);
         }
     }
+    validate_status(faults, value);
+}
+
+fn validate_status(faults: &mut Faults, value: &Value) {
     counters(
         faults,
         &value["status"],

@@ -23,6 +23,7 @@ pub(in crate::kinds) static REPLICA_SET: Declaration = Declaration {
     defaults: &[("spec.replicas", Number(1))],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
+    validate_without_spec: Some(|faults, _, new| validate_status(faults, new)),
     warn: Some(warn),
     immutable: &["spec.selector"],
     prepare_create: Some(|value| value["status"] = json!({"replicas": 0})),
@@ -49,6 +50,10 @@ fn validate(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
     replicas_and_template(faults, spec, "ReplicaSet");
     faults.not_negative("spec.minReadySeconds", &spec["minReadySeconds"]);
+    validate_status(faults, value);
+}
+
+fn validate_status(faults: &mut Faults, value: &Value) {
     let status = &value["status"];
     counters(
         faults,

@@ -1,0 +1,86 @@
+//! Changes of a stored object that parse only its status, and copy the bytes of everything else.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Map, Value};
+
+use super::{IndexedMeta, Object, malformed, selectable};
+use crate::{Error, Kind, json};
+
+/// The unparsed members of a JSON object whose keys need no escapes.
+type Members<'a> = BTreeMap<&'a str, &'a RawValue>;
+
+/// An object of a built-in kind, split into its top-level members.
+#[derive(Debug)]
+pub struct Parts<'a> {
+    meta: &'a IndexedMeta,
+    members: Members<'a>,
+}
+
+impl<'a> Parts<'a> {
+    /// Splits an object that is not sealed.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] when its bytes are damaged.
+    pub fn of(object: &'a Object) -> Result<Self, Error> {
+        Ok(Self { meta: &object.meta, members: serde_json::from_slice(&object.bytes).map_err(malformed)? })
+    }
+
+    /// The status; null when there is none.
+    ///
+    /// # Errors
+    /// As [`Parts::of`].
+    pub fn status(&self) -> Result<Value, Error> {
+        let Some(status) = self.members.get("status") else { return Ok(Value::Null) };
+        json::parse(status.get().as_bytes()).map_err(malformed)
+    }
+
+    /// The object with another status, and with the fields of `spec` set in its spec. Both must be in canonical form.
+    ///
+    /// # Errors
+    /// As [`Parts::of`].
+    pub fn changed(&self, kind: &Kind, spec: Map<String, Value>, status: Value) -> Result<Object, Error> {
+        let new_spec = if spec.is_empty() { None } else { Some(self.spec_with(&spec).map_err(malformed)?) };
+        let new_status = to_raw_value(&status).map_err(malformed)?;
+        let mut members: Members<'_> = self.members.clone();
+        members.insert("status", &new_status);
+        if let Some(new_spec) = &new_spec {
+            members.insert("spec", new_spec);
+        }
+        let changes = Map::from_iter([("spec".to_owned(), Value::Object(spec)), ("status".to_owned(), status)]);
+        Object::assemble(self.meta_with(kind, &Value::Object(changes)), members.into_iter(), |out, _, member| {
+            out.extend_from_slice(member.get().as_bytes());
+            Ok(())
+        })
+    }
+
+    fn spec_with(&self, fields: &Map<String, Value>) -> serde_json::Result<Box<RawValue>> {
+        let values = fields.values().map(to_raw_value).collect::<serde_json::Result<Vec<_>>>()?;
+        let mut spec: Members<'_> = serde_json::from_str(self.members.get("spec").map_or("{}", |spec| spec.get()))?;
+        spec.extend(fields.keys().zip(&values).map(|(key, value)| (key.as_str(), &**value)));
+        to_raw_value(&spec)
+    }
+
+    /// The indexed metadata with the selectable fields of `changes`, which has the status and some fields of the spec.
+    fn meta_with(&self, kind: &Kind, changes: &Value) -> IndexedMeta {
+        let is_changed = |path: &str| {
+            let mut steps = path.split('.');
+            match (steps.next(), steps.next()) {
+                (Some("spec"), Some(field)) => changes["spec"].get(field).is_some(),
+                (first, _) => first == Some("status"),
+            }
+        };
+        let mut meta = self.meta.clone();
+        let mut old = std::mem::take(&mut meta.fields);
+        for path in &kind.field_selectors {
+            if is_changed(path) {
+                meta.fields.extend(selectable(kind, changes, path).map(|text| (path.as_str().into(), text)));
+            } else if let Some(at) = old.iter().position(|(known, _)| **known == **path) {
+                meta.fields.push(old.swap_remove(at));
+            }
+        }
+        meta.fields.shrink_to_fit();
+        meta
+    }
+}
