@@ -231,7 +231,8 @@ pub fn by_plural(group: &str, version: &str, plural: &str) -> Option<&'static Ar
 
 /// The kind that a manifest names with `apiVersion` and `kind`.
 pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static Arc<Kind>> {
-    let (group, version) = api_version.split_once('/').filter(|(group, _)| !group.is_empty()).unwrap_or(("", api_version));
+    let (group, version) =
+        api_version.split_once('/').filter(|(group, _)| !group.is_empty()).unwrap_or(("", api_version));
     KINDS.iter().find(|candidate| candidate.kind == kind && candidate.group == group && candidate.version == version)
 }
 

@@ -170,14 +170,24 @@ impl Faults {
     }
 
     /// A name that must be there and follow a grammar.
-    pub(crate) fn needs_name(&mut self, field: &(impl Display + ?Sized), value: &Value, grammar: fn(&str) -> Vec<String>) {
+    pub(crate) fn needs_name(
+        &mut self,
+        field: &(impl Display + ?Sized),
+        value: &Value,
+        grammar: fn(&str) -> Vec<String>,
+    ) {
         if self.needs(field, value) {
             self.may_be_named(field, value, grammar);
         }
     }
 
     /// A name that follows a grammar where it is there.
-    pub(crate) fn may_be_named(&mut self, field: &(impl Display + ?Sized), value: &Value, grammar: fn(&str) -> Vec<String>) {
+    pub(crate) fn may_be_named(
+        &mut self,
+        field: &(impl Display + ?Sized),
+        value: &Value,
+        grammar: fn(&str) -> Vec<String>,
+    ) {
         if let Some(name) = value.as_str().filter(|name| !name.is_empty()) {
             self.named(field, name, grammar(name));
         }
@@ -331,7 +341,10 @@ pub(crate) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 }
 
 /// The elements of a list with their paths.
-pub(crate) fn list<'a, P: Display + ?Sized>(path: &P, value: &'a Value) -> impl Iterator<Item = (String, &'a Value)> + use<'a, P> {
+pub(crate) fn list<'a, P: Display + ?Sized>(
+    path: &P,
+    value: &'a Value,
+) -> impl Iterator<Item = (String, &'a Value)> + use<'a, P> {
     let path = if value.is_array() { path.to_string() } else { String::new() };
     value
         .as_array()

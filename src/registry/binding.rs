@@ -1,32 +1,33 @@
 //! The assignment of pods to nodes, by the scheduler and by clients of `/binding`, and the condition `PodScheduled`.
 
 use jiff::Timestamp;
-use objects::{Key, Object, canonical, conditions};
-use serde_json::{Value, json};
+use objects::object::Parts;
+use objects::{Key, canonical, conditions};
+use serde_json::{Map, Value, json};
 use state::{Precondition, Stored};
 
-use crate::draft::canonical_form;
-use crate::{Draft, Error, kind_of, value_of};
+use crate::{Draft, Error, kind_of};
 
 const CONDITION: &str = "PodScheduled";
+/// The message of a pod's status in the field table.
+const STATUS: &str = "k8s.io.api.core.v1.PodStatus";
 
 /// Assigns a pod to a node.
 pub fn assign(pod: &mut Value, node: &str, now: Timestamp) {
     pod["spec"]["nodeName"] = json!(node);
-    set_condition(pod, json!({"type": CONDITION, "status": "True"}), now);
+    let generation = pod["metadata"]["generation"].as_i64().unwrap_or(0);
+    set_condition(&mut pod["status"], scheduled(), generation, now);
 }
 
 impl Draft {
-    /// Binds a pod, as it was read, to the node with this uid.
+    /// Binds a pod, as it was read, to the node with this uid. Only the pod's status is parsed.
     ///
     /// # Errors
     /// [`Error::Object`] when the stored pod does not decode.
     pub fn bind(&mut self, stored: &Stored, node: &str, node_uid: &str, now: Timestamp) -> Result<(), Error> {
-        let (kind, mut pod) = (kind_of(stored)?, value_of(stored)?);
-        assign(&mut pod, node, now);
-        canonical::canonicalize(&kind, &mut pod)?;
+        let spec = Map::from_iter([("nodeName".to_owned(), json!(node))]);
+        self.set_scheduled(stored, spec, scheduled(), now)?;
         self.require(Precondition::Exists { key: Key::new("nodes", "", node), uid: Some(node_uid.into()) });
-        self.replace(stored, Object::new(&kind, &pod)?);
         Ok(())
     }
 
@@ -35,28 +36,48 @@ impl Draft {
     /// # Errors
     /// As [`Draft::bind`].
     pub fn mark_unschedulable(&mut self, stored: &Stored, message: &str, now: Timestamp) -> Result<(), Error> {
-        let (kind, old) = canonical_form(stored)?;
-        let mut pod = old.clone();
-        let condition = json!({"type": CONDITION, "status": "False", "reason": "Unschedulable", "message": message});
-        if set_condition(&mut pod, condition, now) {
-            self.put(&kind, stored, &old, pod)?;
+        let mut condition = json!({"type": CONDITION, "status": "False", "reason": "Unschedulable"});
+        if !message.is_empty() {
+            condition["message"] = json!(message);
+        }
+        self.set_scheduled(stored, Map::new(), condition, now)
+    }
+
+    /// Sets fields of a pod's spec and the condition, if that changes anything.
+    fn set_scheduled(
+        &mut self,
+        stored: &Stored,
+        spec: Map<String, Value>,
+        condition: Value,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let pod = stored.content()?;
+        let parts = Parts::of(&pod)?;
+        let mut status = parts.status()?;
+        if set_condition(&mut status, condition, stored.meta().generation, now) || !spec.is_empty() {
+            canonical::canonicalize_message(STATUS, &mut status)?;
+            self.replace(stored, parts.changed(&*kind_of(stored)?, spec, status)?);
         }
         Ok(())
     }
 }
 
-/// Sets the condition; returns whether that changed more than its generation.
-fn set_condition(pod: &mut Value, mut condition: Value, now: Timestamp) -> bool {
-    if let Some(generation) = pod["metadata"]["generation"].as_i64() {
+fn scheduled() -> Value {
+    json!({"type": CONDITION, "status": "True"})
+}
+
+/// Sets the condition; returns whether that changed more than its generation, which is 0 for a pod without one.
+fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now: Timestamp) -> bool {
+    if generation != 0 {
         condition["observedGeneration"] = json!(generation);
     }
-    if !pod["status"].is_object() {
-        pod["status"] = json!({"phase": "Pending"});
+    if !status.is_object() {
+        *status = json!({"phase": "Pending"});
     }
     let same = |known: &Value| ["status", "reason", "message"].iter().all(|field| known[field] == condition[field]);
-    if conditions::find(&pod["status"], CONDITION).is_some_and(same) {
+    if conditions::find(status, CONDITION).is_some_and(same) {
         return false;
     }
-    conditions::set(&mut pod["status"], condition, now);
+    conditions::set(status, condition, now);
     true
 }

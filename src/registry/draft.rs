@@ -5,6 +5,7 @@
 //! (`control_plane.rs`), and nothing is allocated for Services. Changed objects are validated. Policies and webhooks do not see
 //! changes by the control plane: one that refuses them could keep a status from ever being right.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ::admission::QuotaCharges;
@@ -48,6 +49,8 @@ impl From<Status> for Error {
 #[derive(Debug, Default)]
 pub struct Draft {
     preconditions: Vec<Precondition>,
+    /// Positions in `preconditions` by object, so that a large batch finds duplicates without a scan.
+    required: HashMap<Key, Vec<usize>>,
     changes: Vec<Change>,
     /// The usage that created objects add to quotas.
     charges: QuotaCharges,
@@ -66,7 +69,13 @@ impl Draft {
 
     /// Adds a precondition.
     pub fn require(&mut self, precondition: Precondition) {
-        if !self.preconditions.contains(&precondition) {
+        let (Precondition::Absent(key)
+        | Precondition::Active(key)
+        | Precondition::Unchanged { key, .. }
+        | Precondition::Exists { key, .. }) = &precondition;
+        let positions = self.required.entry(key.clone()).or_default();
+        if !positions.iter().any(|&at| self.preconditions[at] == precondition) {
+            positions.push(self.preconditions.len());
             self.preconditions.push(precondition);
         }
     }
@@ -130,6 +139,9 @@ impl Draft {
         let (kind, old) = canonical_form(stored)?;
         let mut new = old.clone();
         mutate(&mut new);
+        if new == old {
+            return Ok(false);
+        }
         // An empty list is as good as none, and no reason for another generation.
         canonical::canonicalize(&kind, &mut new)?;
         let status = new.get("status").cloned();
@@ -195,7 +207,7 @@ impl Draft {
     }
 
     /// Replaces an object as it was read; returns whether it differs.
-    pub(crate) fn put(&mut self, kind: &Kind, stored: &Stored, old: &Value, mut new: Value) -> Result<bool, Error> {
+    fn put(&mut self, kind: &Kind, stored: &Stored, old: &Value, mut new: Value) -> Result<bool, Error> {
         canonical::canonicalize(kind, &mut new)?;
         if !lifecycle::differs(old, &new) {
             return Ok(false);
@@ -240,7 +252,7 @@ impl Draft {
 
 /// The kind of a stored object, and its value in canonical form, which may differ from that of the release that stored
 /// it.
-pub(crate) fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value), Error> {
+fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value), Error> {
     let (kind, mut value) = (kind_of(stored)?, value_of(stored)?);
     canonical::canonicalize(&kind, &mut value)?;
     Ok((kind, value))

@@ -38,6 +38,18 @@ pub async fn evict(writer: &dyn Writer, target: &Target, options: &DeleteOptions
     }
 }
 
+/// The selector of a budget, parsed once per revision; a budget without one selects no pod.
+struct BudgetSelector(Result<Option<Labels>, Status>);
+
+impl BudgetSelector {
+    fn of(stored: &Stored) -> Self {
+        Self(stored.to_value().map_err(Status::internal).and_then(|budget| {
+            let selector = Some(&budget["spec"]["selector"]).filter(|selector| !selector.is_null());
+            selector.map(Labels::from_value).transpose()
+        }))
+    }
+}
+
 /// The update of the pod's budget, if it has one.
 fn disrupt(state: &State, pod: &Stored, value: &Value) -> Result<SideChanges, Status> {
     let meta = pod.meta();
@@ -47,10 +59,9 @@ fn disrupt(state: &State, pod: &Stored, value: &Value) -> Result<SideChanges, St
     }
     let mut budgets = Vec::new();
     for stored in state.list_in(&BUDGETS.into(), &pod.key.namespace) {
-        let budget = stored.typed::<Value>().map_err(Status::internal)?;
-        let selector = &budget["spec"]["selector"];
-        if !selector.is_null() && Labels::from_value(selector)?.matches(&meta.labels) {
-            budgets.push((stored, budget));
+        let selector = stored.summary(BudgetSelector::of);
+        if selector.0.as_ref().map_err(Status::clone)?.as_ref().is_some_and(|labels| labels.matches(&meta.labels)) {
+            budgets.push((stored, stored.typed::<Value>().map_err(Status::internal)?));
         }
     }
     match budgets.as_slice() {

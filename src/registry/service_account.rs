@@ -31,7 +31,7 @@ pub fn add(state: &State, target: &Target, value: &mut Value) -> Result<(), Stat
     }
     let key = Key::new("serviceaccounts", &target.namespace, defaulting::service_account_of(value));
     let account = state.get(&key).ok_or_else(|| defaulting::missing_service_account(value, &key))?;
-    let account = account.to_value().map_err(Status::internal)?;
+    let account = account.typed::<Value>().map_err(Status::internal)?;
     defaulting::add_service_account(value, &account, &base::random::suffix(SUFFIX_LENGTH));
     Ok(())
 }
@@ -55,7 +55,7 @@ pub async fn apply(store: &Store, deadline: Instant, target: &Target, value: &mu
         state = store.fresh(deadline).await.map_err(|error| errors::status(error, &key))?;
     }
     loop {
-        if let Some(account) = state.get(&key).and_then(|stored| stored.to_value().ok()) {
+        if let Some(account) = state.get(&key).and_then(|stored| stored.typed::<Value>().ok()) {
             defaulting::add_service_account(value, &account, &base::random::suffix(SUFFIX_LENGTH));
             return Ok(());
         }

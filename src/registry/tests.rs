@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use objects::{Key, Object, kind};
+use objects::{Key, Object, canonical, kind};
 use serde_json::{Value, json};
 use state::Change;
 use store::testing::DirectProposer;
 use store::{FencedStore, Store};
 
-use crate::{Draft, Error, Options, Registry, Unreachable, value_of};
+use crate::{Draft, Error, Options, Registry, Unreachable, binding, value_of};
 
 /// A leader, whose store holds one namespace.
 struct Leader {
@@ -89,4 +89,67 @@ async fn masters_and_nodes_of_a_local_cluster_are_endpoints() {
     let moved =
         leader.edit(&key, |value| value["subsets"][0]["addresses"][0]["ip"] = json!("127.0.0.2")).await.unwrap();
     assert_eq!(moved["subsets"][0]["addresses"][0]["ip"], "127.0.0.2");
+}
+
+/// Canonical pods with every combination of some optional fields.
+fn pod_variants() -> Vec<Value> {
+    let condition =
+        |status: &str| json!({"type": "PodScheduled", "status": status, "lastTransitionTime": "2020-01-01T00:00:00Z"});
+    let options = [
+        ("metadata", "generation", json!(3)),
+        ("metadata", "annotations", json!({"a": "\"spec\":{\\\n\u{1}é"})),
+        ("spec", "nodeName", json!("other")),
+        ("spec", "nodeSelector", json!({"nodeName": "}\""})),
+        ("spec", "schedulerName", json!("s")),
+        ("status", "nominatedNodeName", json!("n")),
+        ("status", "conditions", json!([{"type": "Ready", "status": "False"}, condition("False")])),
+        ("status", "conditions", json!([condition("True")])),
+    ];
+    let variant = |bits: usize| {
+        let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "status": {"phase": "Pending"},
+            "metadata": {"name": format!("p{bits}"), "namespace": "d", "uid": "u", "labels": {"app": "a"}},
+            "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        for (_, (part, field, value)) in options.iter().enumerate().filter(|(at, _)| (bits >> at) & 1 == 1) {
+            pod[*part][*field] = value.clone();
+        }
+        canonical::canonicalize(kind::by_kind("v1", "Pod").unwrap(), &mut pod).unwrap();
+        pod
+    };
+    (0..1 << options.len()).map(variant).collect()
+}
+
+#[tokio::test]
+async fn a_spliced_binding_equals_one_of_the_parsed_pod() {
+    let (leader, kind, now) = (Leader::start(), kind::by_kind("v1", "Pod").unwrap(), base::clock::now());
+    leader.put(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}));
+    for mut pod in pod_variants() {
+        let key = leader.put(pod.clone());
+        let mut draft = Draft::new();
+        draft.bind(leader.store.current().get(&key).unwrap(), "n1", "u", now).unwrap();
+        draft.commit(&leader.fenced).await.unwrap();
+        binding::assign(&mut pod, "n1", now);
+        canonical::canonicalize(kind, &mut pod).unwrap();
+        assert_eq!(*leader.store.current().get(&key).unwrap().object, Object::new(kind, &pod).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_pod_is_marked_unschedulable_once_per_message() {
+    let (leader, kind, now) = (Leader::start(), kind::by_kind("v1", "Pod").unwrap(), base::clock::now());
+    for pod in pod_variants().into_iter().step_by(7) {
+        let key = leader.put(pod.clone());
+        for (message, changes) in [("full", true), ("full", false), ("tainted", true)] {
+            let mut draft = Draft::new();
+            draft.mark_unschedulable(leader.store.current().get(&key).unwrap(), message, now).unwrap();
+            assert_eq!(draft.is_empty(), !changes);
+            draft.commit(&leader.fenced).await.unwrap();
+            let state = leader.store.current();
+            let stored = state.get(&key).unwrap();
+            let mut marked = value_of(stored).unwrap();
+            assert_eq!(objects::conditions::field(&marked["status"], "PodScheduled", "message"), message);
+            assert_eq!((&marked["metadata"], &marked["spec"]), (&pod["metadata"], &pod["spec"]));
+            canonical::canonicalize(kind, &mut marked).unwrap();
+            assert_eq!(*stored.object, Object::new(kind, &marked).unwrap());
+        }
+    }
 }

@@ -95,8 +95,9 @@ fn one(
         (Type::Uint64, Value::Number(number)) => number.is_u64(),
         (Type::Double, Value::Number(_)) | (Type::IntOrString, Value::String(_)) => true,
         (Type::Bytes, Value::String(text)) => {
-            bytes::check(text)
-                .map_err(|error| format!("error decoding from json: illegal base64 data in field {}: {error}", path.text()))?;
+            bytes::check(text).map_err(|error| {
+                format!("error decoding from json: illegal base64 data in field {}: {error}", path.text())
+            })?;
             true
         }
         (Type::Quantity, Value::String(_) | Value::Number(_)) => {
@@ -130,10 +131,7 @@ fn wrong(message: &Message, path: &Path<'_>, value: &Value, expected: &str) -> S
         Value::Object(_) => "object".to_owned(),
     };
     let structure = short(message.name);
-    format!(
-        "json: cannot unmarshal {found} into Go struct field {structure}.{} of type {expected}",
-        path.go_text()
-    )
+    format!("json: cannot unmarshal {found} into Go struct field {structure}.{} of type {expected}", path.go_text())
 }
 
 fn go_type(ty: Type) -> &'static str {

@@ -22,7 +22,9 @@ pub(super) fn of_pod(faults: &mut Faults, path: &str, spec: &Value) {
     for field in ["runAsUser", "runAsGroup", "fsGroup"] {
         id(faults, &format_args!("{path}.securityContext.{field}"), &context[field]);
     }
-    for (path, group) in list(&format_args!("{path}.securityContext.supplementalGroups"), &context["supplementalGroups"]) {
+    for (path, group) in
+        list(&format_args!("{path}.securityContext.supplementalGroups"), &context["supplementalGroups"])
+    {
         id(faults, &path, group);
     }
     let mut seen = HashSet::new();

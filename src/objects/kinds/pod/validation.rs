@@ -53,7 +53,11 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
     containers(faults, path, spec, &pod);
     match text(spec, "restartPolicy") {
         "" => faults.required(&at("restartPolicy"), ""),
-        _ => faults.one_of(&format_args!("{path}.restartPolicy"), &spec["restartPolicy"], &["Always", "Never", "OnFailure"]),
+        _ => faults.one_of(
+            &format_args!("{path}.restartPolicy"),
+            &spec["restartPolicy"],
+            &["Always", "Never", "OnFailure"],
+        ),
     }
     match text(spec, "dnsPolicy") {
         "" => faults.required(&at("dnsPolicy"), ""),
@@ -80,7 +84,12 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
             faults.named(&format_args!("{path}.{field}"), name, names::dns_label(name));
         }
     }
-    faults.between(&format_args!("{path}.activeDeadlineSeconds"), &spec["activeDeadlineSeconds"], 1, i64::from(i32::MAX));
+    faults.between(
+        &format_args!("{path}.activeDeadlineSeconds"),
+        &spec["activeDeadlineSeconds"],
+        1,
+        i64::from(i32::MAX),
+    );
     resources(faults, &at("resources"), &spec["resources"]);
     if !is_empty(&spec["resources"]["claims"]) {
         faults.forbidden(&at("resources.claims"), "claims cannot be set for Resources at pod-level");
@@ -90,7 +99,11 @@ pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_p
         resources(faults, &at("overhead"), &json!({"limits": spec["overhead"]}));
     }
     security::of_pod(faults, path, spec);
-    faults.one_of(&format_args!("{path}.preemptionPolicy"), &spec["preemptionPolicy"], &["PreemptLowerPriority", "Never"]);
+    faults.one_of(
+        &format_args!("{path}.preemptionPolicy"),
+        &spec["preemptionPolicy"],
+        &["PreemptLowerPriority", "Never"],
+    );
     if !spec["os"].is_null() && faults.needs(&format_args!("{path}.os.name"), &spec["os"]["name"]) {
         faults.one_of(&format_args!("{path}.os"), &spec["os"]["name"], &["linux", "windows"]);
     }

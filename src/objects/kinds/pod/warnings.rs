@@ -131,7 +131,9 @@ fn nodes(warnings: &mut Vec<String>, path: &str, spec: &Value) {
     for (path, term) in list(&format_args!("{at}.{PREFERRED}"), &affinity[PREFERRED]) {
         node_term(warnings, &format!("{path}.preference"), &term["preference"]);
     }
-    for (path, constraint) in list(&format_args!("{path}.topologySpreadConstraints"), &spec["topologySpreadConstraints"]) {
+    for (path, constraint) in
+        list(&format_args!("{path}.topologySpreadConstraints"), &spec["topologySpreadConstraints"])
+    {
         let key = text(constraint, "topologyKey");
         warnings.extend(old_label(key).map(|why| format!("{path}.topologyKey: {key} is {why}")));
         if constraint["labelSelector"].is_null() {
