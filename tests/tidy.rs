@@ -95,10 +95,13 @@ fn crates_use_only_lower_levels() {
         ("events", 3),
         ("registry", 3),
         ("consensus", 3),
-        ("agent", 3),
+        ("pods", 3),
+        ("pod_network", 4),
+        ("volumes", 4),
         ("scheduler", 4),
         ("controllers", 4),
         ("apiserver", 4),
+        ("agent", 5),
         ("master", 5),
     ]
     .into();
@@ -434,7 +437,7 @@ fn tests_poll_with_testkit() {
 #[test]
 fn no_test_passes_without_running() {
     // Each has a test that runs itself again as a child process.
-    let allowed = ["src/agent/volumes/tests.rs", "src/base/telemetry.rs"];
+    let allowed = ["src/volumes/tests.rs", "src/base/telemetry.rs"];
     let found = in_test_code(silent_skips, &allowed);
     assert!(found.is_empty(), "use testkit's require!: {found:#?}");
 }

@@ -3,25 +3,22 @@
 
 use crate::Options;
 use crate::certificates::Authorities;
-use crate::config::{ConfigCache, TokenCache};
-use crate::csi::Drivers;
 use crate::data_folder::{DataFolder, PulledImages, UnknownPods};
-use crate::events::{AgentEvent, EventRecorder};
 use crate::images::PrivatePulls;
 use crate::limits::{PULLS_PARALLEL, STARTS_PARALLEL};
-use crate::local_volumes::LocalVolumes;
-use crate::named_locks::NamedLocks;
 use crate::pod::admission::{admit, check_supported};
 use crate::pod::app_armor;
 use crate::pod::env::DownwardValues;
 use crate::pod::failure::Failure;
 use crate::pod::resize;
 use crate::pod::view;
-use crate::pod_network::PodNetwork;
 use crate::runtime_cache::RuntimeCache;
 use client::{Client, RevisionFloor};
 use fit::Amounts;
 use k8s_openapi::api::core::v1::Pod;
+use pod_network::PodNetwork;
+use pods::config::{ConfigCache, TokenCache};
+use pods::events::{AgentEvent, EventRecorder};
 use runtime::{PodRef, Runtime, Sandbox};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -44,11 +41,9 @@ pub(crate) struct Context {
     pub runtime_cache: RuntimeCache,
     pub configs: ConfigCache,
     pub tokens: TokenCache,
-    /// One lock for the volume files of each pod, by uid.
-    pub volume_files: NamedLocks,
     pub events: EventRecorder,
     /// How pods get their network.
-    pub network: PodNetwork,
+    pub network: Arc<PodNetwork>,
     /// The node's resources for pods.
     pub allocatable: Amounts,
     /// The message of the node's condition DiskPressure; `None` while it does not hold.
@@ -59,10 +54,8 @@ pub(crate) struct Context {
     pub authorities: watch::Sender<Authorities>,
     /// Whether the last write of the list of masters failed.
     pub masters_unsaved: AtomicBool,
-    /// The local volumes of this node.
-    pub local_volumes: LocalVolumes,
-    /// The storage drivers of this node.
-    pub drivers: Drivers,
+    /// The volumes of this node.
+    pub volumes: Arc<volumes::Context>,
     /// The images that this node has pulled, and for whom.
     pub pulled_images: Mutex<PulledImages>,
     /// What was saved of them. Locked while it is.
@@ -102,21 +95,19 @@ impl Context {
         data_folder: DataFolder,
         events: EventRecorder,
         allocatable: Amounts,
-        local_volumes: LocalVolumes,
+        volumes: volumes::Context,
     ) -> Self {
         Self {
-            network: PodNetwork::new(options.network.is_some()),
-            drivers: Drivers::new(options.kubelet_dir.clone()),
+            network: Arc::new(PodNetwork::new(options.network.is_some())),
             options,
             runtime,
             features,
             configs: ConfigCache::new(client.clone()),
             tokens: TokenCache::new(client.clone()),
-            volume_files: NamedLocks::default(),
             client,
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
-            local_volumes,
+            volumes: Arc::new(volumes),
             pulled_images: Mutex::new(data_folder.pulled_images()),
             saved_images: tokio::sync::Mutex::new(data_folder.pulled_images()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),

@@ -1,6 +1,7 @@
 //! Errors that end an agent, or keep it from starting. Errors of single pods are not here: they appear in the pod's
 //! status.
 
+use base::files::DiskError;
 use std::path::PathBuf;
 
 /// An error that ends an agent, or keeps it from starting.
@@ -50,6 +51,12 @@ pub enum Error {
     /// An essential task of the agent has ended, because of a bug.
     #[error("agent task {0} exited unexpectedly: restart the agent and report this bug")]
     Task(String),
+}
+
+impl From<DiskError> for Error {
+    fn from(DiskError { action, path, source }: DiskError) -> Self {
+        Self::Disk { action, path, source }
+    }
 }
 
 impl Error {

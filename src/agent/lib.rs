@@ -9,49 +9,36 @@
 //! is at least as new as everything the agent has seen. Masters that do not answer, have lost their state or lag behind
 //! stop nothing. When the whole cluster has gone back, the pods that it has forgotten run on.
 //!
-//! Not here: the scheduling of pods, the decision whether a node is alive (the leader, from heartbeats), and the
-//! execution of containers (`runtime`).
+//! Not here: the scheduling of pods, the decision whether a node is alive (the leader, from heartbeats), the
+//! execution of containers (`runtime`), their network (`pod_network`), and their volumes (`volumes`).
 
-mod blocking;
 mod certificates;
-mod config;
 mod context;
-mod csi;
 mod data_folder;
 mod decoders;
 mod error;
-mod events;
 mod images;
 mod limits;
-mod local_volumes;
-mod mounts;
-mod named_locks;
+mod network_context;
 mod node;
 mod options;
 mod pod;
-mod pod_network;
 mod pod_workers;
 mod probes;
-mod programs;
 mod run;
 mod runtime_cache;
 mod server;
-mod volumes;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust};
-pub use data_folder::{
-    MemoryFolders, delete_memory_volumes, forget_authorities, mount_points, read_authorities, read_epoch, read_masters,
-    unmount_local_volumes, unmount_subpaths, unmount_volumes,
-};
+pub use data_folder::{forget_authorities, read_authorities, read_epoch, read_masters};
 pub use decoders::Decoders;
 pub use error::Error;
+pub use network_context::remove_router;
 pub use node::{StopCause, announce_stop};
-pub use options::{GatewayOptions, NetworkOptions, Options};
-pub use pod_network::{
-    EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings,
-    remove_router,
-};
+pub use options::{GatewayOptions, Options};
+pub use pod_network::NetworkOptions;
 pub use run::run;
+pub use volumes::{MemoryFolders, delete_memory_volumes};
 
 #[cfg(test)]
 mod scenarios;

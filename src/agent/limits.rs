@@ -56,15 +56,6 @@ pub(crate) const RELIST_EVENTS_MAX: usize = 1024;
 /// The queue of one pod worker for results of actions, and that for results of probes. Senders wait while it is full.
 pub(crate) const WORKER_QUEUE_MAX: usize = 64;
 
-/// The queue of events to be posted. When it is full new events are dropped, so that memory stays bounded.
-pub(crate) const EVENTS_MAX: usize = 1024;
-
-/// The table of posted events and their counts. When it is full it is cleared, which only leads to more Event objects.
-pub(crate) const EVENT_COUNTS_MAX: usize = 2048;
-
-/// The attempts at posting one event.
-pub(crate) const EVENT_ATTEMPTS_MAX: u32 = 3;
-
 /// The recorded `BackOff` events of one pod, by which repetitions are recognized. When there are more they are
 /// forgotten.
 pub(crate) const BACKOFF_EVENTS_MAX: usize = 64;
@@ -96,30 +87,6 @@ pub(crate) const PULLS_PARALLEL: usize = 4;
 
 /// Concurrent starts of containers and sandboxes: with more the container engine gets slower.
 pub(crate) const STARTS_PARALLEL: usize = 8;
-
-/// The interval in which mounted ConfigMaps and Secrets are updated, and the maximum age of the cached ones used for that.
-pub(crate) const CONFIG_AGE: Duration = Duration::from_secs(20);
-
-/// How long after a request that no master answered cached ConfigMaps and Secrets are used without another one.
-pub(crate) const CONFIG_RETRY: Duration = Duration::from_secs(10);
-
-/// Cached ConfigMaps and Secrets. When the cache is full the oldest one is removed.
-pub(crate) const CONFIG_MAX: usize = 512;
-
-/// The largest ConfigMap or Secret: upstream's validation allows 1 MiB.
-pub(crate) const CONFIG_BYTES_MAX: usize = 2 * 1024 * 1024;
-
-/// The deadline for fetching a ConfigMap or Secret.
-pub(crate) const CONFIG_DEADLINE: Duration = Duration::from_secs(5);
-
-/// The deadline for requesting a service account token.
-pub(crate) const TOKEN_DEADLINE: Duration = Duration::from_secs(5);
-
-/// The age at which a token is renewed even if it is valid for longer, as upstream's kubelet (`pkg/kubelet/token`).
-pub(crate) const TOKEN_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
-
-/// Cached tokens. When the cache is full the one that expires first is removed.
-pub(crate) const TOKENS_MAX: usize = 2048;
 
 /// Concurrent sessions: logs, exec, attach, port-forward.
 pub(crate) const SESSIONS_MAX: usize = 256;

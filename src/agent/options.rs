@@ -1,6 +1,7 @@
 //! The options of an agent.
 
 use crate::{Certificates, Error, MemoryFolders, Trust};
+use pod_network::NetworkOptions;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -79,19 +80,6 @@ pub struct GatewayOptions {
     pub tls: Arc<rustls::ClientConfig>,
 }
 
-/// The options of the pod network.
-#[derive(Debug, Clone)]
-pub struct NetworkOptions {
-    /// The TLS configuration for health checks of the masters, as in [`GatewayOptions`]: pods reach the API through this
-    /// agent.
-    pub tls: Arc<rustls::ClientConfig>,
-    /// The UDP port at which nodes of other machines send packets of pods (VXLAN); the same on all nodes.
-    pub vxlan_port: u16,
-    /// Whether the `externalIPs` of Services lead to them. Whoever may write Services can then take traffic for any
-    /// address.
-    pub external_ips: bool,
-}
-
 impl Options {
     /// The default options: 110 pods, a heartbeat each second, a timeout of 30 s for the container engine, the whole
     /// machine.
@@ -130,6 +118,21 @@ impl Options {
             heartbeat: Duration::from_secs(1),
             engine_timeout: crate::limits::ENGINE_TIMEOUT,
             registered: watch::Sender::new(false),
+        }
+    }
+
+    /// The options of the node's volumes.
+    pub(crate) fn volumes(&self, engine_shares_mounts: bool) -> volumes::Options {
+        volumes::Options {
+            cluster: self.cluster.clone(),
+            node: self.node.clone(),
+            dir: self.dir.clone(),
+            volumes_dir: self.volumes_dir.clone(),
+            volumes_bytes: self.volumes_bytes,
+            share: self.share,
+            kubelet_dir: self.kubelet_dir.clone(),
+            to_agents: self.to_agents.clone(),
+            engine_shares_mounts,
         }
     }
 

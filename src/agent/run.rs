@@ -3,13 +3,13 @@
 use crate::certificates::renew_certificates;
 use crate::context::Context;
 use crate::data_folder::DataFolder;
-use crate::events::{EventRecorder, post_events};
-use crate::local_volumes::{LocalVolumes, Place};
+use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
-use crate::{Error, Options, csi, pod_network, pod_workers, server, volumes};
+use crate::{Error, Options, pod_workers, server};
 use base::{Shutdown, Stopping, TaskGroup};
 use client::{Client, Gateway};
 use identity::tls::ServerTls;
+use pods::events::{EventRecorder, post_events};
 use runtime::Runtime;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -49,16 +49,14 @@ pub async fn run(
         Some(gateway) => Some((listen("the gateway", gateway.listen).await?, gateway.tls.clone())),
         None => None,
     };
-    let place = match &options.volumes_dir {
-        Some(disk) => Place::on_disk(disk, &options.cluster, &options.node, &options.dir),
-        None => Place::own(&options.dir),
-    };
-    let local_volumes = LocalVolumes::open(place, options.volumes_bytes, options.share, engine_shares_mounts).await;
+    let (events, queued_events) = EventRecorder::new();
+    let volumes = options.volumes(engine_shares_mounts);
+    let volumes = volumes::Context::open(volumes, data_folder.pods.clone(), client.clone(), events.clone()).await;
     let info = runtime.info().await?;
     let mut allocatable = NodeFacts::allocatable(&options, &info, disk_bytes);
     if options.volumes_dir.is_none() {
         // Pods' own files and their volumes share the disk.
-        let room = i64::try_from(local_volumes.room().unwrap_or(0)).unwrap_or(0);
+        let room = i64::try_from(volumes.room().unwrap_or(0)).unwrap_or(0);
         allocatable.ephemeral_storage = allocatable.ephemeral_storage.saturating_sub(room);
     }
     let machine = (read_id("/etc/machine-id"), read_id("/proc/sys/kernel/random/boot_id"));
@@ -71,7 +69,6 @@ pub async fn run(
         machine,
         volumes_in_use: BTreeSet::new(),
     };
-    let (events, queued_events) = EventRecorder::new();
     let context = Arc::new(Context::new(
         options,
         (runtime, facts.info.features),
@@ -79,11 +76,11 @@ pub async fn run(
         data_folder,
         events,
         allocatable,
-        local_volumes,
+        volumes,
     ));
     let floor = context.floor.clone();
     floor.restore(seen);
-    volumes::report_attached(&context).await;
+    volumes::report_attached(&context.volumes).await;
     // The node's first status must not invite pods to a full disk.
     node::check_disk(&context).await;
 
@@ -106,13 +103,10 @@ pub async fn run(
         let renewing = renew_certificates(node, client.clone(), certificates, authorities, ending.stopping());
         tasks.spawn("certificates", renewing);
     }
-    let local = volumes::watch_volumes(&context, floor.clone(), &ending.stopping());
-    tasks.spawn("volumes", volumes::reclaim(context.clone(), local.clone(), ending.stopping()));
-    tasks.spawn("moves", volumes::move_volumes(context.clone(), local.clone(), ending.stopping()));
-    tasks.spawn("snapshots", volumes::keep_snapshots(context.clone(), local, floor.clone(), ending.stopping()));
-    tasks.spawn("drivers", csi::keep_drivers(context.clone(), ending.stopping()));
-    tasks.spawn("network", pod_network::maintain(context.clone(), floor.clone(), ending.stopping()));
-    tasks.spawn("health", pod_network::serve_health(context.clone(), ending.stopping()));
+    volumes::spawn_tasks(&context.volumes, &tasks, &floor, &ending.stopping());
+    let network = Arc::new(network_context(&context));
+    tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), ending.stopping()));
+    tasks.spawn("health", pod_network::serve_health(network, ending.stopping()));
     tasks.spawn("server", server::serve(context.clone(), listener, tls, ending.stopping()));
     if let Some((listener, tls)) = gateway {
         let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };
@@ -124,7 +118,7 @@ pub async fn run(
     pod_workers::dispatch(context, floor, ending.stopping()).await;
     ending.trigger();
     tasks.abort_and_join().await;
-    data_folder.close();
+    data_folder.pods.close();
     match failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
         Some(task) => Err(Error::Task(task)),
         None => Ok(()),

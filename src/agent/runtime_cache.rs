@@ -4,27 +4,15 @@
 //! that has changed something requests a relist and waits for it: an older snapshot does not show the change.
 
 use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_INTERVAL, RELIST_PAUSE};
-use crate::pod::observed::ObservedPod;
 use base::Backoff;
 use futures::{FutureExt, StreamExt};
-use runtime::{PodRef, Runtime};
-use std::collections::BTreeMap;
+use pods::observed::{ObservedPod, RuntimeSnapshot};
+use runtime::Runtime;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-
-/// The result of one list.
-#[derive(Debug, Default)]
-pub(crate) struct RuntimeSnapshot {
-    /// The list began after all requests up to this number; 0 before the first list.
-    pub covers: u64,
-    /// The pods, by uid.
-    pub pods: BTreeMap<String, (PodRef, ObservedPod)>,
-    /// Set while the runtime is down; `pods` are then those of the last successful list.
-    pub error: Option<String>,
-}
 
 /// A cache of the sandboxes and containers in the container runtime.
 #[derive(Debug)]

@@ -24,13 +24,13 @@ pub async fn run(args: DownArgs) -> Result<(), Error> {
     };
     if args.purge {
         if let Some(cluster) = &cluster {
-            agent::delete_memory_volumes(cluster)?;
+            volumes::delete_memory_volumes(cluster)?;
         }
         progress.begin("data");
         for node in &layout.nodes {
             let folder = crate::node::agent_folder(&layout::process_dir(&dir, &node.name));
-            agent::unmount_subpaths(&folder)?;
-            agent::unmount_volumes(&folder)?;
+            volumes::unmount_subpaths(&folder)?;
+            volumes::unmount_volumes(&folder)?;
         }
         if purge::delete(&dir, &layout)? {
             progress.note(&format!("{} was kept: it contains files that do not belong to the cluster", dir.display()));

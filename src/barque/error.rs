@@ -156,6 +156,9 @@ pub enum Error {
     /// A node agent.
     #[error(transparent)]
     Agent(#[from] ::agent::Error),
+    /// The volumes of a node.
+    #[error(transparent)]
+    Disk(#[from] base::files::DiskError),
 }
 
 impl Error {

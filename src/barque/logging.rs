@@ -1,5 +1,6 @@
 //! Log level and format: chosen by flag, else by environment variable, else by configuration key.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use base::telemetry::{self, Format};
@@ -16,7 +17,19 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The crates that `debug` and `trace` apply to. Libraries stay at `info` unless they are named: below that they log
 /// request bodies, which contain Secrets.
 const OWN_CRATES: &str = "admission agent apiserver audit barque base claims client consensus controllers events \
-    expressions fit identity master network objects rbac registry runtime scheduler schemas spdy state storage store";
+    expressions fit identity master network objects pod_network pods rbac registry runtime scheduler schemas spdy state \
+    storage store volumes";
+/// Modules of a component that are in another crate: their names as part of the component, and their targets. So a level
+/// for `agent` applies to all of the agent.
+const ALIASES: [(&str, &str); 7] = [
+    ("agent::config", "pods::config"),
+    ("agent::events", "pods::events"),
+    ("agent::pod_network", "pod_network"),
+    ("agent::volumes", "volumes"),
+    ("agent::csi", "volumes::csi"),
+    ("agent::local_volumes", "volumes::local"),
+    ("agent::mounts", "volumes::mounts"),
+];
 
 /// The format of this process's log, once it has one.
 static FORMAT: OnceLock<Format> = OnceLock::new();
@@ -120,6 +133,10 @@ fn filter(level: &str) -> Option<String> {
             _ => return None,
         }
     }
+    let aliased = aliased(&named);
+    let aliased = aliased.iter().map(|(target, level)| (target.as_str(), *level));
+    let is_named = |target: &str| named.iter().any(|(module, _)| *module == target);
+    let named: Vec<_> = aliased.filter(|(target, _)| !is_named(target)).chain(named.iter().copied()).collect();
     let is_verbose = matches!(general, "debug" | "trace");
     let own = OWN_CRATES.split(' ').filter(|_| is_verbose).map(|name| (name, general));
     // An error that stops Raft ends the process with one line that says why; openraft's own lines would hide it.
@@ -127,6 +144,23 @@ fn filter(level: &str) -> Option<String> {
     let mut filter = vec![if is_verbose { "info" } else { general }.to_owned()];
     filter.extend(implied.chain(named.iter().copied()).map(|(module, level)| format!("{module}={level}")));
     Some(filter.join(","))
+}
+
+/// The levels that the named modules imply for the targets of [`ALIASES`]. The most specific name decides.
+fn aliased<'a>(named: &[(&str, &'a str)]) -> BTreeMap<String, &'a str> {
+    let mut named = named.to_vec();
+    named.sort_by_key(|(module, _)| module.len());
+    let mut levels = BTreeMap::new();
+    for (module, level) in named {
+        for (alias, target) in ALIASES {
+            if let Some(rest) = module.strip_prefix(alias) {
+                levels.insert(format!("{target}{rest}"), level);
+            } else if alias.starts_with(module) {
+                levels.insert(target.to_owned(), level);
+            }
+        }
+    }
+    levels
 }
 
 #[cfg(test)]
@@ -163,6 +197,19 @@ mod tests {
         assert!(debug.starts_with("info,") && debug.contains(",consensus=debug,"), "{debug}");
         assert!(debug.ends_with(",agent=warn") && !debug.contains("agent=debug"), "{debug}");
         assert_eq!(filter("openraft=debug").unwrap(), "info,openraft=debug");
+    }
+
+    #[test]
+    fn a_level_for_the_agent_applies_to_its_crates() {
+        let levels = |text: &str, target: &str| -> Vec<String> {
+            let (filter, prefix) = (filter(text).unwrap(), format!("{target}="));
+            filter.split(',').filter_map(|part| Some(part.strip_prefix(&prefix)?.to_owned())).collect()
+        };
+        assert_eq!(levels("debug,agent=warn", "pod_network"), ["warn"]);
+        assert_eq!(levels("agent::volumes=debug,agent=warn", "volumes"), ["debug"]);
+        assert_eq!(levels("volumes=trace,agent=warn", "volumes"), ["trace"]);
+        assert_eq!(levels("agent::local_volumes::image=debug", "volumes::local::image"), ["debug"]);
+        assert!(levels("agent::volumes=debug", "pod_network").is_empty());
     }
 
     #[test]

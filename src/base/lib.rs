@@ -1,12 +1,14 @@
 //! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry, a
-//! limit on log lines, parsing and encoding of URLs, a relay between connections, and free ports.
+//! limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files, and free ports.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
 pub mod backoff;
+mod blocking;
 pub mod clock;
 pub mod deadline;
 mod error;
+pub mod files;
 pub mod log_limit;
 pub mod percent;
 pub mod ports;
@@ -18,6 +20,7 @@ pub mod task;
 pub mod telemetry;
 
 pub use backoff::Backoff;
+pub use blocking::blocking;
 pub use deadline::{Elapsed, within};
 pub use error::Error;
 pub use log_limit::LogLimit;

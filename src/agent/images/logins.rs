@@ -2,9 +2,9 @@
 //!
 //! As upstream's `pkg/credentialprovider/{config,keyring,secrets}.go`. Messages name Secrets and keys, never a password.
 
-use crate::config::ConfigData;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use pods::config::ConfigData;
 use runtime::Credentials;
 use serde_json::Value;
 use sha2::{Digest, Sha256};

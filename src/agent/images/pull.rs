@@ -2,13 +2,13 @@
 
 use super::logins::{self, Login};
 use super::progress::PullMeter;
-use crate::config::{Freshness, pull_references};
 use crate::context::Context;
 use crate::data_folder::PulledImages;
 use crate::limits::{PULL_PROGRESS_AFTER, PULL_PROGRESS_INTERVAL, PULLED_IMAGES_MAX};
 use crate::pod::view;
 use futures::future::{BoxFuture, Shared};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pods::config::{Freshness, pull_references};
 use runtime::{Image, PodRef, Progress, PullSpec};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -247,7 +247,7 @@ impl Puller<'_> {
             return;
         }
         let (folder, copy) = (self.context.data_folder.clone(), pulled.clone());
-        match crate::blocking::blocking(move || folder.save_pulled_images(&copy)).await {
+        match base::blocking(move || folder.save_pulled_images(&copy)).await {
             Ok(()) => *saved = pulled,
             Err(reason) => tracing::warn!(reason, "failed to save image pull record"),
         }

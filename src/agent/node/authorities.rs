@@ -1,8 +1,8 @@
 //! The authorities that this agent trusts. When the cluster replaces them, the answer to a heartbeat has the new ones.
 
-use crate::blocking::blocking;
 use crate::certificates::Authorities;
 use crate::context::Context;
+use base::blocking;
 use identity::CaBundle;
 use serde_json::Value;
 

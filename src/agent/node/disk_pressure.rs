@@ -1,13 +1,13 @@
 //! Disk pressure: the disk for pods is checked periodically. While it is full, the node's condition DiskPressure keeps
 //! further pods away, and a pod whose files alone fill the disk is evicted.
 
-use crate::blocking::blocking;
 use crate::context::Context;
 use crate::data_folder::DiskSpace;
 use crate::limits::{DISK_CHECK_HEARTBEATS, DISK_FREE_MIN};
 use crate::pod::failure::Failure;
 use crate::pod::view;
 use base::Stopping;
+use base::blocking;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The newest epoch of the cluster, saved for the next start: an agent that restarts while only masters of an older epoch
 //! answer must not follow them.
 
-use crate::blocking::blocking;
 use crate::context::Context;
 use crate::limits::WRITE_PAUSE;
+use base::blocking;
 use base::{Backoff, Stopping};
 use std::sync::Arc;
 

@@ -4,10 +4,10 @@
 use super::authorities;
 use crate::context::Context;
 use crate::limits::HEARTBEAT_DEADLINE;
-use crate::pod_network::{ClusterRanges, RouterProbes};
 use base::Stopping;
 use client::{Address, Call};
 use http::{Method, StatusCode};
+use pod_network::{ClusterRanges, RouterProbes};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,10 +2,10 @@
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
 use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unreachable, rollback_message};
-use crate::blocking::blocking;
 use crate::context::Context;
 use crate::data_folder::STOP;
 use crate::limits::{NODE_STATUS_INTERVAL, STATUS_DEADLINE, WRITE_PAUSE};
+use base::blocking;
 use base::{Backoff, Stopping};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
 use http::Method;
@@ -33,7 +33,7 @@ pub(crate) async fn keep_registered(
         Reflector::start((*context.client).clone(), source, &stopping, Ok::<Value, std::convert::Infallible>);
     let (mut changes, mut snapshots) = (reflector.subscribe(), context.runtime_cache.subscribe());
     let (mut disk, mut ipv6) = (context.disk_pressure.subscribe(), context.network.subscribe_host_ipv6());
-    let (mut network, mut attached) = (context.network.changes(), context.drivers.in_use.subscribe());
+    let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
     let mut unknown = context.unknown_pods.subscribe();
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
@@ -60,18 +60,18 @@ pub(crate) async fn keep_registered(
         {
             // While it is borrowed no pod adds a volume, which would take an outdated listing for its own.
             let in_use = attached.borrow_and_update();
-            context.drivers.listed.send_modify(|listed| listed.retain(|name| in_use.contains(name)));
+            context.volumes.retain_listed(&in_use);
             facts.volumes_in_use.clone_from(&in_use);
         }
         let state = (problems, facts.ipv6, facts.volumes_in_use.clone());
         let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL)
-            || *context.drivers.listed.borrow() != facts.volumes_in_use;
+            || !context.volumes.are_listed(&facts.volumes_in_use);
         if due || missing || marked {
             match stopping.unless(write(&context, &facts, &state.0)).await {
                 None => return,
                 Some(Ok(node)) => {
                     pause.reset();
-                    context.drivers.listed.send_replace(facts.volumes_in_use.clone());
+                    context.volumes.set_listed(facts.volumes_in_use.clone());
                     let found = node["metadata"]["uid"].as_str().map(str::to_owned);
                     uid.send_if_modified(|known| {
                         let changed = *known != found;
@@ -177,7 +177,7 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
         let patch = json!({"metadata": {"labels": facts.labels()}});
         context.client.patch(&path, PatchKind::Merge, &patch).await?;
     }
-    let volumes = context.local_volumes.clone();
+    let volumes = context.volumes.clone();
     let room = blocking(move || volumes.room()).await;
     let room = room.inspect_err(|error| tracing::warn!(error, "failed to read local volume capacity")).ok();
     // After a start the reflector may not have the Node yet, and with it the acknowledgement.

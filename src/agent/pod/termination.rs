@@ -111,3 +111,35 @@ pub(crate) fn restarts(policy: RestartPolicy, code: i32, stopped: Option<StopRea
 pub(crate) fn image_changed(container: &Wanted, instance: &Container) -> bool {
     !instance.image.is_empty() && container.image.as_ref().is_some_and(|image| *image != instance.image)
 }
+
+/// Whether a container that is to be stopped waits for other nodes first: when its pod is being deleted, and not by
+/// force. Force shows in a grace period below that of the deletion, or in a pod that was never marked as deleted.
+pub(crate) fn must_drain(pod: &Pod, grace_seconds: i64, reason: StopReason) -> bool {
+    let is_regular = view::is_deleted(pod) && grace_seconds >= view::grace_seconds(pod);
+    reason == StopReason::Deleted && grace_seconds > 0 && is_regular
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pod::fixtures;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_regular_deletion_waits() {
+        let kept = fixtures::pod(json!({"containers": [], "terminationGracePeriodSeconds": 30}));
+        let mut deleted = serde_json::to_value(&kept).unwrap();
+        deleted["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        deleted["metadata"]["deletionGracePeriodSeconds"] = json!(10);
+        let deleted: Pod = serde_json::from_value(deleted).unwrap();
+        for (pod, grace, reason, expected) in [
+            (&deleted, 10, StopReason::Deleted, true),
+            (&deleted, 2, StopReason::Deleted, false),
+            (&deleted, 0, StopReason::Deleted, false),
+            (&deleted, 10, StopReason::LivenessProbe, false),
+            (&kept, 30, StopReason::Deleted, false),
+        ] {
+            assert_eq!(must_drain(pod, grace, reason), expected, "{grace} {reason:?}");
+        }
+    }
+}

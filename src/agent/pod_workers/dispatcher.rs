@@ -6,16 +6,15 @@
 
 use super::worker::{DesiredPod, run_worker};
 use crate::Error;
-use crate::blocking::blocking;
 use crate::context::Context;
 use crate::data_folder::UnknownPods;
 use crate::pod::view;
-use crate::runtime_cache::RuntimeSnapshot;
-use crate::volumes;
+use base::blocking;
 use base::{Stopping, TaskGroup};
 use client::{ListWatch, Reflector, RevisionFloor, Rollback, Seen};
 use identity::Epoch;
 use k8s_openapi::api::core::v1::Pod;
+use pods::observed::RuntimeSnapshot;
 use runtime::PodRef;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -246,12 +245,12 @@ impl Dispatcher {
         let unknown = self.context.unknown_pods.borrow().pods.clone();
         let known = self.handles.keys().chain(pods.keys()).chain(snapshot.pods.keys()).chain(unknown.keys());
         let in_use: Vec<String> = known.cloned().collect();
-        let folder = self.context.data_folder.clone();
+        let folder = self.context.data_folder.pods.clone();
         let cleaning = move || {
             let leftovers = folder.pod_uids().into_iter().filter(|uid| !in_use.contains(uid));
             // Servers and drivers have to be told first, which may take long.
             let (remote, own): (Vec<String>, Vec<String>) =
-                leftovers.partition(|uid| volumes::ClaimedVolumes::read(&folder, uid).are_remote());
+                leftovers.partition(|uid| volumes::has_remote_volumes(&folder, uid));
             for uid in own {
                 if let Err(error) = folder.delete_pod(&uid) {
                     tracing::warn!(uid, %error, "failed to remove directory of deleted pod, retrying");
@@ -268,9 +267,9 @@ impl Dispatcher {
         self.workers.spawn("cleanup of deleted pods", async move {
             let _running = running;
             for uid in remote {
-                let folder = context.data_folder.clone();
+                let folder = context.data_folder.pods.clone();
                 let owned = uid.clone();
-                let deleted = match volumes::take_back_claims(&context, &uid).await {
+                let deleted = match volumes::take_back_claims(&context.volumes, &uid).await {
                     Ok(()) => blocking(move || folder.delete_pod(&owned)).await,
                     Err(reason) => Err(reason),
                 };

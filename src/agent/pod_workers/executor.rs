@@ -2,16 +2,15 @@
 
 use super::launch::{Launch, MountGuard};
 use super::lifecycle::{self, Stopper};
-use crate::blocking::blocking;
-use crate::config::{Freshness, volume_references};
 use crate::context::Context;
 use crate::images;
 use crate::pod::resize;
 use crate::pod::runtime_spec;
 use crate::pod::sync::Action;
 use crate::pod::view;
-use crate::volumes;
+use base::blocking;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pods::config::{Freshness, volume_references};
 use runtime::{Image, PodRef};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -103,15 +102,15 @@ impl Executor {
             }
             Action::Remove { id, .. } => completed(self.context.runtime.remove_container(&id).await),
             Action::CleanUp => {
-                let (folder, uid) = (self.context.data_folder.clone(), self.pod_ref.uid.clone());
+                let (folder, uid) = (self.context.data_folder.pods.clone(), self.pod_ref.uid.clone());
                 // The pod has ended, and may stay in the API for long. While its sandbox runs, that keeps the address.
                 self.context.network.release(&uid);
-                if let Err(message) = volumes::take_back_claims(&self.context, &uid).await {
+                if let Err(message) = volumes::take_back_claims(&self.context.volumes, &uid).await {
                     self.record_event(None, true, "FailedUnmount", message.clone());
                     return Outcome::Failed(message);
                 }
                 let deleted = blocking(move || folder.delete_pod(&uid)).await;
-                volumes::release_claims(&self.context).await;
+                volumes::release_claims(&self.context.volumes).await;
                 match deleted {
                     Ok(()) => Outcome::CleanedUp,
                     Err(reason) => Outcome::Failed(reason),
@@ -141,9 +140,9 @@ impl Executor {
             Ok::<_, String>(bundle)
         }
         .await;
-        let (folder, pod, stamp) = (self.context.data_folder.clone(), pod.clone(), self.stamp.clone());
+        let (folder, pod, stamp) = (self.context.data_folder.pods.clone(), pod.clone(), self.stamp.clone());
         let downward = self.context.downward_values(self.address, self.ipv6);
-        if let Err(message) = volumes::set_up_claims(&self.context, &pod).await {
+        if let Err(message) = volumes::set_up_claims(&self.context.volumes, &pod).await {
             self.record_event(None, true, "FailedMount", message.clone());
             return Outcome::VolumesFailed(message);
         }
@@ -193,7 +192,7 @@ impl Executor {
             Err(error) => return failed(error.to_string()),
         };
         if let (Some(routed), Some(address), Some(namespace)) = (routed, address, &sandbox.namespace)
-            && let Err(error) = routed.router.attach(namespace, address, ipv6).await
+            && let Err(error) = routed.attach(namespace, address, ipv6).await
         {
             let _ = self.context.runtime.remove_sandbox(&sandbox.id).await;
             return failed(error.to_string());
@@ -223,7 +222,7 @@ impl Executor {
         target: Option<String>,
     ) -> Outcome {
         let Some(container) = view::container(pod, &name) else { return Outcome::Completed };
-        if let Err(message) = volumes::check_servers(&self.context, pod, &container).await {
+        if let Err(message) = volumes::check_servers(&self.context.volumes, pod, &container).await {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             return Outcome::ContainerFailed { container: name.clone(), reason: "CreateContainerError", message };
         }

@@ -1,24 +1,24 @@
 //! The inputs of a container's start: current configuration, environment, mounts and devices.
 
-use crate::blocking::blocking;
-use crate::config::{Freshness, env_references};
+use super::volume_files::FilesLock;
 use crate::context::Context;
-use crate::data_folder::DataFolder;
 use crate::images;
-use crate::mounts::SubpathMounts;
 use crate::pod::dns::{self, RESOLV_CONF};
 use crate::pod::env::{DownwardValues, environment};
 use crate::pod::runtime_spec::{self, LaunchContext};
 use crate::pod::service_env::service_environment;
 use crate::pod::view;
-use crate::volumes::{self, FilesLock};
+use base::blocking;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use pods::config::{Freshness, env_references};
 use runtime::{ContainerSpec, Image};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
+use volumes::PodFolders;
+use volumes::mounts::SubpathMounts;
 
 /// The addresses of names, on the node and in a pod.
 const HOSTS: &str = "/etc/hosts";
@@ -62,7 +62,7 @@ impl Launch<'_> {
         let name_server = context.network.name_server().filter(|_| routed);
         let mounts_subpaths = container.volume_mounts.iter().flatten().any(has_subpath)
             && context.runtime.shares_mounts().await.map_err(|error| error.to_string())?;
-        let (folder, kubelet_dir) = (context.data_folder.clone(), context.options.kubelet_dir.clone());
+        let (folder, kubelet_dir) = (context.data_folder.pods.clone(), context.options.kubelet_dir.clone());
         let selinux = context.features.selinux;
         let owned = (pod.clone(), container.clone(), self.downward.clone());
         let (env, mounts, devices, seccomp_file, subpath_mounts) = blocking(move || {
@@ -140,7 +140,7 @@ fn has_subpath(mount: &VolumeMount) -> bool {
 
 /// Writes the files that the agent mounts beside the volumes. Returns their paths in the container and on the node.
 fn managed_files<'a>(
-    folder: &DataFolder,
+    folder: &PodFolders,
     pod: &Pod,
     container: &'a Container,
     attempt: u32,

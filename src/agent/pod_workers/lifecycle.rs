@@ -2,9 +2,9 @@
 
 use crate::context::Context;
 use crate::limits::GRACE_MIN;
+use crate::pod::termination::must_drain;
 use crate::pod::termination::{Stop, StopReason};
 use crate::pod::view;
-use crate::pod_network;
 use crate::probes::{self, Target};
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod};
 use runtime::PodRef;
@@ -49,7 +49,7 @@ impl Stopper<'_> {
             grace.saturating_sub(begun.elapsed())
         };
         let drained = async {
-            if self.pod.is_some_and(|pod| pod_network::must_drain(pod, stop.grace_seconds, stop.reason)) {
+            if self.pod.is_some_and(|pod| must_drain(pod, stop.grace_seconds, stop.reason)) {
                 context.network.drain(&context.options.node, self.pod_ref, self.address).await;
             }
         };

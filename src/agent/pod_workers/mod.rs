@@ -6,6 +6,7 @@ mod launch;
 mod lifecycle;
 mod status_writer;
 mod termination_message;
+mod volume_files;
 mod worker;
 
 pub(crate) use dispatcher::dispatch;

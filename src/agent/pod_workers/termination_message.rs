@@ -1,9 +1,8 @@
 //! The termination messages of ended containers: from the file that the container wrote, or from the end of its log.
 
-use crate::blocking::blocking;
 use crate::context::Context;
 use crate::pod::view;
-use crate::volumes;
+use base::blocking;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use runtime::{Container, LogOptions};
@@ -13,7 +12,7 @@ const LOG_TAIL: (u64, usize) = (80, 2048);
 
 /// The termination message of an ended instance of a container; empty without one.
 pub(super) async fn read(context: &Context, pod: &Pod, instance: &Container) -> String {
-    let (folder, uid) = (context.data_folder.clone(), instance.pod.uid.clone());
+    let (folder, uid) = (context.data_folder.pods.clone(), instance.pod.uid.clone());
     let (name, attempt) = (instance.name.clone(), instance.attempt);
     let message = blocking(move || volumes::read_termination_message(&folder, &uid, &name, attempt)).await;
     let message = message.unwrap_or_default();

@@ -4,11 +4,10 @@
 use super::executor::{Executor, Outcome};
 use super::status_writer::StatusWriter;
 use super::termination_message;
-use crate::config::Freshness;
+use super::volume_files::{FilesLock, stamp};
 use crate::context::Context;
 use crate::limits::{
-    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, CONFIG_AGE, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS,
-    WORKER_QUEUE_MAX,
+    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS, WORKER_QUEUE_MAX,
 };
 use crate::pod::admission::{check_affinity, selects_nodes};
 use crate::pod::backoff::RetryState;
@@ -21,11 +20,12 @@ use crate::pod::sync::{Action, Plan, SyncInput, sync};
 use crate::pod::termination::{StopReason, image_changed};
 use crate::pod::view;
 use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
-use crate::runtime_cache::RuntimeSnapshot;
-use crate::volumes::{self, FilesLock, stamp};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use pods::CONFIG_AGE;
+use pods::config::Freshness;
+use pods::observed::RuntimeSnapshot;
 use runtime::PodRef;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Tests of the ConfigMaps that new pods and restarted containers get.
 
 use super::*;
-use crate::config::{ConfigCache, Freshness, volume_references};
+use pods::config::{ConfigCache, Freshness, volume_references};
 use testkit::until_async;
 
 fn set_colour(cluster: &Cluster, colour: &str) {

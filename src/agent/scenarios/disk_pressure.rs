@@ -1,8 +1,8 @@
 //! Tests of an agent whose disk is full. They mount a small one, which needs root.
 
 use super::*;
-use crate::mounts::tmpfs;
 use std::path::PathBuf;
+use volumes::mounts::tmpfs;
 
 /// A small disk, unmounted when it is dropped.
 struct SmallDisk(PathBuf);

@@ -1,10 +1,6 @@
 //! An agent with a storage driver, whose gRPC server is tonic's.
 
 use super::*;
-use crate::csi::messages::{
-    Capabilities, Capability, CapabilityRpc, EXPAND_VOLUME, Empty, ExpandVolume, NodeInfo, PluginInfo, PublishVolume,
-    RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology, VOLUME_MOUNT_GROUP,
-};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use std::collections::BTreeSet;
@@ -13,6 +9,10 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use tonic::body::Body;
 use tonic::{Response, Status};
+use volumes::csi::messages::{
+    Capabilities, Capability, CapabilityRpc, EXPAND_VOLUME, Empty, ExpandVolume, NodeInfo, PluginInfo, PublishVolume,
+    RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology, VOLUME_MOUNT_GROUP,
+};
 
 const CLAIM: &str = "/api/v1/namespaces/ns/persistentvolumeclaims/data";
 pub(super) const VOLUME: &str = "/api/v1/persistentvolumes/pv";
@@ -132,7 +132,7 @@ impl Driver {
                     let is_inline = call.volume_id.starts_with("csi-");
                     self.step("publish", &call.volume_id, |known| {
                         known.group = call.capability.clone().unwrap().mount.unwrap().group;
-                        if !crate::mounts::is_listed(Path::new(&call.target_path)).unwrap() {
+                        if !volumes::mounts::is_listed(Path::new(&call.target_path)).unwrap() {
                             std::fs::create_dir_all(&call.target_path).unwrap();
                         }
                         known.published.insert(call.target_path.clone());

@@ -16,13 +16,13 @@ mod rollback;
 mod server;
 mod spdy_streams;
 
-use crate::config::{ConfigBundle, TokenCache, volume_tokens};
 use crate::{GatewayOptions, Options, run};
 use base::Shutdown;
 use client::{Client, Endpoints};
 use fake_cluster::{CLUSTER, Cluster, Master};
 use identity::credential::KeyRequest;
 use identity::{ReloadableCert, tls};
+use pods::config::{ConfigBundle, TokenCache, volume_tokens};
 use runtime::sim::{Sim, SimOptions};
 use runtime::{Runtime, Scope};
 use serde_json::{Value, json};

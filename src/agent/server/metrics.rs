@@ -2,11 +2,11 @@
 //! (`pkg/kubelet/metrics/metrics.go`), and those of its network.
 
 use super::state::ServerState;
-use crate::runtime_cache::RuntimeSnapshot;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use network::metrics::{self, Exposition};
+use pods::observed::RuntimeSnapshot;
 
 pub(super) async fn handle(State(server): State<ServerState>) -> Response {
     let context = &server.context;

@@ -1,7 +1,7 @@
 //! What the node finds out about its network, for `barque net`.
 
 use super::state::{ServerState, error_response};
-use crate::pod_network;
+use crate::network_context::network_context;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -10,7 +10,7 @@ use objects::Status;
 /// The ways to other nodes, to the name server and to the API.
 pub(super) async fn check(State(server): State<ServerState>) -> Response {
     match server.session_permit() {
-        Ok(_permit) => Json(pod_network::check(&server.context).await).into_response(),
+        Ok(_permit) => Json(pod_network::check(&network_context(&server.context)).await).into_response(),
         Err(status) => error_response(&status),
     }
 }
@@ -25,7 +25,7 @@ pub(super) async fn way(
         Err(status) => return error_response(&status),
     };
     let service = format!("{service_namespace}/{service}");
-    match pod_network::way(&server.context, &namespace, &pod, &service).await {
+    match pod_network::way(&network_context(&server.context), &namespace, &pod, &service).await {
         Some(findings) => Json(findings).into_response(),
         None => error_response(&Status::not_found("", "pods", &pod)),
     }

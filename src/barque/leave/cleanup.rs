@@ -66,17 +66,17 @@ pub async fn clean(node: &Node, force: bool, progress: &mut Progress) -> Result<
     }
     progress.begin("remove router, rules and mounts");
     agent::remove_router(&record.cluster, &record.name).await?;
-    agent::delete_memory_volumes(&record.cluster)?;
+    volumes::delete_memory_volumes(&record.cluster)?;
     // The kernel lists mounts by their real paths.
     if let Ok(dir) = agent_folder(&node.dir).canonicalize() {
-        agent::unmount_subpaths(&dir)?;
-        agent::unmount_volumes(&dir)?;
+        volumes::unmount_subpaths(&dir)?;
+        volumes::unmount_volumes(&dir)?;
     }
     if let Some(dir) = data::volumes_dir(node).and_then(|dir| dir.canonicalize().ok()) {
-        agent::unmount_local_volumes(&dir)?;
+        volumes::unmount_local_volumes(&dir)?;
     }
     if let Ok(dir) = node.kubelet_dir.canonicalize() {
-        for point in driver_mounts(&dir, agent::mount_points(&dir)?) {
+        for point in driver_mounts(&dir, volumes::mount_points(&dir)?) {
             // Lazily: the volume's server may be gone.
             program::run("umount", &["--lazy", "--no-canonicalize", &point.to_string_lossy()], UMOUNT_DEADLINE).await?;
         }

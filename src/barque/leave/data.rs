@@ -156,7 +156,7 @@ fn archive(dir: &Path, patterns: &[&str], name: &str, notes: &mut Vec<String>) -
 pub fn delete(dir: &Path) -> Result<Vec<String>, Error> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name()) else { return Ok(Vec::new()) };
     let dir = parent.canonicalize().map_err(Error::file("find", parent))?.join(name);
-    let mounts = agent::mount_points(&dir)?;
+    let mounts = volumes::mount_points(&dir)?;
     delete_around(&dir, &mounts)?;
     Ok(mounts.iter().map(|point| format!("{} is a mount point and was not deleted.", point.display())).collect())
 }

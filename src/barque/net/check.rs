@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use agent::NodeFindings;
 use client::Client;
+use pod_network::NodeFindings;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 

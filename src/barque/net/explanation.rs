@@ -1,6 +1,6 @@
 //! The explanation of `barque net why`: the steps from a pod to a Service up to the first that fails.
 
-use agent::{EndpointFindings, PodLink, PortFindings, Probe, WayFindings};
+use pod_network::{EndpointFindings, PodLink, PortFindings, Probe, WayFindings};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-use agent::{NodeFindings, PeerFindings, Probe, RouterFindings, Warning};
+use pod_network::{NodeFindings, PeerFindings, Probe, RouterFindings, Warning};
 use serde::Serialize;
 
 use super::pairs::{Cut, Pairs, sum_up};

@@ -1,7 +1,7 @@
 //! `barque net why`: gathers what is known about the way from a pod to a Service, and shows it.
 
-use agent::WayFindings;
 use client::Client;
+use pod_network::WayFindings;
 use serde_json::{Value, json};
 
 use super::explanation::{Facts, explain};

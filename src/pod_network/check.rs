@@ -1,0 +1,252 @@
+//! What a node finds out about its network when it is asked: the ways to other nodes, to its name server and to the
+//! API, and the way from one of its pods to a Service.
+
+use crate::collisions::{self, Collisions};
+use crate::context::Context;
+use crate::findings::{EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings};
+use crate::taken::Taken;
+use crate::{API_PORT, DNS_PORT, Mode, Routed, echo, masters, probe, v4};
+use futures::{StreamExt, stream};
+use ipnet::Ipv4Net;
+use network::rules::{Own, Reach, endpoints};
+use network::{Port, Protocol, Service, View};
+use runtime::Sandbox;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How many questions are under way at a time.
+const PARALLEL: usize = 128;
+/// How long a network may take to come. Whoever asks waits for fifteen seconds.
+const START_MAX: Duration = Duration::from_secs(5);
+/// How many endpoints of a port are tried.
+const ENDPOINTS_MAX: usize = 32;
+/// The question for the address of `kubernetes.default.svc.cluster.local`, behind the id.
+const DNS_QUESTION: &[u8] =
+    b"\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01";
+
+/// Tries what this node's pods need to reach, all at once.
+pub async fn check(context: &Context) -> NodeFindings {
+    // That of a node that has just started is about to come.
+    let _ = timeout(START_MAX, context.network.settled()).await;
+    let mode = context.network.mode.borrow().clone();
+    let routed = match mode {
+        Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => return NodeFindings::NoRouter(reason),
+        Mode::Routed(routed) => routed,
+    };
+    let own = routed.settings.own(&context.node, None);
+    let view = context.network.view().unwrap_or_default();
+    let asked = stream::iter(routers(&view, &own.node))
+        .map(|(node, router)| echo::ask(routed.clone(), own.router, node, router))
+        .buffered(PARALLEL)
+        .collect::<Vec<_>>();
+    let api = async {
+        match &context.router {
+            Some(options) => {
+                let address = SocketAddrV4::new(own.api, API_PORT);
+                probe::connect_tls(&routed.router, address, options.tls.clone()).await
+            }
+            None => Probe::Failed("this agent runs without a router".to_owned()),
+        }
+    };
+    let (peers, dns, api, collisions) =
+        tokio::join!(asked, ask_dns(&routed, &own), api, collisions::find(context, &routed.settings));
+    let Collisions { refused, wider } = collisions.unwrap_or_default();
+    let taken = context.network.taken.borrow().iter().map(Taken::warning).collect();
+    NodeFindings::Router(RouterFindings {
+        address: routed.settings.address,
+        vxlan_port: context.router.as_ref().map_or(0, |options| options.vxlan_port),
+        peers,
+        dns,
+        api,
+        bridged: bridged(context, routed.settings.pods),
+        warnings: [refused, wider, taken].concat(),
+    })
+}
+
+/// Follows the way from a pod of this node to a Service (`namespace/name`); `None` if the node has no such pod.
+pub async fn way(context: &Context, namespace: &str, pod: &str, service: &str) -> Option<WayFindings> {
+    let pod = context.pods.by_name(namespace, pod)?;
+    let sandbox = context.sandbox(pod.metadata.uid.as_deref().unwrap_or_default());
+    let mode = context.network.mode.borrow().clone();
+    let routed = match mode {
+        Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => {
+            return Some(WayFindings { pod: PodLink::NoRouter(reason), ports: None });
+        }
+        Mode::Routed(routed) => routed,
+    };
+    let view = context.network.view().unwrap_or_default();
+    let known = view.slices.values().filter(|slice| slice.service == service).map(|slice| slice.endpoints.len()).sum();
+    let view = masters::left_out(view, context.client.endpoints());
+    let node = &context.node;
+    let own = routed.settings.own(node, view.nodes.get(node).and_then(|node| node.zone.clone()));
+    let mut ports = view.services.get(service).map(|service| ports(&view, service, &own));
+    ports.iter_mut().flatten().for_each(|port| port.known = known);
+    let found = ports.iter_mut().flatten();
+    let tcp = found.filter(|port| port.protocol == Protocol::Tcp.as_str());
+    let untried: Vec<&mut EndpointFindings> =
+        tcp.flat_map(|port| port.endpoints.iter_mut().take(ENDPOINTS_MAX)).collect();
+    let addresses: Vec<SocketAddrV4> = untried.iter().map(|endpoint| endpoint.address).collect();
+    let connections = stream::iter(addresses)
+        .map(|address| connect(routed.clone(), address))
+        .buffered(PARALLEL)
+        .collect::<Vec<_>>()
+        .await;
+    for (endpoint, connection) in untried.into_iter().zip(connections) {
+        endpoint.connection = Some(connection);
+    }
+    Some(WayFindings { pod: link(sandbox.as_ref(), own.pods), ports })
+}
+
+async fn connect(routed: Arc<Routed>, address: SocketAddrV4) -> Probe {
+    probe::connect(&routed.router, address).await
+}
+
+/// The routers of the other nodes: each has the first address of its node's range.
+pub(crate) fn routers(view: &View, own: &str) -> Vec<(String, Ipv4Addr)> {
+    let others = view.nodes.values().filter(|node| node.name != own);
+    others.filter_map(|node| Some((node.name.clone(), node.ipv4_range()?.hosts().next()?))).collect()
+}
+
+async fn ask_dns(routed: &Routed, own: &Own) -> Probe {
+    let socket = match routed.router.bind(SocketAddrV4::new(own.router, 0)).await {
+        Ok(socket) => socket,
+        Err(error) => return Probe::Failed(error.to_string()),
+    };
+    if let Err(error) = socket.connect(SocketAddrV4::new(own.dns, DNS_PORT)).await {
+        return probe::failure(&error);
+    }
+    let id: [u8; 2] = base::random::bytes();
+    let question = [&id[..], DNS_QUESTION].concat();
+    probe::ask(&socket, &question, |packet| has_address(packet, id)).await
+}
+
+/// Whether a DNS message answers the question with this id, with at least one record.
+fn has_address(message: &[u8], id: [u8; 2]) -> bool {
+    message.len() > DNS_QUESTION.len()
+        && message[..2] == id
+        && message[2] & 0x80 != 0
+        && message[3] & 0x0f == 0
+        && message[6..8] != [0, 0]
+}
+
+/// Running pods whose address is not of the node's range.
+fn bridged(context: &Context, range: Ipv4Net) -> Vec<String> {
+    let snapshot = context.snapshot();
+    let all = snapshot.pods.values();
+    let bridged = all.filter(|(_, observed)| link(observed.sandbox(), range) == PodLink::Bridged);
+    let mut pods: Vec<String> = bridged.map(|(pod, _)| pod.to_string()).collect();
+    pods.sort();
+    pods
+}
+
+/// How a pod is linked on a node with a router.
+fn link(sandbox: Option<&Sandbox>, range: Ipv4Net) -> PodLink {
+    match sandbox {
+        None => PodLink::NotRunning,
+        Some(sandbox) if sandbox.host_network => PodLink::Routed,
+        Some(sandbox) => match sandbox.address.and_then(v4) {
+            Some(address) if range.contains(&address) => PodLink::Routed,
+            _ => PodLink::Bridged,
+        },
+    }
+}
+
+/// The ports of a Service with the endpoints that this node uses, none of them tried yet.
+fn ports(view: &View, service: &Service, own: &Own) -> Vec<PortFindings> {
+    let key = service.key();
+    let slices = || view.slices.values().filter(|slice| slice.service == key);
+    let reach = if service.internal_local { Reach::Local } else { Reach::Cluster };
+    let router = service.addresses.iter().copied().find_map(v4).filter(|address| [own.api, own.dns].contains(address));
+    let findings = |port: &Port| {
+        let used = match router {
+            // The router itself answers for the API and DNS.
+            Some(address) => vec![SocketAddrV4::new(address, port.port)],
+            None => endpoints(view, service, port, own, reach),
+        };
+        let found = |address: SocketAddrV4| {
+            let mut all = slices().flat_map(|slice| &slice.endpoints);
+            let endpoint = all.find(|endpoint| endpoint.address == IpAddr::V4(*address.ip()));
+            let node = endpoint.and_then(|endpoint| endpoint.node.clone());
+            EndpointFindings {
+                address,
+                node: node.or_else(|| router.map(|_| own.node.clone())),
+                pod: endpoint.and_then(|endpoint| endpoint.pod.clone()),
+                connection: None,
+            }
+        };
+        PortFindings {
+            name: port.name.clone(),
+            port: port.port,
+            protocol: port.protocol.to_string(),
+            endpoints: used.into_iter().map(found).collect(),
+            known: slices().map(|slice| slice.endpoints.len()).sum(),
+        }
+    };
+    service.ports.iter().map(findings).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ClusterRanges;
+    use crate::settings::Settings;
+    use network::{Node, Slice};
+    use serde_json::json;
+    use std::collections::BTreeMap;
+
+    fn view() -> View {
+        let service = |name: &str, address: &str| {
+            let service = Service::read(&json!({
+                "metadata": {"namespace": "d", "name": name},
+                "spec": {"clusterIP": address, "ports": [{"port": 80}]},
+            }));
+            (service.key(), Arc::new(service))
+        };
+        let slice = Slice::read(&json!({
+            "metadata": {"namespace": "d", "name": "web-1", "labels": {"kubernetes.io/service-name": "web"}},
+            "ports": [{"port": 8080}],
+            "endpoints": [
+                {"addresses": ["10.1.3.2"], "nodeName": "b", "targetRef": {"kind": "Pod", "namespace": "d", "name": "w"}},
+                {"addresses": ["10.1.3.3"], "nodeName": "b", "conditions": {"ready": false}},
+            ],
+        }));
+        let node = |name: &str, range: &str| {
+            (name.to_owned(), Arc::new(Node::read(&json!({"metadata": {"name": name}, "spec": {"podCIDR": range}}))))
+        };
+        View {
+            services: Arc::new(BTreeMap::from([service("web", "10.2.0.77"), service("api", "10.2.0.1")])),
+            slices: Arc::new(BTreeMap::from([("d/web-1".to_owned(), Arc::new(slice))])),
+            nodes: Arc::new(BTreeMap::from([node("a", "10.1.2.0/24"), node("b", "10.1.3.0/24"), node("c", "")])),
+        }
+    }
+
+    #[test]
+    fn a_service_leads_to_its_ready_endpoints_and_the_api_to_the_router() {
+        let ranges = json!({"network": {"pods": "10.1.0.0/16", "services": "10.2.0.0/16"}});
+        let ranges = ClusterRanges::read(&ranges).unwrap();
+        let own = Settings::new(ranges, "10.1.2.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 1), None).unwrap();
+        let (own, view) = (own.own("a", None), view());
+        let found = |service: &str| {
+            let port = ports(&view, &view.services[service], &own).remove(0);
+            let endpoint = port.endpoints.into_iter().map(|one| (one.address.to_string(), one.node.unwrap(), one.pod));
+            (port.known, endpoint.collect::<Vec<_>>())
+        };
+        assert_eq!(found("d/web"), (2, vec![("10.1.3.2:8080".into(), "b".into(), Some("d/w".into()))]));
+        assert_eq!(found("d/api"), (0, vec![("10.2.0.1:80".into(), "a".into(), None)]));
+        assert_eq!(routers(&view, "a"), [("b".to_owned(), Ipv4Addr::new(10, 1, 3, 1))]);
+    }
+
+    #[test]
+    fn only_an_answer_with_an_address_counts() {
+        let mut answer = [&b"\x07\x09"[..], DNS_QUESTION, b"\xc0\x0c"].concat();
+        assert!(!has_address(&answer, [7, 9]), "the question");
+        answer[2] |= 0x80;
+        assert!(!has_address(&answer, [7, 9]), "no records");
+        answer[7] = 1;
+        assert!(has_address(&answer, [7, 9]) && !has_address(&answer, [7, 8]));
+        answer[3] |= 3;
+        assert!(!has_address(&answer, [7, 9]), "no such name");
+    }
+}

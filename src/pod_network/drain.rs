@@ -1,0 +1,242 @@
+//! The wait of a pod that is being deleted until no node sends it new connections. Its containers get their signal
+//! afterwards: a server that closes its port at once refuses nobody, also without a preStop hook.
+//!
+//! The revision of the last change of a Service's EndpointSlices is compared with the one that a node's rules follow:
+//! other changes do not count, so a node that hears of none is not behind.
+
+use crate::check::routers;
+use crate::{Mode, PodNetwork, Routed, echo, v4};
+use network::{Endpoint, View};
+use runtime::PodRef;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::net::UdpSocket;
+use tokio::sync::OnceCell;
+
+/// How long a pod waits at most, whatever masters and other nodes do.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long it waits for a node that does not answer: the machine may have died just now. One that answers is only slow.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// The time for connections that were made before the last node changed its rules, and that no server has accepted yet:
+/// a port that closes resets them.
+const ACCEPT_TIME: Duration = Duration::from_millis(100);
+/// The pause between two questions to a node.
+const ASK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The waits of pods, by uid.
+#[derive(Default)]
+pub(crate) struct Drains(Mutex<BTreeMap<String, Arc<OnceCell<()>>>>);
+
+impl Drains {
+    fn of(&self, uid: &str) -> Arc<OnceCell<()>> {
+        self.lock().entry(uid.to_owned()).or_default().clone()
+    }
+
+    /// Forgets the wait of a pod that is gone.
+    pub fn forget(&self, uid: &str) {
+        self.lock().remove(uid);
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<OnceCell<()>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PodNetwork {
+    /// Waits until no node sends new connections to a pod of this node (`node`), for a while. All containers of a pod
+    /// share one wait.
+    pub async fn drain(&self, node: &str, pod: &PodRef, address: Option<IpAddr>) {
+        // The rules of an agent that has just started are those of the last one, and may lead to the pod.
+        self.settled().await;
+        let mode = self.mode.borrow().clone();
+        let Mode::Routed(routed) = mode else { return };
+        let Some(address) = address.and_then(v4).filter(|one| routed.settings.pods.contains(one)) else { return };
+        let wait = self.drains.of(&pod.uid);
+        let drained = || async {
+            let name = pod.to_string();
+            let withdrawn = self.withdrawn(&routed, node, &name, address);
+            if tokio::time::timeout(WAIT_MAX, withdrawn).await.is_err() {
+                tracing::debug!(%pod, "stopping pod before all nodes confirmed its endpoint removal");
+            }
+        };
+        wait.get_or_init(drained).await;
+    }
+
+    async fn withdrawn(&self, routed: &Routed, node: &str, pod: &str, address: Ipv4Addr) {
+        let is_pod = |one: &Endpoint| one.address == IpAddr::V4(address) && one.pod.as_deref() == Some(pod);
+        let services = services_of(&self.view().unwrap_or_default(), is_pod);
+        if services.is_empty() {
+            return;
+        }
+        let (mut views, mut applied, mut revision) = (self.view.subscribe(), self.applied.subscribe(), None);
+        let withdrawn = views.wait_for(|view| {
+            revision = view.as_ref().and_then(|view| withdrawal(view, &services, is_pod));
+            revision.is_some()
+        });
+        // The senders live as long as this network.
+        let _ = async { withdrawn.await.is_ok() }.await;
+        let revision = revision.unwrap_or_default();
+        let _ = async { applied.wait_for(|applied| *applied >= revision).await.is_ok() }.await;
+
+        let peers = peers(&self.view().unwrap_or_default(), node);
+        if !peers.is_empty() {
+            let own = routed.settings.own(node, None).router;
+            match routed.router.bind(SocketAddrV4::new(own, 0)).await {
+                Ok(socket) => ask(&socket, peers, revision).await,
+                Err(error) => tracing::warn!(pod, %error, "failed to query other nodes for endpoint removal"),
+            }
+        }
+        tokio::time::sleep(ACCEPT_TIME).await;
+    }
+}
+
+/// The Services that have the endpoint.
+fn services_of(view: &View, is_pod: impl Fn(&Endpoint) -> bool) -> BTreeSet<String> {
+    let slices = view.slices.values().filter(|slice| slice.endpoints.iter().any(&is_pod));
+    slices.map(|slice| slice.service.clone()).collect()
+}
+
+/// The revision from which on these Services send no new connections to the endpoint; `None` while they do. One that
+/// terminates and counts as ready nevertheless (`publishNotReadyAddresses`) stays so until the pod is gone.
+fn withdrawal(view: &View, services: &BTreeSet<String>, is_pod: impl Fn(&Endpoint) -> bool) -> Option<u64> {
+    let slices = || view.slices.values().filter(|slice| services.contains(&slice.service));
+    let is_used = slices().flat_map(|slice| &slice.endpoints).any(|one| is_pod(one) && one.ready && !one.terminating);
+    (!is_used).then(|| slices().map(|slice| slice.revision).max().unwrap_or_default())
+}
+
+/// The routers of the other nodes that are Ready.
+fn peers(view: &View, own: &str) -> BTreeSet<Ipv4Addr> {
+    let is_ready = |node: &str| view.nodes.get(node).is_some_and(|node| node.ready);
+    routers(view, own).into_iter().filter(|(node, _)| is_ready(node)).map(|(_, router)| router).collect()
+}
+
+/// Routers whose rules do not follow a revision yet, each with the time of its last answer.
+struct Behind(BTreeMap<Ipv4Addr, Instant>);
+
+impl Behind {
+    fn new(routers: BTreeSet<Ipv4Addr>, now: Instant) -> Self {
+        Self(routers.into_iter().map(|router| (router, now)).collect())
+    }
+
+    /// Notes an answer; `is_done` tells whether the router's rules follow the revision.
+    fn heard(&mut self, router: Ipv4Addr, is_done: bool, now: Instant) {
+        if is_done {
+            self.0.remove(&router);
+        } else if let Some(last) = self.0.get_mut(&router) {
+            *last = now;
+        }
+    }
+
+    /// The routers to ask, without those that have been silent for too long.
+    fn routers(&mut self, now: Instant) -> Vec<Ipv4Addr> {
+        self.0.retain(|_, last| now.duration_since(*last) < SILENCE_MAX);
+        self.0.keys().copied().collect()
+    }
+}
+
+/// Asks routers until the rules of all that answer follow this revision.
+async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) {
+    let mut behind = Behind::new(routers, Instant::now());
+    let question = echo::question(echo::SMALL, base::random::bytes());
+    let mut packet = [0; echo::SMALL];
+    let mut again = tokio::time::interval(ASK_INTERVAL);
+    while !behind.0.is_empty() {
+        tokio::select! {
+            _ = again.tick() => {
+                for router in behind.routers(Instant::now()) {
+                    // A lost question is asked again.
+                    let _ = socket.send_to(&question, SocketAddrV4::new(router, echo::PORT)).await;
+                }
+            }
+            received = socket.recv_from(&mut packet) => {
+                if let Ok((length, SocketAddr::V4(from))) = received
+                    && let Some(applied) = echo::revision(&packet[..length], &question)
+                {
+                    behind.heard(*from.ip(), applied >= revision, Instant::now());
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use network::{Node, Slice};
+    use serde_json::{Value, json};
+
+    fn view(slices: &[(&str, u64, Value)]) -> View {
+        let slice = |(service, revision, conditions): &(&str, u64, Value)| {
+            let slice = Slice::read(&json!({
+                "metadata": {
+                    "namespace": "n", "name": service, "resourceVersion": revision.to_string(),
+                    "labels": {"kubernetes.io/service-name": service},
+                },
+                "endpoints": [{
+                    "addresses": ["10.1.2.3"], "conditions": conditions,
+                    "targetRef": {"kind": "Pod", "namespace": "n", "name": "p"},
+                }],
+            }));
+            ((*service).to_owned(), Arc::new(slice))
+        };
+        View { slices: Arc::new(slices.iter().map(slice).collect()), ..View::default() }
+    }
+
+    #[test]
+    fn a_pod_is_withdrawn_with_the_last_change_of_its_services() {
+        let is_pod = |one: &Endpoint| one.pod.as_deref() == Some("n/p");
+        let (ready, ending) = (json!({"ready": true}), json!({"ready": false, "serving": true, "terminating": true}));
+        let published = json!({"ready": true, "terminating": true});
+        let services = services_of(&view(&[("a", 1, ready.clone()), ("b", 2, ready.clone())]), is_pod);
+        assert_eq!(services.iter().collect::<Vec<_>>(), ["n/a", "n/b"]);
+        for (slices, expected) in [
+            (vec![("a", 5, ready.clone()), ("b", 6, ready.clone())], None),
+            (vec![("a", 7, ending.clone()), ("b", 6, ready.clone())], None),
+            (vec![("a", 7, ending.clone()), ("b", 8, ending.clone()), ("other", 9, ready)], Some(8)),
+            (vec![("a", 7, published), ("b", 6, ending)], Some(7)),
+            (vec![], Some(0)),
+        ] {
+            assert_eq!(withdrawal(&view(&slices), &services, is_pod), expected, "{slices:?}");
+        }
+        assert!(services_of(&view(&[]), is_pod).is_empty(), "no Service selects it");
+    }
+
+    #[tokio::test]
+    async fn an_agent_that_has_just_started_stops_no_pod_before_its_network_is_known() {
+        let (network, address) = (PodNetwork::new(true), Some(IpAddr::from([10, 1, 2, 3])));
+        let pod = PodRef { namespace: "n".into(), name: "p".into(), uid: "u".into() };
+        assert!(network.drain("a", &pod, address).now_or_never().is_none());
+        network.mode.send_replace(Mode::Bridge("simulated".to_owned()));
+        assert!(network.drain("a", &pod, address).now_or_never().is_some());
+    }
+
+    #[test]
+    fn only_ready_nodes_are_asked() {
+        let node = |name: &str, range: &str, ready: &str| {
+            let node = Node::read(&json!({
+                "metadata": {"name": name}, "spec": {"podCIDR": range},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            }));
+            (name.to_owned(), Arc::new(node))
+        };
+        let nodes =
+            [node("a", "10.1.1.0/24", "True"), node("b", "10.1.2.0/24", "True"), node("c", "10.1.3.0/24", "Unknown")];
+        let view = View { nodes: Arc::new(nodes.into()), ..View::default() };
+        assert_eq!(peers(&view, "a"), BTreeSet::from([Ipv4Addr::new(10, 1, 2, 1)]));
+    }
+
+    #[test]
+    fn a_slow_node_is_waited_for_longer_than_a_silent_one() {
+        let (start, [done, slow, silent]) = (Instant::now(), [2, 3, 4].map(|node| Ipv4Addr::new(10, 1, node, 1)));
+        let mut behind = Behind::new([done, slow, silent].into(), start);
+        behind.heard(done, true, start);
+        assert_eq!(behind.routers(start), [slow, silent]);
+        behind.heard(slow, false, start + SILENCE_MAX / 2);
+        behind.heard(done, false, start + SILENCE_MAX / 2);
+        assert_eq!(behind.routers(start + SILENCE_MAX), [slow]);
+        assert!(behind.routers(start + SILENCE_MAX * 2).is_empty());
+    }
+}

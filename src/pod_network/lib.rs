@@ -1,0 +1,326 @@
+//! The node's part in the cluster's network: the addresses of its pods, their router, Services, names, and the way to
+//! the API.
+//!
+//! [`maintain`] makes the router and keeps it up to date; pod workers ask [`PodNetwork`] how a new sandbox gets its
+//! network. What packets do is decided in the crate `network`. Without a router, for which [`Mode::Bridge`] names the
+//! reason, pods are on the container engine's bridge and reach pods of this machine only.
+//!
+//! [`Context`] is all that this crate knows of the agent.
+
+mod addresses;
+mod check;
+mod collisions;
+mod context;
+mod dead_nodes;
+mod drain;
+mod echo;
+mod findings;
+mod health;
+mod health_ports;
+mod listeners;
+mod maintain;
+mod masters;
+mod mirror;
+mod notices;
+mod numbers;
+mod probe;
+mod relays;
+mod resets;
+mod router_probes;
+mod settings;
+mod taken;
+mod withdrawals;
+
+pub use check::{check, way};
+pub use context::{Context, NetworkOptions, NodePods};
+pub use findings::{
+    EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings,
+};
+pub use health_ports::serve_health;
+pub use maintain::maintain;
+pub use router_probes::RouterProbes;
+pub use settings::{ClusterRanges, Ipv6Ranges};
+
+use addresses::Addresses;
+use drain::Drains;
+use ipnet::{IpNet, Ipv4Net};
+use network::kernel::Router;
+use network::metrics::Exposition;
+use network::{Protocol, View};
+use numbers::Numbers;
+use pods::dns;
+use pods::observed::RuntimeSnapshot;
+use runtime::{PortMapping, SandboxSpec};
+use settings::Settings;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use taken::Taken;
+use tokio::sync::watch;
+
+/// The port of the API at its cluster IP, and that of the cluster's name server.
+const API_PORT: u16 = 443;
+const DNS_PORT: u16 = 53;
+
+/// How long a new pod waits until its node's network is there. Afterwards its sandbox is tried again later.
+const SETTLE_MAX: Duration = Duration::from_secs(10);
+
+/// How pods of this node get their network.
+#[derive(Clone)]
+pub enum Mode {
+    /// Not known yet, or not possible at the moment, for this reason.
+    Pending(String),
+    /// The node has no range of addresses, for this reason, and that may last. No pod is on a router.
+    NoRange(String),
+    /// By the container engine's bridge, for this reason.
+    Bridge(String),
+    /// By the node's router.
+    Routed(Arc<Routed>),
+}
+
+impl Mode {
+    /// Whether pods have the cluster's network, or else why they are on the container engine's bridge; `None` where
+    /// they wait.
+    pub fn connected(&self) -> Option<Result<(), String>> {
+        match self {
+            Self::Pending(_) | Self::NoRange(_) => None,
+            Self::Bridge(reason) => Some(Err(reason.clone())),
+            Self::Routed(_) => Some(Ok(())),
+        }
+    }
+}
+
+/// A node's router in use.
+pub struct Routed {
+    router: Router,
+    settings: Settings,
+}
+
+impl Routed {
+    /// Attaches the network namespace of a sandbox, with the addresses that [`PodNetwork::prepare`] has chosen.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn attach(
+        &self,
+        namespace: &Path,
+        address: Ipv4Addr,
+        ipv6: Option<Ipv6Addr>,
+    ) -> Result<(), network::kernel::Error> {
+        self.router.attach(namespace, address, ipv6).await
+    }
+}
+
+/// The network as pod workers and heartbeats see it.
+pub struct PodNetwork {
+    mode: watch::Sender<Mode>,
+    /// What the masters say about the cluster's ranges. The inner value is `None` for masters that do not know any.
+    ranges: watch::Sender<Option<Option<ClusterRanges>>>,
+    /// The node's own IPv6 address, in a cluster with IPv6.
+    host_ipv6: watch::Sender<Option<Ipv6Addr>>,
+    view: watch::Sender<Option<View>>,
+    /// The revision of the EndpointSlices that the router's rules follow.
+    applied: watch::Sender<u64>,
+    addresses: Mutex<Addresses>,
+    drains: Drains,
+    numbers: Numbers,
+    /// Ports of Services that programs of this machine have.
+    taken: watch::Sender<BTreeSet<Taken>>,
+}
+
+impl PodNetwork {
+    /// A network that is to be made by [`maintain`] (`routed`), or is left to the container engine.
+    pub fn new(routed: bool) -> Self {
+        let mode = if routed {
+            Mode::Pending("no pod CIDR is assigned yet (see the Node's events)".to_owned())
+        } else {
+            Mode::Bridge("this agent runs without a router".to_owned())
+        };
+        Self {
+            mode: watch::Sender::new(mode),
+            ranges: watch::Sender::new(None),
+            host_ipv6: watch::Sender::new(None),
+            view: watch::Sender::new(None),
+            applied: watch::Sender::new(0),
+            addresses: Mutex::default(),
+            drains: Drains::default(),
+            numbers: Numbers::default(),
+            taken: watch::Sender::default(),
+        }
+    }
+
+    /// How pods get their network, now and after each change.
+    pub fn changes(&self) -> watch::Receiver<Mode> {
+        self.mode.subscribe()
+    }
+
+    /// Notes the cluster's ranges from a master's answer.
+    pub fn set_ranges(&self, ranges: Option<ClusterRanges>) {
+        self.ranges.send_if_modified(|known| {
+            // A master of an older release that stands beside new ones does not make them forgotten.
+            let next = match (known.flatten(), ranges) {
+                (Some(known), Some(ranges)) => Some(known.then(ranges)),
+                (known, ranges) => ranges.or(known),
+            };
+            known.replace(next) != Some(next)
+        });
+    }
+
+    /// Waits until it is known how pods get their network, for a while.
+    pub async fn settled(&self) {
+        let mut mode = self.mode.subscribe();
+        let known = mode.wait_for(|mode| !matches!(mode, Mode::Pending(_)));
+        // Whatever comes of it, callers look at the mode afterwards.
+        let _ = tokio::time::timeout(SETTLE_MAX, async { known.await.is_ok() }).await;
+    }
+
+    /// Whether a pod with this address reaches Services and the cluster's name server. One that was started on the
+    /// container engine's bridge does not.
+    pub fn serves(&self, host_network: bool, address: Option<IpAddr>) -> bool {
+        match &*self.mode.borrow() {
+            Mode::Routed(routed) => {
+                host_network || address.and_then(v4).is_some_and(|address| routed.settings.pods.contains(&address))
+            }
+            Mode::Pending(_) | Mode::NoRange(_) | Mode::Bridge(_) => false,
+        }
+    }
+
+    /// The address of the cluster's name server; `None` where the container engine's is used.
+    pub fn name_server(&self) -> Option<Ipv4Addr> {
+        match &*self.mode.borrow() {
+            Mode::Routed(routed) => Some(routed.settings.dns),
+            Mode::Pending(_) | Mode::NoRange(_) | Mode::Bridge(_) => None,
+        }
+    }
+
+    /// The ranges of this node's pods, while they have a router: that of IPv4 addresses first.
+    pub fn ranges(&self) -> Vec<IpNet> {
+        match &*self.mode.borrow() {
+            Mode::Routed(routed) => {
+                let Settings { pods, ipv6_pods, .. } = &routed.settings;
+                std::iter::once(IpNet::V4(*pods)).chain(ipv6_pods.map(IpNet::V6)).collect()
+            }
+            Mode::Pending(_) | Mode::NoRange(_) | Mode::Bridge(_) => Vec::new(),
+        }
+    }
+
+    /// The node's own IPv6 address, if it has one and the cluster uses IPv6.
+    pub fn host_ipv6(&self) -> Option<Ipv6Addr> {
+        *self.host_ipv6.borrow()
+    }
+
+    /// Tells when that address changes.
+    pub fn subscribe_host_ipv6(&self) -> watch::Receiver<Option<Ipv6Addr>> {
+        self.host_ipv6.subscribe()
+    }
+
+    /// The Services of the cluster, once they are known.
+    pub fn view(&self) -> Option<View> {
+        self.view.borrow().clone()
+    }
+
+    /// Adds the numbers of a network with a router to a text for Prometheus.
+    pub fn show_numbers(&self, node: &str, text: &mut Exposition) {
+        if let Mode::Routed(_) = &*self.mode.borrow() {
+            self.numbers.show(&self.view().unwrap_or_default(), node, text);
+        }
+    }
+
+    /// Chooses the address of a pod's new sandbox, and returns the router that it is to be attached to; `None` for the
+    /// container engine's bridge. To be called after [`PodNetwork::settled`].
+    ///
+    /// # Errors
+    /// Why the pod cannot have a network now.
+    pub fn prepare(&self, spec: &mut SandboxSpec, snapshot: &RuntimeSnapshot) -> Result<Option<Arc<Routed>>, String> {
+        if spec.host_network {
+            return Ok(None);
+        }
+        let mode = self.mode.borrow().clone();
+        let routed = match mode {
+            Mode::Pending(reason) | Mode::NoRange(reason) => {
+                return Err(format!("the node's network is not ready: {reason}"));
+            }
+            Mode::Bridge(_) => return Ok(None),
+            Mode::Routed(routed) => routed,
+        };
+        let range = routed.settings.pods;
+        let address = self.addresses().reserve(&spec.pod.uid, range, &addresses_in(snapshot));
+        let missing = || format!("no free IP address in the node's pod CIDR {range}: remove pods from this node");
+        let address = address.ok_or_else(missing)?;
+        (spec.address, spec.ipv6) = (Some(address), routed.settings.ipv6_of(address));
+        let hosts = routed.settings.hosts();
+        if let Some(port) = busy(&spec.ports, &listeners::busy(&hosts, self.host_ipv6())) {
+            let (number, protocol) = (port.host_port, port.protocol.as_str());
+            return Err(format!("host port {number}/{protocol} is in use by a host process"));
+        }
+        Ok(Some(routed))
+    }
+
+    /// Gives back the address of a pod that is gone.
+    pub fn release(&self, uid: &str) {
+        self.drains.forget(uid);
+        self.addresses().release(uid);
+    }
+
+    fn addresses(&self) -> std::sync::MutexGuard<'_, Addresses> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The first host port at which the machine itself listens.
+fn busy<'a>(ports: &'a [PortMapping], busy: &BTreeSet<(Protocol, u16)>) -> Option<&'a PortMapping> {
+    ports.iter().find(|port| busy.contains(&(protocol(port.protocol), port.host_port)))
+}
+
+/// The protocol of a pod's port, in the words of the crate `network`.
+fn protocol(protocol: runtime::Protocol) -> Protocol {
+    match protocol {
+        runtime::Protocol::Tcp => Protocol::Tcp,
+        runtime::Protocol::Udp => Protocol::Udp,
+        runtime::Protocol::Sctp => Protocol::Sctp,
+    }
+}
+
+/// The addresses of all sandboxes of this node, running or not.
+fn addresses_in(snapshot: &RuntimeSnapshot) -> BTreeSet<Ipv4Addr> {
+    let sandboxes = snapshot.pods.values().flat_map(|(_, observed)| &observed.sandboxes);
+    sandboxes.filter_map(|sandbox| v4(sandbox.address?)).collect()
+}
+
+/// The file that names the machine's own name servers.
+fn upstream() -> PathBuf {
+    let text = std::fs::read_to_string(dns::RESOLV_CONF).unwrap_or_default();
+    dns::node_file(&text).into()
+}
+
+fn v4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// The addresses of a range that pods can have: all but the first, which is the router's, the last, which is the
+/// host's, and those of the network itself.
+fn usable(range: Ipv4Net) -> impl Iterator<Item = Ipv4Addr> {
+    let last = range.hosts().last();
+    range.hosts().skip(1).filter(move |address| Some(*address) != last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn containers_wait_for_a_router_and_not_for_a_range() {
+        let network = PodNetwork::new(true);
+        assert!(network.settled().now_or_never().is_none());
+        network.mode.send_replace(Mode::NoRange("none is left".to_owned()));
+        assert!(network.settled().now_or_never().is_some());
+        let refused = network.prepare(&mut SandboxSpec::default(), &RuntimeSnapshot::default()).err();
+        assert_eq!(refused.as_deref(), Some("the node's network is not ready: none is left"));
+    }
+}

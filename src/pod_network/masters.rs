@@ -1,0 +1,79 @@
+//! Endpoints at masters' addresses. Whoever may write endpoints could otherwise reach masters from the address of a node,
+//! which their firewalls let in.
+
+// TODO: each update scans all Services and endpoints once, here and in `network/rules/planner.rs`, before only the
+// changed ones are planned.
+
+use client::Endpoints;
+use network::{Endpoint, View};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The Service that leads to the masters on purpose.
+const API: &str = "default/kubernetes";
+
+/// The view without endpoints at addresses of `masters`, except for the API itself and for pods that use the address of
+/// their node.
+pub(crate) fn left_out(view: View, masters: &Endpoints) -> View {
+    let addresses = masters.addresses();
+    without(view, &addresses.iter().filter_map(|master| master.host().parse().ok()).collect())
+}
+
+fn without(mut view: View, masters: &BTreeSet<IpAddr>) -> View {
+    let is_pod = |one: &Endpoint| {
+        let node = one.node.as_ref().and_then(|node| view.nodes.get(node));
+        one.pod.is_some() && node.is_some_and(|node| node.addresses.contains(&one.address))
+    };
+    let is_left_out = |one: &Endpoint| masters.contains(&one.address) && !is_pod(one);
+    let slices = view.slices.iter().filter(|(_, slice)| slice.service != API);
+    let changed: Vec<_> = slices
+        .filter(|(_, slice)| slice.endpoints.iter().any(is_left_out))
+        .map(|(name, slice)| {
+            let mut slice = (**slice).clone();
+            slice.endpoints.retain(|one| !is_left_out(one));
+            (name.clone(), Arc::new(slice))
+        })
+        .collect();
+    // There is hardly ever one, and then nothing is copied.
+    if !changed.is_empty() {
+        Arc::make_mut(&mut view.slices).extend(changed);
+    }
+    view
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use network::{Node, Slice};
+    use serde_json::{Value, json};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn only_pods_and_the_api_are_at_masters_addresses() {
+        let slice = |service: &str, endpoints: Value| {
+            let (namespace, name) = service.split_once('/').unwrap();
+            let labels = json!({"kubernetes.io/service-name": name});
+            let metadata = json!({"namespace": namespace, "name": name, "labels": labels});
+            (service.to_owned(), Arc::new(Slice::read(&json!({"metadata": metadata, "endpoints": endpoints}))))
+        };
+        let pod = json!({"kind": "Pod", "namespace": "d", "name": "p"});
+        let node = json!({"metadata": {"name": "a"},
+            "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
+        let view = View {
+            slices: Arc::new(BTreeMap::from([
+                slice(API, json!([{"addresses": ["192.0.2.1"]}])),
+                slice("d/hand", json!([{"addresses": ["192.0.2.1"]}, {"addresses": ["192.0.2.9"]}])),
+                slice("d/pod", json!([{"addresses": ["192.0.2.1"], "nodeName": "a", "targetRef": pod}])),
+                slice("d/false", json!([{"addresses": ["192.0.2.2"], "nodeName": "a", "targetRef": pod}])),
+            ])),
+            nodes: Arc::new(BTreeMap::from([("a".to_owned(), Arc::new(Node::read(&node)))])),
+            ..View::default()
+        };
+        let masters = BTreeSet::from(["192.0.2.1", "192.0.2.2"].map(|one| one.parse().unwrap()));
+        let left = without(view.clone(), &masters);
+        let counts = left.slices.iter().map(|(service, slice)| format!("{service} {}", slice.endpoints.len()));
+        assert_eq!(counts.collect::<Vec<_>>(), ["d/false 0", "d/hand 1", "d/pod 1", "default/kubernetes 1"]);
+        assert!(Arc::ptr_eq(&without(view.clone(), &BTreeSet::new()).slices, &view.slices));
+    }
+}

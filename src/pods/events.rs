@@ -1,0 +1,160 @@
+//! Kubernetes Events of this node, most of them about pods: queued without waiting and posted by one task, which counts repetitions.
+
+use crate::limits::{EVENT_ATTEMPTS_MAX, EVENT_COUNTS_MAX, EVENTS_MAX, WRITE_PAUSE};
+use base::Backoff;
+use client::{Client, PatchKind};
+use jiff::Timestamp;
+use objects::time;
+use runtime::PodRef;
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// The longest message that the API takes.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// The object that an event is about.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Involved {
+    /// `Pod` or `Service`.
+    pub kind: &'static str,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// kubectl finds the events of an object by its uid.
+    pub uid: String,
+}
+
+/// An event.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AgentEvent {
+    /// The object that it is about.
+    pub object: Involved,
+    /// The container that the event is about, if it is about one, such as `spec.containers{web}`.
+    pub field_path: Option<String>,
+    /// Whether its type is `Warning`, not `Normal`.
+    pub warning: bool,
+    /// One word, such as `Pulled` or `BackOff`.
+    pub reason: String,
+    /// The text for people.
+    pub message: String,
+}
+
+impl From<PodRef> for Involved {
+    fn from(pod: PodRef) -> Self {
+        Self { kind: "Pod", namespace: pod.namespace, name: pod.name, uid: pod.uid }
+    }
+}
+
+/// Queues events.
+#[derive(Debug, Clone)]
+pub struct EventRecorder {
+    sender: mpsc::Sender<AgentEvent>,
+}
+
+impl EventRecorder {
+    /// A recorder, and the queue for [`post_events`].
+    pub fn new() -> (Self, mpsc::Receiver<AgentEvent>) {
+        let (sender, receiver) = mpsc::channel(EVENTS_MAX);
+        (Self { sender }, receiver)
+    }
+
+    /// Queues an event, or drops it when the queue is full.
+    pub fn record(&self, event: AgentEvent) {
+        if self.sender.try_send(event).is_err() {
+            tracing::debug!("event queue is full, dropping event");
+        }
+    }
+}
+
+/// Posts the queued events until all recorders are dropped.
+pub async fn post_events(client: Arc<Client>, node: String, mut queue: mpsc::Receiver<AgentEvent>) {
+    // The name of each Event object, and its count.
+    let mut posted: HashMap<AgentEvent, (String, i64)> = HashMap::new();
+    while let Some(event) = queue.recv().await {
+        if posted.len() >= EVENT_COUNTS_MAX {
+            posted.clear();
+        }
+        let now = base::clock::now();
+        let path = format!("/api/v1/namespaces/{}/events", event.object.namespace);
+        let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
+        for _ in 0..EVENT_ATTEMPTS_MAX {
+            let outcome = match posted.get(&event) {
+                Some((name, count)) => {
+                    let patch = json!({"count": count + 1, "lastTimestamp": time::format(now)});
+                    client.patch(&format!("{path}/{name}"), PatchKind::Merge, &patch).await
+                }
+                None => {
+                    let object = event_object(&event, &node, &base::random::suffix(10), now);
+                    client.create(&path, &object).await
+                }
+            };
+            match outcome {
+                Ok(object) => {
+                    let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+                    posted.entry(event.clone()).or_insert((name, 0)).1 += 1;
+                    break;
+                }
+                // The Event object has been deleted: create a new one.
+                Err(error) if error.is_not_found() && posted.remove(&event).is_some() => {}
+                Err(error) if error.is_transient() => pause.wait().await,
+                Err(error) => {
+                    tracing::debug!(%error, reason = %event.reason, "failed to post event");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// The Event object to create.
+fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) -> Value {
+    let Involved { kind, namespace, name, uid } = &event.object;
+    let mut end = event.message.len().min(MESSAGE_BYTES_MAX);
+    while !event.message.is_char_boundary(end) {
+        end -= 1;
+    }
+    let mut object = json!({
+        "apiVersion": "v1",
+        "kind": "Event",
+        "metadata": {"name": format!("{}.{suffix}", name.get(..200).unwrap_or(name)), "namespace": namespace},
+        "involvedObject": {"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": name, "uid": uid},
+        "type": if event.warning { "Warning" } else { "Normal" },
+        "reason": event.reason,
+        "message": &event.message[..end],
+        "source": {"component": "kubelet", "host": node},
+        "reportingComponent": "kubelet",
+        "reportingInstance": node,
+        "firstTimestamp": time::format(now),
+        "lastTimestamp": time::format(now),
+        "count": 1,
+    });
+    if let Some(path) = &event.field_path {
+        object["involvedObject"]["fieldPath"] = json!(path);
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_name_their_pod_and_are_truncated() {
+        let pod = PodRef { namespace: "ns".into(), name: "p".into(), uid: "u".into() };
+        let event = AgentEvent {
+            object: pod.into(),
+            field_path: Some("spec.containers{c}".into()),
+            warning: true,
+            reason: "BackOff".into(),
+            message: "ü".repeat(900),
+        };
+        let object = event_object(&event, "n", "x", Timestamp::UNIX_EPOCH);
+        assert_eq!(object["metadata"]["name"], "p.x");
+        assert_eq!(object["involvedObject"]["fieldPath"], "spec.containers{c}");
+        assert_eq!((&object["involvedObject"]["kind"], &object["involvedObject"]["uid"]), (&json!("Pod"), &json!("u")));
+        assert!(object["message"].as_str().unwrap().len() <= MESSAGE_BYTES_MAX);
+    }
+}

@@ -1,0 +1,104 @@
+//! The record of the volumes that a pod has got from the cluster: those of its claims, and those of servers and drivers that it
+//! names itself. It lies in the pod's folder, so that the pod starts again while no master answers, and nothing stays mounted.
+
+use crate::local::{LocalVolume, is_device_of};
+use crate::pod_folders::PodFolders;
+use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+
+/// A volume, as this node knows it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClaimedVolume {
+    pub volume: PersistentVolume,
+    /// Where its data are on this node; empty until it is available.
+    pub path: PathBuf,
+}
+
+/// The volumes of a pod, by the names that the pod gives them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct ClaimedVolumes(pub BTreeMap<String, ClaimedVolume>);
+
+/// Whether a pod has volumes of servers or drivers, which [`crate::take_back_claims`] must tell before its folder is deleted.
+pub fn has_remote_volumes(folder: &PodFolders, uid: &str) -> bool {
+    ClaimedVolumes::read(folder, uid).are_remote()
+}
+
+impl ClaimedVolumes {
+    /// What is recorded for a pod; nothing without a record.
+    pub fn read(folder: &PodFolders, uid: &str) -> Self {
+        let bytes = fs::read(folder.claimed_volumes_file(uid)).ok();
+        bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    /// The records of all pods but one.
+    fn read_all(folder: &PodFolders, but: Option<&str>) -> io::Result<Vec<Self>> {
+        let (mut all, but) = (Vec::new(), but.map(|uid| folder.claimed_volumes_file(uid)));
+        for file in folder.claimed_volumes_files()?.into_iter().filter(|file| Some(file) != but.as_ref()) {
+            match fs::read(&file) {
+                Ok(bytes) => all.push(serde_json::from_slice(&bytes)?),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(all)
+    }
+
+    /// The local volumes that pods of this node use.
+    pub fn in_use(folder: &PodFolders) -> io::Result<BTreeSet<String>> {
+        Ok(Self::read_all(folder, None)?.iter().flat_map(Self::local).collect())
+    }
+
+    /// The volumes of drivers and NFS servers that pods of this node use, as a Node's status names them; without those of one pod.
+    pub fn attached(folder: &PodFolders, but: Option<&str>) -> io::Result<BTreeSet<String>> {
+        let all = Self::read_all(folder, but)?;
+        let volumes = all.iter().flat_map(|pod| pod.0.values()).map(|one| &one.volume);
+        Ok(volumes.filter_map(|one| claims::volume_in_use(one).or_else(|| claims::nfs_volume_in_use(one))).collect())
+    }
+
+    /// Whether another pod of this node than `uid` has the volume of this name.
+    pub fn has_other_user(folder: &PodFolders, uid: &str, name: &str) -> io::Result<bool> {
+        let all = Self::read_all(folder, Some(uid))?;
+        // Volumes that pods describe themselves have no claim, and any name.
+        let is_it = |volume: &PersistentVolume| {
+            volume.metadata.name.as_deref() == Some(name)
+                && volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some())
+        };
+        Ok(all.iter().flat_map(|pod| pod.0.values()).any(|one| is_it(&one.volume)))
+    }
+
+    /// Whether some of them lie on servers, or belong to drivers.
+    fn are_remote(&self) -> bool {
+        let is_remote = |claimed: &ClaimedVolume| {
+            let has_server = claimed.volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some());
+            has_server || claims::volume_in_use(&claimed.volume).is_some()
+        };
+        self.0.values().any(is_remote)
+    }
+
+    /// Whether a path is the block device of a volume.
+    pub fn has_device(&self, volume: &Volume, path: &Path) -> bool {
+        let Some(claimed) = self.0.get(&volume.name) else { return false };
+        match LocalVolume::of(&claimed.volume) {
+            Some(local) => local.is_ok_and(|local| is_device_of(path, &local.name)),
+            // A driver publishes a device as it wants to.
+            None => fs::metadata(path).is_ok_and(|found| found.file_type().is_block_device()),
+        }
+    }
+
+    /// Where the data of a volume are.
+    pub fn path(&self, volume: &Volume) -> Option<PathBuf> {
+        self.0.get(&volume.name).map(|claimed| claimed.path.clone()).filter(|path| !path.as_os_str().is_empty())
+    }
+
+    /// The local volumes among them, by the names of their files.
+    fn local(&self) -> impl Iterator<Item = String> {
+        self.0.values().filter_map(|claimed| Some(LocalVolume::of(&claimed.volume)?.ok()?.name))
+    }
+}

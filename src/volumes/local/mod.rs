@@ -1,0 +1,460 @@
+//! Local volumes: the driver `volumes.barque` of this node. Each volume is a file with a file system of its own, so that it is
+//! as large as its claim says, and a pod that fills it harms nobody else.
+//!
+//! In the volumes' folder lie `NAME.img` (the file of a volume), `NAME` (its mount point, or on machines without loop devices
+//! the volume itself), `deleted` (volumes that can still be had back), `snapshots`, and for moves `incoming` and `sent`.
+//!
+//! Data are made once. The volume's annotation says that they were; if they are missing later, the pod waits and says so, and
+//! never gets an empty volume instead.
+
+mod changes;
+mod copies;
+mod deleted;
+mod file_system;
+mod image;
+mod place;
+mod snapshots;
+mod transfer;
+mod volume;
+
+pub(crate) use copies::Uncopied;
+pub(crate) use place::Place;
+pub(crate) use transfer::Round;
+pub(crate) use volume::LocalVolume;
+
+use crate::mounts::tmpfs::{is_mounted, unmount};
+use crate::named_locks::NamedLocks;
+use base::blocking;
+use base::files::folder_usage;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+use tokio::sync::watch;
+
+/// The folder within a volume that pods get. The root of a file system has `lost+found`, which databases refuse.
+const DATA: &str = "data";
+
+/// The folders among the volumes that are none.
+const OTHERS: [&str; 5] = [deleted::FOLDER, snapshots::FOLDER, transfer::INCOMING, transfer::SENT, MOVED];
+
+/// The part of a disk's free space that volumes leave alone.
+const SPARE_PERCENT: u64 = 5;
+
+/// The local volumes of this node.
+#[derive(Debug, Clone)]
+pub(crate) struct LocalVolumes {
+    place: Place,
+    /// The bytes that volumes may take in all; `None` for half of the disk.
+    limit: Option<u64>,
+    /// How many agents share the disk.
+    share: u32,
+    /// Why volumes are plain folders; `None` where they are files with a file system.
+    plain: Option<String>,
+    /// The volumes that the scheduler counts, for they have reserved their room; `None` until the API has told them.
+    reserved: Arc<Mutex<Option<BTreeSet<String>>>>,
+    /// The same for snapshots.
+    reserved_snapshots: Arc<Mutex<BTreeSet<String>>>,
+    /// The volumes that are to be copied as soon as no pod uses them. New pods wait for that.
+    awaited: watch::Sender<BTreeSet<String>>,
+    /// Counts the volumes that were let go of.
+    released: watch::Sender<u64>,
+    /// One lock for each volume, so that a slow one delays no other.
+    locks: NamedLocks,
+}
+
+/// The folder that names the volumes whose data were given to other nodes.
+const MOVED: &str = "moved";
+
+/// A volume that is available.
+#[derive(Debug)]
+pub(crate) struct Mounted {
+    /// The folder or the device for pods.
+    pub path: PathBuf,
+    /// Whether it has grown to its size just now.
+    pub has_grown: bool,
+    /// Why it has not, although it should.
+    pub problem: Option<String>,
+}
+
+impl LocalVolumes {
+    /// Opens the volumes in a folder. `shares_mounts` says whether the container engine sees what this process mounts.
+    pub async fn open(place: Place, limit: Option<u64>, share: u32, shares_mounts: bool) -> Self {
+        let plain = if shares_mounts {
+            crate::programs::run("losetup", &["--find"]).await.err()
+        } else {
+            Some("the agent's mounts are not visible to the container engine".to_owned())
+        };
+        if let Some(reason) = &plain {
+            tracing::info!(reason, "using plain directories for local volumes; size limits are not enforced");
+        }
+        Self {
+            place,
+            limit,
+            share: share.max(1),
+            plain,
+            reserved: Arc::default(),
+            reserved_snapshots: Arc::default(),
+            awaited: watch::Sender::default(),
+            released: watch::Sender::default(),
+            locks: NamedLocks::default(),
+        }
+    }
+
+    /// The bytes that this node offers for volumes, those that exist included.
+    pub fn room(&self) -> io::Result<u64> {
+        if self.place.check().is_err() {
+            return Ok(0);
+        }
+        let folder = self.place.path();
+        let found = nix::sys::statvfs::statvfs(folder)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
+        let (size, free) = (bytes(found.blocks()), bytes(found.blocks_available()));
+        let usable = free / 100 * (100 - SPARE_PERCENT) / u64::from(self.share);
+        let reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // The scheduler takes the sizes of these off again. Deleted volumes make way.
+        let counted = image::allocated_bytes(folder, |name| reserved.as_ref().is_none_or(|all| all.contains(name)));
+        let snapshots = self.reserved_snapshots.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let counted = counted
+            .saturating_add(image::allocated_bytes(&folder.join(snapshots::FOLDER), |name| snapshots.contains(name)));
+        let deleted = image::allocated_bytes(&folder.join(deleted::FOLDER), |_| true);
+        let limit = self.limit.unwrap_or(size / 2 / u64::from(self.share));
+        Ok(limit.min(counted.saturating_add(deleted).saturating_add(usable)))
+    }
+
+    /// Learns from the API which volumes have reserved their room.
+    pub fn set_reserved(&self, names: BTreeSet<String>) {
+        *self.reserved.lock().unwrap_or_else(PoisonError::into_inner) = Some(names);
+    }
+
+    /// Learns from the API which snapshots have reserved their room.
+    pub fn set_reserved_snapshots(&self, names: BTreeSet<String>) {
+        *self.reserved_snapshots.lock().unwrap_or_else(PoisonError::into_inner) = names;
+    }
+
+    /// Wakes whenever volumes were let go of.
+    pub fn releases(&self) -> watch::Receiver<u64> {
+        self.released.subscribe()
+    }
+
+    /// Says whether a volume is to be copied as soon as no pod uses it.
+    pub fn set_awaited(&self, volume: &str, is_awaited: bool) {
+        self.awaited
+            .send_if_modified(|all| if is_awaited { all.insert(volume.to_owned()) } else { all.remove(volume) });
+    }
+
+    /// The volumes that are to be copied before a pod begins to use them.
+    pub fn awaited(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.awaited.subscribe()
+    }
+
+    /// Makes the data of a new volume, and returns their size in bytes: that of a copy may be less than the volume's. Those that an
+    /// earlier attempt has made stay, and deleted ones come back.
+    ///
+    /// # Errors
+    /// With a message for the volume's users.
+    pub async fn make(&self, volume: &LocalVolume) -> Result<u64, String> {
+        self.place.check()?;
+        let lock = self.lock(&volume.name);
+        let _guard = lock.lock().await;
+        if !self.exist_or_restore(&volume.name)? {
+            match (&volume.copy_of, &self.plain) {
+                (None, _) if volume.is_by_hand => {
+                    return Err(format!(
+                        "{} not found, also not among deleted volumes; a manually created PersistentVolume must refer \
+                         to existing data: check its volumeHandle and node",
+                        self.image(&volume.name).display()
+                    ));
+                }
+                (None, Some(_)) => self.make_folder(&volume.name).map_err(|error| error.to_string())?,
+                (None, None) => image::make(self.place.path(), volume).await?,
+                (Some(source), None) => self.make_copy(source, volume).await?,
+                (Some(_), Some(reason)) => {
+                    return Err(format!("directory-backed volumes cannot be cloned: {reason}"));
+                }
+            }
+        }
+        // Also after an attempt that has got as far as the copy.
+        if volume.copy_of.is_some() && volume.reserved {
+            let (root, made) = (self.place.path().to_owned(), self.image(&volume.name));
+            blocking(move || copies::reserve(&root, &made)).await?;
+        }
+        Ok(fs::metadata(self.image(&volume.name)).map_or(volume.bytes, |found| found.len()))
+    }
+
+    /// Makes the data of a volume available.
+    ///
+    /// # Errors
+    /// With a message for the volume's users.
+    pub async fn mount(&self, volume: &LocalVolume) -> Result<Mounted, String> {
+        self.place.check()?;
+        let lock = self.lock(&volume.name);
+        let _guard = lock.lock().await;
+        let (image, point) = (self.image(&volume.name), self.mount_point(&volume.name));
+        if !self.exist_or_restore(&volume.name)? {
+            return Err(format!(
+                "the data of volume {} is missing from {}: check that its disk is mounted. An empty volume is not \
+                 created in its place",
+                volume.name,
+                self.place.path().display()
+            ));
+        }
+        image::check_length(&image, volume.recorded_bytes)?;
+        // A move that was given up may have left its note. The data that a pod gets are the newest.
+        self.forget_moved(&volume.name);
+        let is_in_use = !volume.is_block && is_mounted(&point);
+        let (mut has_grown, mut problem) = (false, None);
+        if volume.is_growing && image.is_file() && !is_in_use {
+            match image::extend(self.place.path(), &image, volume).await {
+                Ok(()) => has_grown = true,
+                // The data are fine as they are.
+                Err(reason) => problem = Some(reason),
+            }
+        }
+        if volume.is_block {
+            if !image.is_file() {
+                return Err("volumeMode Block requires loop devices, which this node does not have".to_owned());
+            }
+            let path = PathBuf::from(image::attach(&image, volume).await?);
+            return Ok(Mounted { path, has_grown, problem });
+        }
+        if image.is_file()
+            && !is_in_use
+            && let Err(reason) = image::mount(&image, &point, volume, has_grown).await?
+        {
+            (has_grown, problem) = (false, Some(reason));
+        }
+        self.make_folder(&volume.name).map_err(|error| format!("{}: {error}", point.display()))?;
+        Ok(Mounted { path: point.join(DATA), has_grown, problem })
+    }
+
+    /// Gives a volume in use the size that it is to have. Returns false for one that is not in use: it grows when it is
+    /// mounted next.
+    ///
+    /// # Errors
+    /// With a message, as where the kernel lets only a more privileged process do it. It then grows when it is mounted next.
+    pub async fn grow(&self, volume: &LocalVolume) -> Result<bool, String> {
+        self.place.check()?;
+        let lock = self.lock(&volume.name);
+        let _guard = lock.lock().await;
+        let (image, point) = (self.image(&volume.name), self.mount_point(&volume.name));
+        if !image.is_file() && !is_mounted(&point) {
+            // A plain folder has every size.
+            return Ok(point.join(DATA).is_dir());
+        }
+        if !image.is_file() || !is_mounted(&point) && !volume.is_block {
+            return Ok(false);
+        }
+        image::check_length(&image, volume.recorded_bytes)?;
+        image::extend(self.place.path(), &image, volume).await?;
+        image::grow_mounted(&image, &point, volume).await?;
+        Ok(true)
+    }
+
+    /// Why volumes here have no fixed size, if that is so.
+    pub fn unlimited_because(&self) -> Option<&str> {
+        self.plain.as_deref()
+    }
+
+    /// Unmounts the volumes that are not in use. `in_use` is asked anew for each volume while it is locked: one that a pod
+    /// begins to use is named before it is mounted.
+    pub async fn unmount_unused(&self, in_use: impl Fn() -> io::Result<BTreeSet<String>> + Clone + Send + 'static) {
+        let folder = self.place.path();
+        let names = mount_points(folder)
+            .into_iter()
+            .filter(|point| is_mounted(point))
+            .filter_map(|point| point.file_name().map(|name| name.to_string_lossy().into_owned()));
+        let names: BTreeSet<String> = names.chain(image::attached(folder).into_iter().map(|(_, name)| name)).collect();
+        // A volume in use may be locked for as long as a copy of it takes.
+        let used = blocking(in_use.clone()).await.unwrap_or_default();
+        for name in names.difference(&used) {
+            let lock = self.lock(name);
+            let _guard = lock.lock().await;
+            let in_use = match blocking(in_use.clone()).await {
+                Ok(in_use) => in_use,
+                Err(error) => {
+                    tracing::warn!(error, "failed to determine which volumes are in use, keeping all mounted");
+                    return;
+                }
+            };
+            if !in_use.contains(name)
+                && !self.is_only_mounted(name)
+                && let Err(error) = self.release(name).await
+            {
+                tracing::warn!(volume = name, error, "failed to unmount volume, retrying");
+            }
+        }
+        self.released.send_modify(|count| *count += 1);
+    }
+
+    /// Whether the file of a mounted volume was removed: its data would end with the mount.
+    fn is_only_mounted(&self, name: &str) -> bool {
+        self.plain.is_none() && !self.image(name).exists() && is_mounted(&self.mount_point(name))
+    }
+
+    /// What somebody has done to the file of a volume, for its users.
+    pub fn damage(&self, volume: &LocalVolume) -> Option<String> {
+        let image = self.image(&volume.name);
+        if self.is_only_mounted(&volume.name) {
+            return Some(format!(
+                "{} was deleted. The volume is still mounted, but will be lost when the node reboots: copy the data out now",
+                image.display()
+            ));
+        }
+        image::check_length(&image, volume.recorded_bytes).err()
+    }
+
+    async fn release(&self, name: &str) -> Result<(), String> {
+        let point = self.mount_point(name);
+        if is_mounted(&point) {
+            return unmount(&point).map_err(|error| error.to_string());
+        }
+        image::detach_volume(self.place.path(), name).await
+    }
+
+    /// Puts the data of a deleted volume away, for a day at most.
+    ///
+    /// # Errors
+    /// With a message, while it is mounted: then a pod still ends.
+    pub async fn soft_delete(&self, volume: LocalVolume) -> Result<(), String> {
+        self.place.check()?;
+        let lock = self.lock(&volume.name);
+        let _guard = lock.lock().await;
+        if self.is_only_mounted(&volume.name) {
+            self.release(&volume.name).await?;
+        }
+        // A file system that only others still have mounted, such as an engine that is late, does not mind where its file is.
+        let is_attached = || image::attached(self.place.path()).iter().any(|(_, name)| *name == volume.name);
+        if is_mounted(&self.mount_point(&volume.name)) || volume.is_block && is_attached() {
+            return Err("it is still mounted".to_owned());
+        }
+        let folder = self.place.path().to_owned();
+        blocking(move || deleted::soft_delete(&folder, &volume)).await
+    }
+
+    /// Brings the data of a volume back that has been created again after its deletion, before their time is over.
+    pub async fn keep(&self, volume: &LocalVolume) -> Result<(), String> {
+        self.place.check()?;
+        let lock = self.lock(&volume.name);
+        let _guard = lock.lock().await;
+        self.exist_or_restore(&volume.name).map(drop)
+    }
+
+    /// The volumes whose files are on this node.
+    pub fn names(&self) -> BTreeSet<String> {
+        let entries = fs::read_dir(self.place.path()).into_iter().flatten().flatten();
+        entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".img")?.to_owned())).collect()
+    }
+
+    /// The bytes in a volume that is a plain folder; `None` for any other. Walks all of its files.
+    pub async fn measure(&self, name: &str) -> Option<u64> {
+        let folder = self.mount_point(name).join(DATA);
+        if self.image(name).exists() || !folder.is_dir() {
+            return None;
+        }
+        tokio::task::spawn_blocking(move || folder_usage(&folder)).await.ok()
+    }
+
+    /// Deletes for good what was put away a day ago.
+    pub async fn remove_expired(&self) {
+        let folder = self.place.path().to_owned();
+        let remove = move || {
+            deleted::remove_expired(&folder.join(deleted::FOLDER), SystemTime::now());
+            // Of a move that was given up.
+            deleted::remove_expired(&folder.join(transfer::INCOMING), SystemTime::now());
+        };
+        let _ = tokio::task::spawn_blocking(remove).await;
+    }
+
+    /// Whether the data of a volume are on this node. Deleted ones are brought back.
+    fn exist_or_restore(&self, name: &str) -> Result<bool, String> {
+        if self.image(name).is_file() || self.mount_point(name).join(DATA).is_dir() {
+            return Ok(true);
+        }
+        if let Some(node) = self.moved_to(name) {
+            return Err(format!(
+                "its data was moved to node {node}, but the cluster was restored to an earlier state. The newest data \
+                 is in {name}.img on that node: copy it to {}, or remove {} to use the older local copy",
+                self.image(name).display(),
+                self.moved(name).display()
+            ));
+        }
+        deleted::restore(self.place.path(), name).map_err(|error| error.to_string())
+    }
+
+    /// Notes that the data of a volume are on another node from now on: only then are those here of no use.
+    pub fn note_moved(&self, name: &str, node: &str) -> io::Result<()> {
+        let path = self.moved(name);
+        fs::create_dir_all(self.place.path().join(MOVED))?;
+        fs::write(&path, node)?;
+        fs::File::open(&path)?.sync_all()?;
+        fs::File::open(self.place.path().join(MOVED))?.sync_all()
+    }
+
+    /// Takes back [`Self::note_moved`]: the volume stays.
+    pub fn forget_moved(&self, name: &str) {
+        // Mostly there is no note.
+        let _ = fs::remove_file(self.moved(name));
+    }
+
+    /// The node to which this one has given the data of a volume.
+    pub fn moved_to(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.moved(name)).ok()
+    }
+
+    fn moved(&self, name: &str) -> PathBuf {
+        self.place.path().join(MOVED).join(name)
+    }
+
+    /// Makes the folder for pods in a mounted volume.
+    fn make_folder(&self, name: &str) -> io::Result<()> {
+        let data = self.mount_point(name).join(DATA);
+        if !data.is_dir() {
+            fs::create_dir_all(&data)?;
+            // All users may write, as in an emptyDir: images run as any of them.
+            fs::set_permissions(&data, fs::Permissions::from_mode(0o777))?;
+        }
+        Ok(())
+    }
+
+    fn image(&self, name: &str) -> PathBuf {
+        image::path(self.place.path(), name)
+    }
+
+    fn mount_point(&self, name: &str) -> PathBuf {
+        self.place.path().join(name)
+    }
+
+    fn lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.locks.of(name)
+    }
+}
+
+/// Whether a block device is that of a volume.
+pub(crate) fn is_device_of(device: &Path, volume: &str) -> bool {
+    let name = device.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let file = fs::read_to_string(format!("/sys/block/{name}/loop/backing_file")).unwrap_or_default();
+    Path::new(file.trim_end()).file_name().is_some_and(|file| *file == *format!("{volume}.img"))
+}
+
+/// The mount points of volumes in a folder.
+fn mount_points(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_volume = |path: &PathBuf| path.file_name().is_some_and(|name| OTHERS.iter().all(|other| name != *other));
+    entries.filter(|path| path.is_dir() && is_volume(path)).collect()
+}
+
+/// Unmounts all volumes in the data folder of an agent, which must have ended.
+pub(crate) fn unmount_all(folder: &Path) -> io::Result<()> {
+    for (device, _) in image::to_detach(folder) {
+        // A device that is mounted is freed with its mount; an error only leaves one of many devices taken.
+        let _ = std::process::Command::new("losetup").args(["--detach", &device]).output();
+    }
+    mount_points(folder).iter().filter(|point| is_mounted(point)).try_for_each(|point| unmount(point))
+}
+
+#[cfg(test)]
+mod tests;

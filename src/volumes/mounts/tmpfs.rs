@@ -1,0 +1,36 @@
+//! File systems in memory (tmpfs), for volumes that must not reach a disk.
+
+use nix::errno::Errno;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Mounts a tmpfs at `folder`, which exists, unless something is mounted there already. `options` are those of tmpfs,
+/// such as `mode=0700`; without a size it takes up to half of the machine's memory.
+pub fn mount_at(folder: &Path, options: &str) -> io::Result<()> {
+    if is_mounted(folder) {
+        return Ok(());
+    }
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+    Ok(mount(Some("barque"), folder, Some("tmpfs"), flags, Some(options))?)
+}
+
+/// Whether `folder` is a mount point.
+pub fn is_mounted(folder: &Path) -> bool {
+    let device = |path: &Path| fs::symlink_metadata(path).map(|found| found.dev()).ok();
+    let above = folder.parent().and_then(device);
+    above.is_some() && device(folder).is_some_and(|own| Some(own) != above)
+}
+
+/// Unmounts what is mounted at `folder`, with everything below it. Containers that have it mounted keep it.
+pub fn unmount(folder: &Path) -> io::Result<()> {
+    match umount2(folder, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+        // Nothing is mounted there.
+        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
+        // An agent without the permission to mount has mounted nothing.
+        Err(Errno::EPERM) if !is_mounted(folder) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}
