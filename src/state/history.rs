@@ -6,9 +6,8 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use imbl::OrdMap;
 use objects::{Key, Resource, Sealer};
 use serde::{Deserialize, Serialize};
@@ -38,12 +37,11 @@ pub struct Event {
     pub current: Arc<Stored>,
     /// The object before the change.
     pub previous: Option<Arc<Stored>>,
-    json: OnceLock<Bytes>,
 }
 
 impl Event {
     pub(crate) fn new(kind: EventKind, at_ms: u64, current: Arc<Stored>, previous: Option<Arc<Stored>>) -> Self {
-        Self { kind, at_ms, current, previous, json: OnceLock::new() }
+        Self { kind, at_ms, current, previous }
     }
 
     /// The revision of the change.
@@ -54,20 +52,6 @@ impl Event {
     /// The object's name.
     pub fn key(&self) -> &Key {
         &self.current.key
-    }
-
-    /// The object after the change as JSON, made once and shared by all watchers.
-    ///
-    /// # Errors
-    /// As [`Stored::content`].
-    pub fn json(&self) -> Result<&Bytes, objects::Error> {
-        match self.json.get() {
-            Some(json) => Ok(json),
-            None => {
-                let json = self.current.to_json()?;
-                Ok(self.json.get_or_init(|| json))
-            }
-        }
     }
 
     /// Size of the event for the bound on history: the bytes that only history keeps in memory, and the overhead of a

@@ -15,7 +15,8 @@ pub(crate) const PLACE_BYTES: u64 = 256;
 #[derive(Clone, Default)]
 pub(crate) struct Sizes {
     all: u64,
-    by_resource: OrdMap<Resource, u64>,
+    /// Bytes and number of objects.
+    by_resource: OrdMap<Resource, (u64, usize)>,
 }
 
 impl Sizes {
@@ -23,15 +24,18 @@ impl Sizes {
     pub fn add(&mut self, stored: &Stored) {
         let bytes = size(&stored.object);
         self.all += bytes;
-        *self.by_resource.entry(stored.key.resource.clone()).or_default() += bytes;
+        let (total, count) = self.by_resource.entry(stored.key.resource.clone()).or_default();
+        *total += bytes;
+        *count += 1;
     }
 
     /// Subtracts the size of a removed object.
     pub fn subtract(&mut self, stored: &Stored) {
         let (bytes, resource) = (size(&stored.object), &stored.key.resource);
         self.all -= bytes;
-        if let Some(left) = self.by_resource.get_mut(resource) {
+        if let Some((left, count)) = self.by_resource.get_mut(resource) {
             *left -= bytes;
+            *count -= 1;
             // Resources come and go with their definitions.
             if *left == 0 {
                 self.by_resource.remove(resource);
@@ -46,7 +50,12 @@ impl Sizes {
 
     /// Bytes of each resource that has objects.
     pub fn by_resource(&self) -> impl Iterator<Item = (&Resource, u64)> {
-        self.by_resource.iter().map(|(resource, bytes)| (resource, *bytes))
+        self.by_resource.iter().map(|(resource, (bytes, _))| (resource, *bytes))
+    }
+
+    /// Number of objects of a resource.
+    pub fn count(&self, resource: &Resource) -> usize {
+        self.by_resource.get(resource).map_or(0, |(_, count)| *count)
     }
 }
 

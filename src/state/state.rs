@@ -171,6 +171,11 @@ impl State {
         self.objects.len()
     }
 
+    /// Number of objects of a resource, without a scan.
+    pub fn count(&self, resource: &Resource) -> usize {
+        self.sizes.count(resource)
+    }
+
     /// Whether there are no objects.
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()

@@ -74,7 +74,7 @@ fn shown(state: &State) -> String {
                     format!(
                         "{event:?} was {:?} json {}",
                         event.previous,
-                        String::from_utf8_lossy(event.json().expect("opens"))
+                        String::from_utf8_lossy(&event.current.to_json().expect("opens"))
                     )
                 })
                 .collect()
@@ -355,7 +355,7 @@ fn a_rewrite_keeps_the_revision_and_makes_no_event() {
     assert_eq!(gone.answers, [Err(Refusal::NotFound(key("a")))]);
     let keyless = State::load(rows.into_iter(), None).expect("loads without keys");
     let event = keyless.events_after(&"configmaps".into(), Revision(0)).unwrap().next().unwrap();
-    let refused = event.json().unwrap_err().to_string();
+    let refused = event.current.to_json().unwrap_err().to_string();
     assert_eq!(refused, "unable to transform key \"/registry/configmaps/d/a\": no decryption keys are available");
 }
 

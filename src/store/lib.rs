@@ -5,17 +5,21 @@
 
 pub mod error;
 pub mod fenced;
+mod filter;
 mod limit;
 pub mod liveness;
 pub mod proposer;
 pub mod replica;
 mod sealing;
+mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod watch;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod watch_tests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +30,7 @@ use tokio::time::Instant;
 
 pub use error::Error;
 pub use fenced::FencedStore;
+pub use filter::{Filter, Property};
 pub use limit::STATE_BYTES_MAX;
 pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;
@@ -111,6 +116,11 @@ impl Store {
         self.replica.current()
     }
 
+    /// As [`Self::current`], for hot paths: one reference count instead of a copy.
+    pub fn shared(&self) -> Arc<State> {
+        self.replica.shared()
+    }
+
     /// A linearizable read: a copy that holds every write acknowledged before this call, by any master.
     ///
     /// # Errors
@@ -140,7 +150,13 @@ impl Store {
 
     /// Changes of one resource after `from`, in order and without a gap.
     pub fn watch(&self, resource: impl Into<objects::Resource>, from: Revision) -> Watch {
-        Watch::new(Arc::clone(&self.replica), resource.into(), from)
+        self.watch_filtered(resource, Filter::default(), from)
+    }
+
+    /// As [`Self::watch`], but only changes of objects that match `filter` before or after the change. Other changes
+    /// neither wake the watch nor are read by it.
+    pub fn watch_filtered(&self, resource: impl Into<objects::Resource>, filter: Filter, from: Revision) -> Watch {
+        Watch::new(Arc::clone(&self.replica), resource.into(), filter, from)
     }
 
     /// Wakes at every change of the state. The value is the revision; the start of a tenure wakes too.
@@ -192,7 +208,7 @@ impl Store {
         deadline: Instant,
     ) -> Result<Committed, Error> {
         let transaction = Self::prepare(origin, preconditions, changes)?;
-        if self.check_room(&self.current(), &transaction).is_err() {
+        if self.check_room(&self.shared(), &transaction).is_err() {
             // Room may have been made through another master; and a create of what exists must fail for that reason,
             // not for the limit.
             self.check(&transaction, deadline).await?;

@@ -1,45 +1,44 @@
 //! This master's copy of the state, and the notification of its watchers.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use objects::Resource;
 use state::{Event, Revision, State};
 use tokio::sync::watch;
 
+use crate::subscriptions::Subscriptions;
+
 /// This master's copy of the state. Consensus publishes into it; the store reads from it.
 ///
-/// Publishing never waits for a reader: watchers are only notified *that* something changed, and read at their own
+/// Publishing never waits for a reader: watchers are only told which revisions concern them, and read at their own
 /// pace.
 pub struct Replica {
-    state: RwLock<State>,
+    state: RwLock<Arc<State>>,
     all: watch::Sender<Revision>,
-    by_resource: Mutex<HashMap<Resource, watch::Sender<Revision>>>,
+    subscriptions: Mutex<Subscriptions>,
 }
 
 impl Replica {
     /// A copy that starts at `state`.
     pub fn new(state: State) -> Arc<Self> {
         let (all, _) = watch::channel(state.revision());
-        Arc::new(Self { state: RwLock::new(state), all, by_resource: Mutex::default() })
+        Arc::new(Self { state: RwLock::new(Arc::new(state)), all, subscriptions: Mutex::default() })
     }
 
     /// The present state; a cheap copy.
     pub fn current(&self) -> State {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        State::clone(&self.shared())
+    }
+
+    /// The present state, without a copy.
+    pub fn shared(&self) -> Arc<State> {
+        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Publishes a newer state. Call only after it is written to the disk's log, in order.
     pub fn publish(&self, state: State, events: &[Arc<Event>]) {
         let revision = state.revision();
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
-        let senders = self.by_resource.lock().unwrap_or_else(PoisonError::into_inner);
-        for event in events {
-            if let Some(sender) = senders.get(&event.key().resource) {
-                sender.send_replace(event.revision());
-            }
-        }
-        drop(senders);
+        let _old = self.swap(state);
+        self.subscriptions().notify(events);
         self.all.send_replace(revision);
     }
 
@@ -47,11 +46,15 @@ impl Replica {
     /// every watcher.
     pub fn replace(&self, state: State) {
         let revision = state.revision();
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
-        for sender in self.by_resource.lock().unwrap_or_else(PoisonError::into_inner).values() {
-            sender.send_replace(revision);
-        }
+        let old = self.swap(state);
+        self.subscriptions().notify_all(old.revision());
         self.all.send_replace(revision);
+    }
+
+    /// Returns the old state, so that it is freed outside of the lock.
+    fn swap(&self, state: State) -> Arc<State> {
+        let state = Arc::new(state);
+        std::mem::replace(&mut *self.state.write().unwrap_or_else(PoisonError::into_inner), state)
     }
 
     /// The newest revision that is published and of which every watcher has been notified.
@@ -64,12 +67,8 @@ impl Replica {
         self.all.subscribe()
     }
 
-    /// Wakes when objects of one resource change.
-    pub(crate) fn changes_of(&self, resource: &Resource) -> watch::Receiver<Revision> {
-        let mut senders = self.by_resource.lock().unwrap_or_else(PoisonError::into_inner);
-        // Resources without a watcher cost nothing to publish to; the map holds those that were ever watched and still
-        // are.
-        senders.retain(|known, sender| sender.receiver_count() > 0 || known == resource);
-        senders.entry(resource.clone()).or_insert_with(|| watch::channel(Revision::default()).0).subscribe()
+    /// The watches of this replica.
+    pub(crate) fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

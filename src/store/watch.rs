@@ -1,77 +1,126 @@
-//! Watches: a position in the history and a notification. A watch queues nothing, so a slow reader costs nothing.
+//! Watches: a position in the history, and an inbox with the revisions that are still to be read. A watch holds no
+//! events, so a slow reader costs a few kilobytes at most.
 
 use std::sync::Arc;
 
 use objects::Resource;
-use state::{Event, Revision};
-use tokio::sync::watch;
+use state::{Event, Revision, State};
 
-use crate::{Error, Replica};
+use crate::subscriptions::{Inbox, Unread, before};
+use crate::{Error, Filter, Replica};
 
-/// Most events handed out at once, so that one reader does not hold a whole burst.
+/// Most events returned at once, so that one reader does not hold a whole burst.
 const BATCH_MAX: usize = 500;
+
+/// Most events examined at once by a filtered watch that searches the history.
+const SEARCH_MAX: usize = 4096;
 
 /// Changes of one resource, in order and without a gap.
 pub struct Watch {
     replica: Arc<Replica>,
     resource: Resource,
+    filter: Filter,
     at: Revision,
-    wake: watch::Receiver<Revision>,
+    inbox: Arc<Inbox>,
+    subscription: u64,
 }
 
 impl Watch {
-    pub(crate) fn new(replica: Arc<Replica>, resource: Resource, at: Revision) -> Self {
-        // Subscribed before the first look, so that no change falls between the two.
-        let mut wake = replica.changes_of(&resource);
-        wake.mark_changed();
-        Self { replica, resource, at, wake }
+    pub(crate) fn new(replica: Arc<Replica>, resource: Resource, filter: Filter, at: Revision) -> Self {
+        // Subscribed before the first search, so that no change falls between the two.
+        let inbox = Arc::new(Inbox::default());
+        inbox.add_all_after(at);
+        let subscription = replica.subscriptions().add(&resource, &filter, &inbox);
+        Self { replica, resource, filter, at, inbox, subscription }
     }
 
-    /// The revision up to which all events were returned, or were of other resources: a bookmark.
+    /// The revision up to which all events were returned, or did not concern this watch: a bookmark.
     pub fn position(&self) -> Revision {
         self.at
     }
 
-    /// Events after the position that are available now; empty when there are none.
+    /// Whether the watch was notified of changes that [`Watch::ready`] has not examined yet.
+    pub fn is_behind(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+
+    /// Events after the position that are available now; empty when there are none. A filtered watch that is far behind
+    /// may also return none while it [is behind](Watch::is_behind).
     ///
     /// # Errors
-    /// [`Error::Compacted`] when events after the position are compacted: list anew.
+    /// [`Error::Compacted`] when events that may concern this watch were compacted before it read them: list again.
     pub fn ready(&mut self) -> Result<Vec<Arc<Event>>, Error> {
-        // Read first: watchers of the resource were notified of all changes up to this revision.
+        // Read first: the inbox has received all changes up to this revision.
         let notified = self.replica.notified();
-        if !self.wake.has_changed().unwrap_or(true) {
-            self.at = self.at.max(notified);
-            return Ok(Vec::new());
-        }
-        self.wake.borrow_and_update();
-        let state = self.replica.current();
-        let events = state
-            .events_after(&self.resource, self.at)
-            .ok_or(Error::Compacted { asked: self.at, compacted: state.compacted() })?;
-        let events: Vec<Arc<Event>> = events.take(BATCH_MAX).cloned().collect();
-        self.at = match events.last() {
-            Some(last) if events.len() == BATCH_MAX => {
-                self.wake.mark_changed();
-                last.revision()
+        let (mut events, mut position) = (Vec::new(), notified);
+        match self.inbox.take() {
+            Unread::Nothing => {}
+            Unread::After(revision) => return self.search(self.at.max(revision)),
+            Unread::Revisions(revisions) => {
+                let state = self.replica.shared();
+                for revision in revisions.into_iter().filter(|revision| *revision > self.at) {
+                    let event = self.events_after(&state, before(revision))?.next();
+                    let event = event.filter(|event| event.revision() == revision && self.filter.concerns(event));
+                    events.extend(event.cloned());
+                    position = position.max(revision);
+                }
             }
-            _ => self.at.max(state.revision()),
-        };
+        }
+        self.at = self.at.max(position);
         Ok(events)
+    }
+
+    /// Reads one batch from the history.
+    fn search(&mut self, after: Revision) -> Result<Vec<Arc<Event>>, Error> {
+        let state = self.replica.shared();
+        let (mut events, mut position) = (Vec::new(), after.max(state.revision()));
+        for (examined, event) in (1..).zip(self.events_after(&state, after)?) {
+            if self.filter.concerns(event) {
+                events.push(Arc::clone(event));
+            }
+            if events.len() == BATCH_MAX || examined == SEARCH_MAX {
+                position = event.revision();
+                self.inbox.add_all_after(position);
+                break;
+            }
+        }
+        self.at = position;
+        Ok(events)
+    }
+
+    fn events_after<'a>(
+        &'a self,
+        state: &'a State,
+        after: Revision,
+    ) -> Result<impl Iterator<Item = &'a Arc<Event>>, Error> {
+        state.events_after(&self.resource, after).ok_or_else(|| {
+            // Later calls fail too, and do not skip the lost events.
+            self.inbox.add_all_after(after);
+            Error::Compacted { asked: after, compacted: state.compacted() }
+        })
     }
 
     /// The next events, at least one; waits for them. Safe to drop and call again.
     ///
     /// # Errors
-    /// [`Error::Compacted`] as for [`Watch::ready`]; [`Error::Unavailable`] when this master has ended.
+    /// As [`Watch::ready`].
     pub async fn next(&mut self) -> Result<Vec<Arc<Event>>, Error> {
         loop {
             let events = self.ready()?;
             if !events.is_empty() {
                 return Ok(events);
             }
-            self.wake.changed().await.map_err(|_| Error::Unavailable("this master has stopped".into()))?;
-            // The change has not been read yet.
-            self.wake.mark_changed();
+            if self.is_behind() {
+                tokio::task::yield_now().await;
+            } else {
+                self.inbox.wake.notified().await;
+            }
         }
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.replica.subscriptions().remove(&self.resource, &self.filter, self.subscription);
     }
 }

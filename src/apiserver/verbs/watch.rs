@@ -360,8 +360,7 @@ impl Feed {
             _ if self.form != Form::Object || !self.kind.is_served_as_stored() => {
                 stored.to_value().map(|value| self.write_value(out, ty, &value))
             }
-            Some(event) => event.json().map(|json| put_line(out, ty, json)),
-            None => {
+            _ => {
                 let start = out.len();
                 put_head(out, ty);
                 let written = stored.write_json(out).map(|()| out.put_slice(b"}\n"));
