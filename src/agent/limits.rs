@@ -6,6 +6,9 @@ use std::time::Duration;
 /// period.
 pub(crate) const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(1);
 
+/// The most that masters can add to the interval of heartbeats: three times what they ask for in the largest clusters.
+pub(crate) const HEARTBEAT_SLOWDOWN_MAX: Duration = Duration::from_secs(29);
+
 /// How long a stopping agent tries to announce its stop: enough for a change of leader, since the leader often runs on the
 /// same machine and stops too.
 pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);

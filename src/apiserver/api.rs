@@ -49,6 +49,8 @@ pub struct Api {
     pub outbound: Outbound,
     /// The aggregated API servers.
     pub aggregation: Aggregation,
+    /// The interval that responses to heartbeats ask for.
+    pub heartbeat_interval: store::HeartbeatInterval,
     documents: DocumentCache,
     users: RequestLimits,
     /// Agents have limits of their own: load from users cannot keep pods from starting, or their status from being
@@ -111,6 +113,7 @@ impl Api {
             users: RequestLimits::new(&options),
             nodes: RequestLimits::new(&options),
             administrators: RequestLimits::new(&options),
+            heartbeat_interval: store::HeartbeatInterval::default(),
             heartbeats: Limiter::new(HEARTBEATS_MAX),
             joins: Mutex::new(TokenBucket { tokens: JOINS_BURST, at: Instant::now() }),
             options,

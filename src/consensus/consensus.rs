@@ -389,6 +389,12 @@ impl Consensus {
         status::status(&self.inner)
     }
 
+    /// The API URLs of all members; cheap enough for every heartbeat of a node.
+    pub fn api_urls(&self) -> Vec<String> {
+        let config = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        config.membership().nodes().map(|(_, member)| member.api.clone()).collect()
+    }
+
     /// Counters in the Prometheus text format.
     pub fn metrics(&self) -> String {
         let status = self.status();

@@ -14,6 +14,7 @@ use identity::{Authority, Epoch, ReloadableCert, Seal};
 use objects::{Key, Resource, Status, conditions};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use state::Stored;
 use store::Store;
 
 use crate::authorities::{self, Authorities};
@@ -88,7 +89,7 @@ impl Serving {
 
     /// API URLs of the masters that this one knows.
     pub fn masters_known(&self) -> Vec<String> {
-        self.consensus.status().members.into_iter().map(|member| member.api).collect()
+        self.consensus.api_urls()
     }
 
     fn leader_known(&self) -> bool {
@@ -96,6 +97,26 @@ impl Serving {
             Leadership::Leader { .. } => true,
             Leadership::Follower { leader } => leader.is_some(),
         }
+    }
+}
+
+/// What the status of the cluster shows of a node.
+struct NodeStatus(Value);
+
+impl NodeStatus {
+    fn of(node: &Stored) -> Self {
+        let status = node.to_value().map(|mut node| node["status"].take()).unwrap_or_default();
+        let mut shown = json!({"name": &*node.key.name, "ready": conditions::is_true(&status, "Ready")});
+        if let Some(unknown) = conditions::find(&status, "UnknownPods") {
+            shown["unknown_pods"] = unknown["message"].clone();
+        }
+        if let Some(rollback) = conditions::find(&status, "ClusterWentBack") {
+            shown["went_back"] = rollback["message"].clone();
+        }
+        if let Some(pressure) = conditions::find(&status, "DiskPressure").filter(|it| it["status"] == "True") {
+            shown["disk_pressure"] = json!(pressure["message"].as_str().unwrap_or_default());
+        }
+        Self(shown)
     }
 }
 
@@ -131,23 +152,7 @@ impl Cluster for Serving {
     fn status(&self) -> Value {
         let status = self.consensus.status();
         let state = self.store.current();
-        let nodes: Vec<Value> = state
-            .list(&Resource::from("nodes"))
-            .map(|stored| {
-                let status = stored.to_value().map(|mut node| node["status"].take()).unwrap_or_default();
-                let mut shown = json!({"name": &*stored.key.name, "ready": conditions::is_true(&status, "Ready")});
-                if let Some(unknown) = conditions::find(&status, "UnknownPods") {
-                    shown["unknown_pods"] = unknown["message"].clone();
-                }
-                if let Some(rollback) = conditions::find(&status, "ClusterWentBack") {
-                    shown["went_back"] = rollback["message"].clone();
-                }
-                if let Some(pressure) = conditions::find(&status, "DiskPressure").filter(|it| it["status"] == "True") {
-                    shown["disk_pressure"] = json!(pressure["message"].as_str().unwrap_or_default());
-                }
-                shown
-            })
-            .collect();
+        let nodes = state.list(&Resource::from("nodes")).map(|node| node.summary(NodeStatus::of).0.clone()).collect();
         let (events, bytes) = state.history_size();
         let mut shown = json!(status);
         shown["cluster"] = json!(founded_as(&self.id));

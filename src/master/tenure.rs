@@ -94,7 +94,7 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     options.signer = Some(dependencies.authority.clone());
     options.node_grace = dependencies.node_grace;
     options.network = dependencies.network;
-    options.master_urls = Arc::new(move || members.status().members.into_iter().map(|member| member.api).collect());
+    options.master_urls = Arc::new(move || members.api_urls());
     options.status = Arc::clone(&dependencies.observed);
     options.extension_authentication = published.extension;
     let registry = Arc::clone(&dependencies.registry);

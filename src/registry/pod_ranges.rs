@@ -9,19 +9,20 @@ use std::sync::Arc;
 use objects::allocation::{Network, PodRanges, pod_ranges};
 use objects::{Key, Status};
 use serde_json::Value;
-use state::{Change, Precondition, State};
+use state::{Change, Precondition, State, Stored};
 
 use crate::transaction::SideChanges;
 
 /// The address ranges of the cluster; `None` until its leader has recorded them.
 pub fn network(state: &State) -> Option<Network> {
-    let record = state.get(&Network::key())?.typed::<Value>().ok()?;
-    Network::recorded(&record)
+    struct Recorded(Option<Network>);
+    let read = |record: &Stored| Recorded(record.decode::<Value>().ok().and_then(|record| Network::recorded(&record)));
+    state.get(&Network::key())?.summary(read).0
 }
 
 /// The Node that the record with this key names; `None` without a record.
 pub fn range_holder(state: &State, key: &Key) -> Option<String> {
-    let record = state.get(key)?.typed::<Value>().ok();
+    let record = state.get(key)?.decode::<Value>().ok();
     // A record that cannot be read is some Node's.
     Some(record.and_then(|record| PodRanges::named_by(&record).map(str::to_owned)).unwrap_or_default())
 }

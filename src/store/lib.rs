@@ -6,6 +6,7 @@
 pub mod error;
 pub mod fenced;
 mod filter;
+pub mod heartbeat_interval;
 mod limit;
 pub mod liveness;
 pub mod proposer;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 pub use error::Error;
 pub use fenced::FencedStore;
 pub use filter::{Filter, Property};
+pub use heartbeat_interval::HeartbeatInterval;
 pub use limit::STATE_BYTES_MAX;
 pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;

@@ -13,6 +13,11 @@ use tokio::time::Instant;
 const NODES_MAX: usize = 10_000;
 /// Most routers that an agent probes per heartbeat, so that the cost is linear in the number of nodes.
 const PROBES_MAX: usize = 8;
+/// Agents that are asked to probe in each round, besides as many as it takes to probe every suspect once. Each reports
+/// in an extra heartbeat, so asking all agents would double the heartbeats.
+const PROBERS: usize = 8;
+/// The length of a round of probes.
+const ROUND: Duration = Duration::from_millis(500);
 
 /// A heartbeat of a node's agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +70,8 @@ struct Table {
     suspects: BTreeMap<String, RouterHistory>,
     /// The suspect that was last given to an agent.
     cursor: String,
+    /// When the current round of probes began, and how many agents were asked in it.
+    round: (Instant, usize),
 }
 
 impl Default for Liveness {
@@ -74,14 +81,22 @@ impl Default for Liveness {
             grace_from: Instant::now(),
             suspects: BTreeMap::new(),
             cursor: String::new(),
+            round: (Instant::now(), 0),
         };
         Self { table: Mutex::new(table) }
     }
 }
 
 impl Table {
-    /// The next suspects, round-robin.
-    fn next_suspects(&mut self) -> Vec<String> {
+    /// The next suspects, round-robin; none if enough agents were asked in this round.
+    fn next_suspects(&mut self, now: Instant) -> Vec<String> {
+        if now.saturating_duration_since(self.round.0) >= ROUND {
+            self.round = (now, 0);
+        }
+        if self.suspects.is_empty() || self.round.1 >= PROBERS + self.suspects.len() / PROBES_MAX {
+            return Vec::new();
+        }
+        self.round.1 += 1;
         let after = self.suspects.range::<str, _>((Excluded(self.cursor.as_str()), Unbounded));
         let before = self.suspects.range::<str, _>((Unbounded, Included(self.cursor.as_str())));
         let names: Vec<String> = after.chain(before).take(PROBES_MAX).map(|(name, _)| name.clone()).collect();
@@ -104,7 +119,7 @@ impl Liveness {
         }
         let Some(probes) = probes else { return Vec::new() };
         if probes == RouterProbes::default() {
-            return table.next_suspects();
+            return table.next_suspects(now);
         }
         for name in &probes.reached {
             if let Some(history) = table.suspects.get_mut(name) {
@@ -127,6 +142,13 @@ impl Liveness {
     /// Ends the probes of a node's router.
     pub fn stop_probing(&self, node: &str) {
         self.lock().suspects.remove(node);
+    }
+
+    /// Removes a deleted node, so that it takes no place in the table.
+    pub fn forget(&self, node: &str) {
+        let mut table = self.lock();
+        table.heartbeats.remove(node);
+        table.suspects.remove(node);
     }
 
     /// Gives every node a full grace period again: at the start of a tenure, and after the leader itself was frozen.
@@ -177,6 +199,30 @@ mod tests {
         let shares: Vec<_> = (0..3).map(|_| liveness.record(heartbeat("new", Some(RouterProbes::default())))).collect();
         assert!(shares.iter().all(|share| share.len() == PROBES_MAX), "{shares:?}");
         assert_eq!(shares.iter().flatten().collect::<BTreeSet<_>>().len(), 3 * PROBES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_agents_probe_a_suspect_in_each_round() {
+        let liveness = Liveness::default();
+        liveness.suspect("silent");
+        for _ in 0..2 {
+            let offer = |number| liveness.record(heartbeat(&format!("n{number}"), Some(RouterProbes::default())));
+            assert_eq!((0..1_000).map(offer).filter(|asked| !asked.is_empty()).count(), PROBERS);
+            tokio::time::advance(ROUND).await;
+        }
+    }
+
+    #[test]
+    fn a_deleted_node_makes_room_in_a_full_table() {
+        let liveness = Liveness::default();
+        for number in 0..=NODES_MAX {
+            liveness.record(heartbeat(&format!("n{number}"), None));
+        }
+        let last = format!("n{NODES_MAX}");
+        assert!(!liveness.has_heartbeat(&last, "u"));
+        liveness.forget("n0");
+        liveness.record(heartbeat(&last, None));
+        assert!(liveness.has_heartbeat(&last, "u"));
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Heartbeats to the masters, once a second. Each response lists the masters of the cluster, which the agent saves, and
-//! the silent nodes whose routers it is to probe.
+//! Heartbeats to the masters: once a second, or as often as the masters of a large cluster ask. Each response lists the
+//! masters of the cluster, which the agent saves, and the silent nodes whose routers it is to probe.
 
 use super::authorities;
 use crate::context::Context;
-use crate::limits::HEARTBEAT_DEADLINE;
+use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_SLOWDOWN_MAX};
 use base::Stopping;
 use client::{Address, Call};
 use http::{Method, StatusCode};
@@ -11,78 +11,107 @@ use pod_network::{ClusterRanges, RouterProbes};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// While no master answers, one of so many heartbeats is logged.
 const MISSED_PER_WARNING: u64 = 30;
 
-/// Sends heartbeats until `stopping`.
+/// What an agent takes from the response to a heartbeat.
+struct Instructions {
+    /// The nodes whose routers it is to probe.
+    probe: Vec<String>,
+    /// How much longer than a second the masters want the interval to be.
+    slowdown: Duration,
+}
+
+/// The outcome of a heartbeat.
+enum Outcome {
+    Accepted(Instructions),
+    Rejected,
+    Unanswered,
+}
+
+/// Sends heartbeats until `stopping`. Publishes in `slowdown` how much longer the masters want their interval to be.
 pub(crate) async fn send_heartbeats(
     context: Arc<Context>,
     mut uid: watch::Receiver<Option<String>>,
+    slowdown: watch::Sender<Duration>,
     stopping: Stopping,
 ) {
-    let mut ticks = tokio::time::interval(context.options.heartbeat);
-    // Heartbeats that were missed while the machine slept are not sent later.
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut missed = 0_u64;
+    let (mut next, mut missed) = (Instant::now(), 0_u64);
     loop {
         tokio::select! {
             () = stopping.stopped() => return,
-            _ = ticks.tick() => {}
+            () = tokio::time::sleep_until(next) => {}
             // A heartbeat follows the registration at once.
             Ok(()) = uid.changed() => {}
         }
+        let (began, known) = (Instant::now(), *slowdown.borrow());
         let node_uid = uid.borrow_and_update().clone().unwrap_or_default();
         let mut body = json!({"node": context.options.node, "uid": node_uid});
         if context.options.trust.is_some() {
             body["authorities"] = json!(context.authorities.borrow().version);
         }
-        let Some(is_answered) = stopping.unless(Box::pin(exchange(&context, body))).await else { return };
-        missed = if is_answered { 0 } else { missed + 1 };
+        let deadline = HEARTBEAT_DEADLINE + known / 2;
+        let Some(outcome) = stopping.unless(Box::pin(exchange(&context, body, deadline))).await else { return };
+        missed = if matches!(outcome, Outcome::Unanswered) { missed + 1 } else { 0 };
         if missed % MISSED_PER_WARNING == 1 {
             tracing::warn!(missed, reasons = context.client.endpoints().reasons(), "no master accepted the heartbeat");
         }
+        let extra = match outcome {
+            Outcome::Accepted(Instructions { slowdown: wanted, .. }) if wanted == known => wanted,
+            // Agents that started together spread over the new interval.
+            Outcome::Accepted(Instructions { slowdown: wanted, .. }) => {
+                slowdown.send_replace(wanted);
+                base::random::jitter(Duration::ZERO..wanted + Duration::from_millis(1))
+            }
+            // The grace period has room for several retries.
+            Outcome::Rejected | Outcome::Unanswered => known / 4,
+        };
+        next = began + context.options.heartbeat + extra;
     }
 }
 
 /// Sends a heartbeat, makes the probes that the leader asks for, and reports their results at once in a second heartbeat,
-/// so that they are never stale. False when no master answers.
-async fn exchange(context: &Context, mut body: Value) -> bool {
+/// so that they are never stale.
+async fn exchange(context: &Context, mut body: Value, deadline: Duration) -> Outcome {
     if context.network.can_probe() {
         body["probes"] = json!(RouterProbes::default());
     }
-    let Some(to_probe) = send(context, &body).await else { return false };
-    let results = context.network.probe_routers(&to_probe).await;
+    let outcome = send(context, &body, deadline).await;
+    let Outcome::Accepted(instructions) = &outcome else { return outcome };
+    let results = context.network.probe_routers(&instructions.probe).await;
     if results != RouterProbes::default() {
         body["probes"] = json!(results);
         // Not retried: the next round has newer results.
         if let Some(master) = context.client.endpoints().candidates().into_iter().next()
-            && let Err(error) = context.client.request_to(&master, call(&body)).await
+            && let Err(error) = context.client.request_to(&master, call(&body, deadline)).await
         {
             tracing::debug!(%master, %error, "failed to report the probes of other nodes");
         }
     }
-    true
+    outcome
 }
 
-fn call(body: &Value) -> Call {
-    Call::new(Method::POST, "/barque/v1/heartbeat").json(body).deadline(HEARTBEAT_DEADLINE).repeatable()
+fn call(body: &Value, deadline: Duration) -> Call {
+    Call::new(Method::POST, "/barque/v1/heartbeat").json(body).deadline(deadline).repeatable()
 }
 
-/// Sends one heartbeat to the current master, and to the next one if that fails. Returns the nodes to probe; `None` when
-/// no master answers.
-async fn send(context: &Context, body: &Value) -> Option<Vec<String>> {
+/// Sends one heartbeat to the current master, and to the next one if that fails.
+async fn send(context: &Context, body: &Value, deadline: Duration) -> Outcome {
     let endpoints = context.client.endpoints();
     for master in endpoints.candidates() {
-        match context.client.request_to(&master, call(body)).await {
+        match context.client.request_to(&master, call(body, deadline)).await {
             Ok(response) if response.status.is_success() => {
                 endpoints.succeeded(&master);
                 let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
-                return Some(serde_json::from_value(answer["probe"].clone()).unwrap_or_default());
+                let probe = serde_json::from_value(answer["probe"].clone()).unwrap_or_default();
+                return Outcome::Accepted(Instructions { probe, slowdown: slowdown_of(&answer) });
             }
             Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE || response.status.is_server_error() => {
                 endpoints.failed(&master, &format!("heartbeat failed with status {}", response.status));
@@ -90,12 +119,18 @@ async fn send(context: &Context, body: &Value) -> Option<Vec<String>> {
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
                 tracing::warn!(%master, status = %response.status, "heartbeat rejected");
-                return Some(Vec::new());
+                return Outcome::Rejected;
             }
             Err(error) => endpoints.failed(&master, &error.to_string()),
         }
     }
-    None
+    Outcome::Unanswered
+}
+
+/// How much longer than a second the interval in a response is. Small clusters and older masters name none.
+fn slowdown_of(answer: &Value) -> Duration {
+    let interval = Duration::from_millis(answer["intervalMs"].as_u64().unwrap_or(0));
+    interval.saturating_sub(Duration::from_secs(1)).min(HEARTBEAT_SLOWDOWN_MAX)
 }
 
 /// Uses the cluster's list of masters from now on, beside the configured ones, and saves it.
@@ -134,6 +169,13 @@ fn masters_of(answer: &Value) -> Vec<Address> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_interval_in_a_response_is_optional_and_bounded() {
+        for (interval, seconds) in [(json!(null), 0), (json!(10), 0), (json!(2_000), 1), (json!(u64::MAX), 29)] {
+            assert_eq!(slowdown_of(&json!({"intervalMs": interval})), Duration::from_secs(seconds), "{interval}");
+        }
+    }
 
     #[test]
     fn lists_of_masters_are_parsed_as_a_whole() {

@@ -14,7 +14,7 @@ use objects::Status;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use store::{NodeHeartbeat, RouterProbes};
+use store::{NodeHeartbeat, RouterProbes, heartbeat_interval};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -35,7 +35,7 @@ const JOIN_BYTES_MAX: usize = 64 * 1024;
 const CHANGE_BYTES_MAX: usize = 4 * 1024;
 /// Largest heartbeat.
 const HEARTBEAT_BYTES_MAX: usize = 4 * 1024;
-/// How long a heartbeat may take. An agent without a response by then tries another master.
+/// How long a heartbeat may take at the default interval. An agent without a response by then tries another master.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_millis(800);
 
 /// Answers `/livez`, `/healthz` and `/readyz`.
@@ -209,6 +209,9 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
         let (user, path) = (&context.caller.user, "/barque/v1/heartbeat");
         return Err(Status::new(403, "Forbidden", format!("forbidden: User {user:?} cannot post path {path:?}")));
     }
+    let state = context.api.store.current();
+    let interval = context.api.heartbeat_interval.get(&state);
+    let deadline = Instant::now() + HEARTBEAT_DEADLINE + (interval - heartbeat_interval::DEFAULT) / 2;
     // Without a uid the agent has no Node yet, and only needs the masters: the Node of this name may be another
     // machine's.
     let mut to_probe = Vec::new();
@@ -216,7 +219,7 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
         to_probe = context
             .api
             .store
-            .heartbeat(NodeHeartbeat { node, uid, probes }, Instant::now() + HEARTBEAT_DEADLINE)
+            .heartbeat(NodeHeartbeat { node, uid, probes }, deadline)
             .await
             .map_err(|error| Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}")))?;
     }
@@ -224,8 +227,11 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     if !to_probe.is_empty() {
         answer["probe"] = json!(to_probe);
     }
+    if interval > heartbeat_interval::DEFAULT {
+        answer["intervalMs"] = json!(interval.as_millis());
+    }
     // Absent until the leader has recorded it.
-    if let Some(network) = registry::network(&context.api.store.current()) {
+    if let Some(network) = registry::network(&state) {
         answer["network"] = network.to_value();
     }
     if let Some(newer) = authorities.and_then(|known| context.api.cluster.authorities(&known)) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use serde::Deserialize;
 use state::{Revision, State, Stored};
 
 /// Smaller offsets, in seconds, are not reported: a renewal can be delayed by a change of leader.
@@ -39,7 +40,16 @@ impl NodeClocks {
 }
 
 fn renewed_at(lease: &Stored) -> Option<Timestamp> {
-    lease.to_value().ok()?["spec"]["renewTime"].as_str()?.parse().ok()
+    #[derive(Deserialize)]
+    struct Lease {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Spec {
+        renew_time: Timestamp,
+    }
+    Some(lease.decode::<Lease>().ok()?.spec.renew_time)
 }
 
 #[cfg(test)]
