@@ -21,6 +21,7 @@ mod disruption;
 pub mod error;
 mod finalizers;
 mod garbage_collector;
+mod indexes;
 mod job;
 mod namespace;
 mod network;
@@ -29,6 +30,7 @@ pub mod options;
 mod pods;
 mod priority_classes;
 mod queue;
+mod relations;
 mod replicaset;
 mod resource_quota;
 mod retention;
@@ -118,7 +120,9 @@ pub async fn run(
     let context = Context { store, registry, recorder, options: Arc::new(options) };
     let group = TaskGroup::new("controllers");
     let health = Arc::new(node::NodeHealth::new(liveness, &context.options));
+    let indexes = Arc::new(indexes::Indexes::default());
     let controllers: Vec<Arc<dyn runner::Controller>> = vec![
+        Arc::clone(&indexes) as Arc<dyn runner::Controller>,
         Arc::new(system_namespaces::SystemNamespaces::new(context.clone())),
         Arc::new(bootstrap_policy::BootstrapPolicy::new(context.clone())),
         Arc::new(cluster_role_aggregation::ClusterRoleAggregation::new(context.clone())),
@@ -135,8 +139,8 @@ pub async fn run(
         Arc::new(daemonset::DaemonSets::new(context.clone())),
         Arc::new(node::NodeLifecycle::new(context.clone(), Arc::clone(&health))),
         Arc::new(node::TaintEviction::new(context.clone(), Arc::clone(&health))),
-        Arc::new(node::PodGc::new(context.clone())),
-        Arc::new(node::NodeRanges::new(context.clone())),
+        Arc::new(node::PodGc::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(node::NodeRanges::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(token_cleaner::TokenCleaner::new(context.clone())),
         Arc::new(job::Jobs::new(context.clone())),
         Arc::new(cronjob::CronJobs::new(context.clone())),
@@ -147,16 +151,16 @@ pub async fn run(
         Arc::new(service::AllocationRepair::new(context.clone())),
         Arc::new(service::EndpointSlices::new(context.clone())),
         Arc::new(service::LegacyEndpoints::new(context.clone())),
-        Arc::new(service::LoadBalancers::new(context.clone())),
+        Arc::new(service::LoadBalancers::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(service::EndpointSliceMirroring::new(context.clone())),
         Arc::new(volumes::StorageClasses::new(context.clone())),
-        Arc::new(volumes::Claims::new(context.clone())),
-        Arc::new(volumes::Volumes::new(context.clone())),
-        Arc::new(volumes::EphemeralClaims::new(context.clone())),
+        Arc::new(volumes::Claims::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::Volumes::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::EphemeralClaims::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(volumes::SnapshotKinds::new(context.clone())),
-        Arc::new(volumes::Snapshots::new(context.clone())),
-        Arc::new(volumes::VolumeMoves::new(context.clone())),
-        Arc::new(volumes::VolumeAttachments::new(context.clone())),
+        Arc::new(volumes::Snapshots::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::VolumeMoves::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::VolumeAttachments::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(priority_classes::PriorityClasses::new(context.clone())),
         Arc::new(resource_quota::ResourceQuotas::new(context.clone())),
         Arc::new(data_keys::DataKeyRotation::new(context.clone())),

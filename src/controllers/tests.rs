@@ -57,6 +57,9 @@ pub(crate) fn registry(store: &Store) -> Arc<Registry> {
     Arc::new(Registry::new(store.clone(), Arc::new(Unreachable), registry::Options::default()))
 }
 
+/// The `kubeletVersion` of nodes that send heartbeats.
+const AGENT_VERSION: &str = "v1.37.0+barque.0.1.0";
+
 /// Silence after which a node is lost.
 const NODE_GRACE: Duration = Duration::from_secs(2);
 
@@ -116,7 +119,7 @@ impl World {
         let world = Self::lead(store, direct, Network::DEFAULT);
         for node in nodes {
             world.create(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node},
-                "status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
+                "status": {"conditions": [{"type": "Ready", "status": "True"}], "nodeInfo": {"kubeletVersion": AGENT_VERSION}}}));
         }
         for (index, node) in nodes.iter().enumerate() {
             tokio::spawn(beat(

@@ -12,6 +12,8 @@ use super::outage::{self, Router};
 
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
+/// The reason of the conditions of a silent node that has never reported them.
+pub(super) const NEVER_UPDATED: &str = "NodeStatusNeverUpdated";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// Conditions that the node reports itself.
 const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
@@ -64,14 +66,14 @@ pub(super) fn mark_unreachable(node: &mut Value, router: Router, now: Timestamp)
                 known["message"] = json!("Kubelet stopped posting node status.");
                 known
             }
-            None => json!({"type": kind, "reason": "NodeStatusNeverUpdated",
+            None => json!({"type": kind, "reason": NEVER_UPDATED,
                 "message": "Kubelet never posted node status.", "lastHeartbeatTime": node["metadata"]["creationTimestamp"]}),
         };
         condition["status"] = json!("Unknown");
         conditions::set(&mut node["status"], condition, now);
     }
     if let Some(mut ready) = conditions::find(&node["status"], "Ready").cloned()
-        && ready["reason"] != "NodeStatusNeverUpdated"
+        && ready["reason"] != NEVER_UPDATED
     {
         ready["reason"] = json!(reason);
         ready["message"] = json!(message);

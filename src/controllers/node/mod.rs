@@ -9,23 +9,28 @@ mod outage;
 mod pod_gc;
 mod pod_ranges;
 mod replacement;
+mod signs_of_life;
+mod summary;
 mod taint_eviction;
 
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use objects::{Key, Resource};
 use serde_json::Value;
 use state::{Event, State, Stored};
+use store::heartbeat_interval::has_agent;
 use tokio::time::Instant;
 
-use crate::pods::on_node;
-use crate::runner::{Controller, Requeue};
+use crate::pods::{PodInfo, on_node};
+use crate::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
 use outage::{LONG_TOLERATION, Outage};
 use registry::{Draft, value_of};
+use signs_of_life::{LEASE_NAMESPACE, LEASES, Signs};
+use summary::NodeSummary;
 
 pub(crate) use health::{NodeHealth, detect_suspensions};
 pub(crate) use pod_gc::PodGc;
@@ -34,7 +39,7 @@ pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";
 
-/// The controller of nodes. Each is reconciled when it changes, and when its silence would become significant.
+/// The controller of nodes. Each is reconciled when it or its Lease changes, and when its silence would become significant.
 pub(crate) struct NodeLifecycle {
     context: Context,
     health: Arc<NodeHealth>,
@@ -48,21 +53,22 @@ impl NodeLifecycle {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let state = self.context.store.current();
         let Some(stored) = state.get(key) else {
-            let known: Vec<String> = state.list(&"nodes".into()).map(|node| node.meta().uid.to_string()).collect();
-            self.health.stop_probing(&key.name);
-            self.health.retain_nodes(|uid| known.iter().any(|one| one == uid));
+            self.health.forget(&key.name);
             return Ok(Requeue::Never);
         };
-        let uid = &stored.meta().uid;
-        let before = value_of(stored)?;
+        let (uid, summary) = (&stored.meta().uid, NodeSummary::of(stored));
         // A returning agent writes its status before its first heartbeat.
-        if decide::has_returned(&before) {
+        if summary.has_returned {
             self.health.record_contact(&key.name, uid);
         }
-        let check = self.health.check(&state, &key.name, uid, Instant::now());
+        let check = self.health.check(&key.name, uid, Signs::of(&state, stored), Instant::now());
         if check.hold_changed {
             self.report_hold(stored, check.evictions_held);
         }
+        if summary.is_settled && !check.unreachable {
+            return Ok(Requeue::After(check.next));
+        }
+        let before = value_of(stored)?;
         let now = self.health.now();
         if decide::unknown_for(&before, now) >= LONG_TOLERATION {
             self.health.stop_probing(&key.name);
@@ -96,18 +102,16 @@ impl NodeLifecycle {
 
     /// Marks the pods of a node that is not ready as not ready, because their state is unknown.
     async fn mark_pods_not_ready(&self, state: &State, node: &Stored, now: Timestamp) -> Result<(), Error> {
-        for pod in on_node(state, &node.key.name) {
+        let mut commits = Vec::new();
+        let is_ready = |pod: &&Arc<Stored>| PodInfo::of(pod).is_ok_and(|pod| pod.ready_since.is_some());
+        for pod in on_node(state, &node.key.name).filter(is_ready) {
             let mut draft = Draft::new();
-            if draft.edit(pod, |value| decide::mark_pod_not_ready(value, now))? {
-                match draft.commit(&self.context.store).await.map_err(Error::from) {
-                    Ok(_) => {}
-                    // The pod has a newer status, or is gone.
-                    Err(error) if error.is_conflict() => {}
-                    Err(error) => return Err(error),
-                }
-            }
+            draft.edit(pod, |value| decide::mark_pod_not_ready(value, now))?;
+            commits.push(draft.commit(&self.context.store));
         }
-        Ok(())
+        // A conflict means that the pod has a newer status, or is gone.
+        let mut errors = join_all(commits).await.into_iter().filter_map(|outcome| outcome.err().map(Error::from));
+        errors.find(|error| !error.is_conflict()).map_or(Ok(()), Err)
     }
 
     fn report_node(&self, node: &Stored, before: &Value, after: &Value) {
@@ -147,12 +151,17 @@ impl Controller for NodeLifecycle {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec!["nodes".into()]
+        vec!["nodes".into(), LEASES.into()]
     }
 
-    fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
+    fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
+        let key = event.key();
+        if key.resource.as_str() == LEASES {
+            let node = state.get(&Key::new("nodes", "", &key.name));
+            return keys_of(node.filter(|node| &*key.namespace == LEASE_NAMESPACE && !has_agent(node)));
+        }
         // Also after a deletion, so that the node's health data is removed.
-        vec![event.key().clone()]
+        vec![key.clone()]
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

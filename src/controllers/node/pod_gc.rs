@@ -3,18 +3,20 @@
 //!
 //! Follows upstream's `controller/podgc/gc_controller.go`.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Node;
 use objects::{Key, Resource, conditions};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 use tokio::time::Instant;
 
 use crate::pods::{is_terminal, on_node};
+use super::summary::NodeSummary;
+use crate::indexes::Indexes;
+use crate::relations::Relation;
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::forced;
 use crate::{Context, Error};
@@ -26,13 +28,14 @@ const BATCH: usize = 500;
 /// The controller. Its keys are pods, and one that stands for all terminated pods.
 pub(crate) struct PodGc {
     context: Context,
+    indexes: Arc<Indexes>,
     /// Since when a node is missing that pods are bound to, by name.
     missing: Mutex<HashMap<String, Instant>>,
 }
 
 impl PodGc {
-    pub fn new(context: Context) -> Self {
-        Self { context, missing: Mutex::default() }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes, missing: Mutex::default() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -85,14 +88,12 @@ impl PodGc {
     }
 
     async fn delete_terminated(&self, state: &State) -> Result<Requeue, Error> {
-        let terminated = || state.list(&"pods".into()).filter(|pod| !pod.meta().deleting && is_terminal(pod));
-        let surplus = terminated().count().saturating_sub(self.context.options.ended_pods_max);
-        if surplus == 0 {
+        let surplus = |count: usize| count.saturating_sub(self.context.options.ended_pods_max).min(BATCH);
+        let pods = self.indexes.oldest(state, &Relation::Terminated, surplus);
+        if pods.is_empty() {
             return Ok(Requeue::Never);
         }
-        let mut pods: Vec<_> = terminated().collect();
-        pods.sort_by_key(|pod| pod.created);
-        for pod in pods.into_iter().take(surplus.min(BATCH)) {
+        for pod in pods {
             let mut draft = Draft::new();
             draft.delete(pod, &forced(), base::clock::now())?;
             draft.commit(&self.context.store).await?;
@@ -115,7 +116,9 @@ impl Controller for PodGc {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        let mut keys = keys_of(state.list(&"pods".into()));
+        let nodes: HashSet<&str> = state.list(&"nodes".into()).map(|node| &*node.key.name).chain([""]).collect();
+        let is_due = |pod: &&Arc<Stored>| pod.meta().deleting || !nodes.contains(pod.meta().field("spec.nodeName"));
+        let mut keys = keys_of(state.list(&"pods".into()).filter(is_due));
         keys.push(terminated_pods());
         keys
     }
@@ -123,6 +126,10 @@ impl Controller for PodGc {
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         if key.resource.as_str() == "nodes" {
+            // Its pods are not synced while it exists.
+            if event.kind == EventKind::Created {
+                self.missing().remove(&*key.name);
+            }
             let gone = event.kind == EventKind::Deleted || is_out_of_service(&event.current);
             return if gone { keys_of(on_node(state, &key.name)) } else { Vec::new() };
         }
@@ -155,5 +162,5 @@ fn terminated_pods() -> Key {
 /// Whether the node has the out-of-service taint, by which an administrator confirms that it is shut down, and is not
 /// ready.
 fn is_out_of_service(node: &Stored) -> bool {
-    node.typed::<Node>().is_ok_and(|node| ::claims::is_out_of_service(&node))
+    NodeSummary::of(node).is_out_of_service
 }

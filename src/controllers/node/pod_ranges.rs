@@ -3,13 +3,16 @@
 //! The API writes a Node and the records of its ranges in one transaction. A Node lacks one if an older release wrote it,
 //! or if it is older than the cluster's IPv6 ranges. A record lacks its Node after a garbage collection.
 
+use std::sync::Arc;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::allocation::{Family, POD_RANGES, POD_RANGES_IPV6, PodRanges, pod_ranges, set_pod_ranges};
 use objects::{Key, Resource};
-use serde_json::Value;
 use state::{Event, EventKind, Precondition, State, Stored};
 
+use crate::indexes::Indexes;
+use crate::relations::Relation;
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
 use registry::{Draft, network, range_holder, value_of};
@@ -19,11 +22,12 @@ const COMPONENT: &str = "node-ipam-controller";
 /// The controller. Its keys are Nodes and records.
 pub(crate) struct NodeRanges {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl NodeRanges {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -97,10 +101,9 @@ fn free(state: &State, record: &Stored) -> Result<Draft, Error> {
 }
 
 /// The Nodes that lack a range.
-fn without_range(state: &State) -> Vec<Key> {
+fn without_range(state: &State, indexes: &Indexes) -> Vec<Key> {
     let wanted = if network(state).is_some_and(|network| network.ipv6.is_some()) { 2 } else { 1 };
-    let lacks = |node: &Stored| node.typed::<Value>().is_ok_and(|node| pod_ranges(&node).len() < wanted);
-    keys_of(state.list(&"nodes".into()).filter(|node| lacks(node)))
+    keys_of((0..wanted).flat_map(|count| indexes.find(state, &Relation::RangeCount(count))))
 }
 
 impl Controller for NodeRanges {
@@ -119,13 +122,11 @@ impl Controller for NodeRanges {
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         match (PodRanges::of(key).is_some(), event.kind) {
-            (true, EventKind::Deleted) => without_range(state),
+            (true, EventKind::Deleted) => without_range(state, &self.indexes),
             (true, _) | (false, EventKind::Updated) => vec![key.clone()],
             // Also the records that a Node of this name had before.
             (false, _) => {
-                let resources = [POD_RANGES.into(), POD_RANGES_IPV6.into()];
-                let records = resources.iter().flat_map(|resource| state.list(resource));
-                let own = records.filter(|record| range_holder(state, &record.key).as_deref() == Some(&*key.name));
+                let own = self.indexes.find(state, &Relation::RangeOf(key.name.to_string()));
                 keys_of(own).into_iter().chain([key.clone()]).collect()
             }
         }

@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, ReplicationController};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use objects::Key;
-use state::State;
+use state::{State, Stored, Term};
 
 /// Why a pod would not be replaced on another node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,10 +44,7 @@ pub(super) fn template(pod: &Pod, state: &State) -> Option<PodSpec> {
 /// Why nothing would replace a pod on another node; `None` if something would. `template` is that of [`template`].
 pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> Option<Irreplaceable> {
     let (spec, namespace) = (pod.spec.as_ref()?, pod.metadata.namespace.as_deref()?);
-    let others = || {
-        let nodes = state.list(&"nodes".into()).filter(|node| spec.node_name.as_deref() != Some(&*node.key.name));
-        nodes.filter_map(|node| node.typed::<Node>().ok())
-    };
+    let own = spec.node_name.as_deref().unwrap_or_default();
     // A replacement gets new ephemeral volumes.
     for used in ::claims::of_pod(pod).filter(|used| !used.is_ephemeral) {
         let claim = state.get(&Key::new("persistentvolumeclaims", namespace, used.name.as_str()));
@@ -55,7 +52,8 @@ pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> 
         let name = claim.as_deref().and_then(::claims::bound_volume);
         let volume = name.and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
         let Some(volume) = volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()) else { continue };
-        if !others().any(|node| ::claims::reaches(&volume, &node)) {
+        let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+        if !any_other_node(state, own, &[], required, |node| ::claims::reaches(&volume, node)) {
             return Some(Irreplaceable::LocalVolume(used.name));
         }
     }
@@ -65,7 +63,48 @@ pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> 
         ("apps/v1", "StatefulSet") => Some(Irreplaceable::StatefulSet),
         // A Node owns its mirror pods.
         ("apps/v1", "DaemonSet") | ("v1", "Node") => Some(Irreplaceable::Pinned),
-        _ if names_node || !others().any(|node| fit::matches_node_affinity(spec, &node)) => Some(Irreplaceable::Pinned),
+        _ if names_node || !fits_elsewhere(spec, own, state) => Some(Irreplaceable::Pinned),
         _ => None,
     }
+}
+
+/// Whether the node selector and affinity of a pod allow another node than `own`.
+fn fits_elsewhere(spec: &PodSpec, own: &str, state: &State) -> bool {
+    let labels: Vec<Vec<Term<'_>>> =
+        spec.node_selector.iter().flatten().map(|(key, value)| vec![Term::Label(key, value)]).collect();
+    let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    any_other_node(state, own, &labels, required, |node| fit::matches_node_affinity(spec, node))
+}
+
+/// Whether a node other than `own` is accepted. Reads only nodes that have the `labels`, and the labels and names that
+/// a term of `required` lists.
+fn any_other_node(
+    state: &State,
+    own: &str,
+    labels: &[Vec<Term<'_>>],
+    required: Option<&NodeSelector>,
+    accepts: impl Fn(&Node) -> bool,
+) -> bool {
+    let is_other = |node: &Stored| *node.key.name != *own && node.typed::<Node>().is_ok_and(|node| accepts(&node));
+    let any_for = |term: &NodeSelectorTerm| {
+        if let Some((_, names)) = listed(term.match_fields.as_deref()).next() {
+            return names.iter().filter_map(|name| state.get(&Key::new("nodes", "", name))).any(|node| is_other(node));
+        }
+        let mut groups = labels.to_vec();
+        for (key, values) in listed(term.match_expressions.as_deref()) {
+            groups.push(values.iter().map(|value| Term::Label(key, value)).collect());
+        }
+        state.candidates(Key::new("nodes", "", ""), &groups).any(|node| is_other(node))
+    };
+    match required {
+        Some(selector) => selector.node_selector_terms.iter().any(any_for),
+        None => any_for(&NodeSelectorTerm::default()),
+    }
+}
+
+/// The keys and values of the requirements with the operator `In`.
+fn listed(requirements: Option<&[NodeSelectorRequirement]>) -> impl Iterator<Item = (&str, &[String])> {
+    let requirements = requirements.unwrap_or_default().iter().filter(|one| one.operator == "In");
+    requirements.map(|one| (one.key.as_str(), one.values.as_deref().unwrap_or_default()))
 }

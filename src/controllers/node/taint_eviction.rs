@@ -23,6 +23,7 @@ use super::default_tolerations;
 use super::health::NodeHealth;
 use super::outage::{LONG_TOLERATION, Outage};
 use super::replacement::{self, Irreplaceable};
+use super::summary::NodeSummary;
 use crate::pods::{is_terminal, on_node};
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::background;
@@ -227,7 +228,7 @@ fn no_execute(node: &Node) -> Vec<&Taint> {
 }
 
 fn has_no_execute(node: &Stored) -> bool {
-    node.typed::<Node>().is_ok_and(|node| !no_execute(&node).is_empty())
+    NodeSummary::of(node).has_no_execute
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 //!
 //! Follows upstream's `endpointslice/utils.go` and `controller/endpoint/endpoints_controller.go`.
 
-use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use objects::IndexedMeta;
 use objects::selector::Labels;
 use serde_json::{Value, json};
+
+use super::endpoint_pod::EndpointPod;
 
 /// Builds endpoints for a Service.
 #[derive(Debug)]
@@ -48,14 +49,14 @@ impl EndpointBuilder {
 
     /// The ports of a pod to which the Service's ports lead; `None` when the pod has none of them, and so is no
     /// endpoint.
-    pub fn ports(&self, pod: &Pod) -> Option<Value> {
+    pub fn ports(&self, pod: &EndpointPod) -> Option<Value> {
         let mut found = Vec::new();
         for port in &self.ports {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
             let number = match &port.target_port {
                 None => Some(port.port),
                 Some(IntOrString::Int(number)) => Some(*number),
-                Some(IntOrString::String(name)) => named(pod, name, protocol),
+                Some(IntOrString::String(name)) => pod.named_port(name, protocol),
             };
             let Some(number) = number else { continue };
             let mut shown = json!({"name": port.name.as_deref().unwrap_or(""), "port": number, "protocol": protocol});
@@ -70,12 +71,12 @@ impl EndpointBuilder {
 
     /// The pod as an endpoint of an EndpointSlice, if it is one. `zone` is that of its node, and `None` when the node
     /// does not exist.
-    pub fn endpoint(&self, uid: &str, pod: &Pod, family: &str, zone: Option<&str>) -> Option<Value> {
-        let address = address(pod, family)?;
-        if is_terminal(pod) || zone.is_none() && !self.unready {
+    pub fn endpoint(&self, uid: &str, pod: &EndpointPod, family: &str, zone: Option<&str>) -> Option<Value> {
+        let address = pod.address(family)?;
+        if pod.is_terminal || zone.is_none() && !self.unready {
             return None;
         }
-        let (serving, terminating) = (is_ready(pod), is_terminating(pod));
+        let (serving, terminating) = (pod.is_ready, pod.is_terminating);
         let mut endpoint = json!({
             "addresses": [address],
             "conditions": {
@@ -83,9 +84,9 @@ impl EndpointBuilder {
                 "serving": serving,
                 "terminating": terminating,
             },
-            "targetRef": target(pod, uid),
+            "targetRef": pod.target(uid),
         });
-        if let Some(node) = node(pod) {
+        if let Some(node) = &pod.node {
             endpoint["nodeName"] = json!(node);
         }
         if let Some(zone) = zone.filter(|zone| !zone.is_empty()) {
@@ -98,78 +99,26 @@ impl EndpointBuilder {
     }
 
     /// The pod as an address of Endpoints, and whether it is ready; `None` when it is no endpoint.
-    pub fn address(&self, uid: &str, pod: &Pod) -> Option<(Value, bool)> {
-        let ip = address(pod, self.families.first()?)?;
-        if is_terminal(pod) || is_terminating(pod) && !self.unready {
+    pub fn address(&self, uid: &str, pod: &EndpointPod) -> Option<(Value, bool)> {
+        let ip = pod.address(self.families.first()?)?;
+        if pod.is_terminal || pod.is_terminating && !self.unready {
             return None;
         }
-        let mut shown = json!({"ip": ip, "targetRef": target(pod, uid)});
-        if let Some(node) = node(pod) {
+        let mut shown = json!({"ip": ip, "targetRef": pod.target(uid)});
+        if let Some(node) = &pod.node {
             shown["nodeName"] = json!(node);
         }
         if let Some(hostname) = self.hostname(pod) {
             shown["hostname"] = json!(hostname);
         }
-        Some((shown, self.unready || is_ready(pod)))
+        Some((shown, self.unready || pod.is_ready))
     }
 
     /// The host name of the pod below the DNS name of the Service.
-    fn hostname<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
-        let spec = pod.spec.as_ref()?;
-        let below = spec.subdomain.as_deref() == Some(&self.name);
-        spec.hostname.as_deref().filter(|hostname| below && !hostname.is_empty())
+    fn hostname<'a>(&self, pod: &'a EndpointPod) -> Option<&'a str> {
+        let below = pod.subdomain.as_deref() == Some(self.name.as_str());
+        pod.hostname.as_deref().filter(|hostname| below && !hostname.is_empty())
     }
-}
-
-/// Whether a Service's selector matches an object. Fast, because it is called for every change of every pod.
-pub(super) fn selects(service: &Service, meta: &IndexedMeta) -> bool {
-    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    selector.is_some_and(|selector| {
-        !selector.is_empty() && selector.iter().all(|(key, value)| meta.label(key) == Some(value))
-    })
-}
-
-/// The number of a named port of a container.
-fn named(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let spec = pod.spec.as_ref()?;
-    let sidecars = spec.init_containers.iter().flatten().filter(|one| one.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|one| one.ports.iter().flatten());
-    let is = |protocol: Option<&str>, wanted: &str| protocol.unwrap_or("TCP") == wanted;
-    let mut ports = ports.filter(|port| port.name.as_deref() == Some(name) && is(port.protocol.as_deref(), protocol));
-    ports.next().map(|port| port.container_port)
-}
-
-fn address<'a>(pod: &'a Pod, family: &str) -> Option<&'a str> {
-    let status = pod.status.as_ref()?;
-    let all = status.pod_ips.iter().flatten().map(|one| one.ip.as_str());
-    let mut all = all.chain(status.pod_ip.as_deref()).filter(|ip| !ip.is_empty());
-    all.find(|ip| ip.contains(':') == (family == "IPv6"))
-}
-
-fn is_terminal(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().any(|one| one.type_ == "Ready" && one.status == "True")
-}
-
-fn is_terminating(pod: &Pod) -> bool {
-    pod.metadata.deletion_timestamp.is_some()
-}
-
-/// The pod's node, if it has one.
-pub(super) fn node(pod: &Pod) -> Option<&str> {
-    pod.spec.as_ref()?.node_name.as_deref().filter(|name| !name.is_empty())
-}
-
-fn target(pod: &Pod, uid: &str) -> Value {
-    json!({
-        "kind": "Pod", "namespace": pod.metadata.namespace.as_deref().unwrap_or(""),
-        "name": pod.metadata.name.as_deref().unwrap_or(""), "uid": uid,
-    })
 }
 
 #[cfg(test)]
@@ -186,7 +135,7 @@ mod tests {
     }
 
     /// A ready pod with two named ports, changed at pointers.
-    fn pod(changes: &[(&str, Value)]) -> Pod {
+    fn pod(changes: &[(&str, Value)]) -> EndpointPod {
         let mut pod = json!({
             "metadata": {"name": "p", "namespace": "n"},
             "spec": {"nodeName": "n1", "containers": [{"name": "c", "ports": [
@@ -198,7 +147,7 @@ mod tests {
             let (outer, key) = pointer.rsplit_once('/').unwrap();
             pod.pointer_mut(outer).unwrap()[key] = value.clone();
         }
-        serde_json::from_value(pod).unwrap()
+        EndpointPod::new(&serde_json::from_value(pod).unwrap())
     }
 
     #[test]

@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource};
 use serde_json::{Map, Value, json};
 use state::{Event, EventKind, State};
 
 use super::endpoint_builder::EndpointBuilder;
-use super::slices::services_selecting;
+use super::endpoint_pod::EndpointPod;
+use super::selection::ServiceSelectors;
 use super::{HEADLESS, endpoints, labels_of, services};
-use crate::pods::{in_namespace, pods};
+use crate::pods::pods;
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::{background, kind_named, map_at};
 use crate::{Context, Error};
@@ -31,11 +32,12 @@ const ADDRESSES_MAX: usize = 1000;
 /// The controller.
 pub(crate) struct LegacyEndpoints {
     context: Context,
+    selectors: ServiceSelectors,
 }
 
 impl LegacyEndpoints {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, selectors: ServiceSelectors::new() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -54,8 +56,8 @@ impl LegacyEndpoints {
             return Ok(Requeue::Never);
         };
         let mut found = Vec::new();
-        for pod in in_namespace(&state, &key.namespace).filter(|pod| selector.matches(&pod.meta().labels)) {
-            let view = pod.typed::<Pod>()?;
+        for pod in state.select(&pods(), &key.namespace, &selector) {
+            let view = EndpointPod::of(pod)?;
             if let (Some(ports), Some((address, ready))) =
                 (builder.ports(&view), builder.address(&pod.meta().uid, &view))
             {
@@ -143,6 +145,7 @@ impl Controller for LegacyEndpoints {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
+        self.selectors.reset(state);
         let managed = state.list(&endpoints()).filter(|one| one.meta().label(MANAGED_BY) == Some(MANAGER));
         let mut keys = keys_of(state.list(&services()));
         keys.extend(managed.map(|one| Key::new(services(), &one.key.namespace, &one.key.name)));
@@ -154,8 +157,11 @@ impl Controller for LegacyEndpoints {
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         match key.resource.as_str() {
-            "services" => vec![key.clone()],
-            "pods" => services_selecting(state, event),
+            "services" => {
+ self.selectors.update(event);
+ vec![key.clone()]
+ }
+            "pods" => self.selectors.affected_by(event),
             _ => {
                 // Endpoints that a user creates before their Service are not managed here.
                 let service = Key::new(services(), &key.namespace, &key.name);

@@ -12,10 +12,12 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use objects::{Key, Resource};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use super::{SERVICE_NAME, endpoint_slices, services};
-use crate::runner::{Controller, Requeue, versions};
+use crate::indexes::Indexes;
+use crate::relations::{self, Relation, is_balanced};
+use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::writes::map_at;
 use crate::{Context, Error};
 use registry::{Draft, value_of};
@@ -27,6 +29,7 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 /// The controller.
 pub(crate) struct LoadBalancers {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 /// What becomes of the addresses of a Service.
@@ -44,21 +47,29 @@ enum Decision {
 type Entrance = (String, Vec<IpAddr>);
 
 impl LoadBalancers {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let state = self.context.store.current();
         let Some(stored) = state.get(key) else { return Ok(Requeue::Never) };
-        let older: Vec<(Key, Arc<Service>)> = balanced(&state)
-            .filter(|(other, _)| other.created < stored.created)
-            .map(|(other, view)| (other.key.clone(), view))
-            .collect();
-        let nodes: Vec<Entrance> =
-            state.list(&"nodes".into()).map(|node| (node.key.name.to_string(), entrances(node))).collect();
         let service = stored.typed::<Service>()?;
-        let addresses = match decide(&service, &older, &nodes, &nodes_of(&state, key)?) {
+        let (mut older, mut nodes, mut serving) = (Vec::<(Key, Arc<Service>)>::new(), Vec::new(), BTreeSet::new());
+        if is_balanced(&service) {
+            for other in self.sharing_a_port(&state, &service).into_iter().filter(|one| one.created < stored.created) {
+                older.push((other.key.clone(), other.typed()?));
+            }
+            older.sort_by(|one, other| one.0.cmp(&other.0));
+            let entrance = |node: &Arc<Stored>| (node.key.name.to_string(), Entrances::of(node).0.clone());
+            if is_local(&service) {
+                serving = nodes_of(&state, key)?;
+                nodes.extend(serving.iter().filter_map(|name| state.get(&Key::new("nodes", "", name))).map(entrance));
+            } else {
+                nodes.extend(state.list(&"nodes".into()).map(entrance));
+            }
+        }
+        let addresses = match decide(&service, &older, &nodes, &serving) {
             Decision::Leave => return Ok(Requeue::Never),
             Decision::Addresses(addresses) => addresses,
             Decision::Wait { port, holder } => {
@@ -81,6 +92,12 @@ impl LoadBalancers {
         }
         Ok(Requeue::Never)
     }
+
+    /// The Services of this controller that have a port of `service`.
+    fn sharing_a_port<'a>(&self, state: &'a State, service: &Service) -> Vec<&'a Arc<Stored>> {
+        let ports = relations::ports(service).map(|(protocol, port)| Relation::BalancesPort(protocol, port));
+        ports.flat_map(|port| self.indexes.find(state, &port)).collect()
+    }
 }
 
 /// Decides by the older Services of this controller, all nodes, and the names of those with ready endpoints.
@@ -95,47 +112,39 @@ fn decide(
         // What the Service had before its type changed.
         return Decision::Addresses(BTreeSet::new());
     }
-    if !is_ours(service) {
+    if !is_balanced(service) {
         return Decision::Leave;
     }
-    let own = ports(service);
+    let own: BTreeSet<(String, i32)> = relations::ports(service).collect();
     for (holder, other) in older {
-        if let Some((protocol, port)) = ports(other).intersection(&own).next() {
+        if let Some((protocol, port)) = relations::ports(other).filter(|port| own.contains(port)).min() {
             return Decision::Wait { port: format!("{port}/{protocol}"), holder: holder.clone() };
         }
     }
-    let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let families = spec.ip_families.as_deref().unwrap_or_default();
     let fits = |address: &IpAddr| {
         // An older release stored Services without `ipFamilies`.
         let has = |family: &str| families.iter().any(|one| one == family);
         if address.is_ipv4() { families.is_empty() || has("IPv4") } else { has("IPv6") }
     };
-    let chosen = nodes.iter().filter(|(name, _)| !is_local || serving.contains(name));
+    let chosen = nodes.iter().filter(|(name, _)| !is_local(service) || serving.contains(name));
     Decision::Addresses(chosen.flat_map(|(_, addresses)| addresses).copied().filter(fits).collect())
 }
 
-fn is_ours(service: &Service) -> bool {
-    let has_class = |class: &Option<String>| class.as_ref().is_some_and(|class| !class.is_empty());
-    service
-        .spec
-        .as_ref()
-        .is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer") && !has_class(&spec.load_balancer_class))
-}
-
-/// Protocols and ports of a Service.
-fn ports(service: &Service) -> BTreeSet<(String, i32)> {
-    let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
-    ports.iter().map(|port| (port.protocol.clone().unwrap_or_else(|| "TCP".into()), port.port)).collect()
-}
-
-/// The Services of this controller.
-fn balanced(state: &State) -> impl Iterator<Item = (&Arc<Stored>, Arc<Service>)> {
-    let all = state.list(&services()).filter_map(|stored| Some((stored, stored.typed::<Service>().ok()?)));
-    all.filter(|(_, service)| is_ours(service))
+/// Whether only nodes with ready endpoints take the traffic of a Service.
+fn is_local(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
 }
 
 /// The addresses at which a node takes traffic; none while it is not Ready.
+struct Entrances(Vec<IpAddr>);
+
+impl Entrances {
+    fn of(node: &Stored) -> Arc<Self> {
+        node.summary(|node| Self(entrances(node)))
+    }
+}
+
 fn entrances(node: &Stored) -> Vec<IpAddr> {
     let Ok(view) = node.typed::<Node>() else { return Vec::new() };
     let Some(status) = view.status.as_ref().filter(|_| node.meta().label(EXCLUDED).is_none()) else {
@@ -158,8 +167,7 @@ fn entrances(node: &Stored) -> Vec<IpAddr> {
 /// The nodes with ready endpoints of a Service.
 fn nodes_of(state: &State, service: &Key) -> Result<BTreeSet<String>, Error> {
     let mut nodes = BTreeSet::new();
-    let slices = state.list_in(&endpoint_slices(), &service.namespace);
-    for slice in slices.filter(|slice| slice.meta().label(SERVICE_NAME) == Some(&*service.name)) {
+    for slice in state.find(&endpoint_slices(), &service.namespace, Term::Label(SERVICE_NAME, &service.name)) {
         let value = value_of(slice)?;
         let endpoints = value["endpoints"].as_array().into_iter().flatten();
         // An absent condition means that it is ready.
@@ -180,18 +188,26 @@ impl Controller for LoadBalancers {
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
-        let all = || balanced(state).map(|(stored, _)| stored.key.clone());
         if key.resource == services() {
-            let concerns = versions(event).any(|one| one.typed::<Service>().is_ok_and(|service| is_ours(&service)));
-            return if concerns { all().chain([key.clone()]).collect() } else { vec![key.clone()] };
+            let balanced = versions(event).filter_map(|one| one.typed::<Service>().ok()).filter(|one| is_balanced(one));
+            let others = keys_of(balanced.flat_map(|service| self.sharing_a_port(state, &service)));
+            return others.into_iter().chain([key.clone()]).collect();
         }
         if key.resource == endpoint_slices() {
-            let service = event.current.meta().label(SERVICE_NAME);
-            return all().filter(|one| one.namespace == key.namespace && Some(&*one.name) == service).collect();
+            let name = event.current.meta().label(SERVICE_NAME);
+            let service = name.and_then(|name| state.get(&Key::new(services(), &key.namespace, name)));
+            return keys_of(service.filter(|one| one.typed::<Service>().is_ok_and(|one| is_balanced(&one) && is_local(&one))));
         }
-        let before = event.previous.as_ref().map(|node| entrances(node));
-        let after = (event.kind != EventKind::Deleted).then(|| entrances(&event.current));
-        if before.unwrap_or_default() == after.unwrap_or_default() { Vec::new() } else { all().collect() }
+        // Most clusters have none, and then no Node is decoded.
+        if self.indexes.oldest(state, &Relation::LoadBalancer, |_| 1).is_empty() {
+            return Vec::new();
+        }
+        let before = event.previous.as_ref().map(|node| Entrances::of(node).0.clone());
+        let after = (event.kind != EventKind::Deleted).then(|| Entrances::of(&event.current).0.clone());
+        if before.unwrap_or_default() == after.unwrap_or_default() {
+            return Vec::new();
+        }
+        keys_of(self.indexes.find(state, &Relation::LoadBalancer))
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -43,7 +43,7 @@ impl EndpointSliceMirroring {
         let service = Key::new(services(), &key.namespace, &key.name);
         let (made, of) = (state.get(key), state.get(&service));
         let made = match (made, of) {
-            (Some(made), Some(of)) if mirrored(made, &*made.typed::<Value>()?, &*of.typed::<Service>()?) => made,
+            (Some(made), Some(of)) if mirrored(made, &*of.typed::<Service>()?)? => made,
             _ => {
                 let old: Vec<_> = managed_slices(&state, &service, MANAGER).cloned().collect();
                 for slice in old {
@@ -61,11 +61,13 @@ impl EndpointSliceMirroring {
 }
 
 /// Whether these Endpoints are to be mirrored.
-fn mirrored(made: &Stored, endpoints: &Value, service: &Service) -> bool {
+fn mirrored(made: &Stored, service: &Service) -> Result<bool, Error> {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let selects = selector.is_some_and(|selector| !selector.is_empty());
-    let leads = endpoints["metadata"]["annotations"].get(LEADER).is_some();
-    !selects && !leads && !made.meta().deleting && made.meta().label(SKIP) != Some("true")
+    if selects || made.meta().deleting || made.meta().label(SKIP) == Some("true") {
+        return Ok(false);
+    }
+    Ok(made.typed::<Value>()?["metadata"]["annotations"].get(LEADER).is_none())
 }
 
 /// The addresses of Endpoints, by address type and ports.

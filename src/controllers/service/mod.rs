@@ -4,11 +4,13 @@ mod allocation_repair;
 mod cidrs;
 mod dns_service;
 mod endpoint_builder;
+mod endpoint_pod;
 mod kubernetes_service;
 mod legacy_endpoints;
 mod load_balancers;
 mod mirroring;
 mod packing;
+mod selection;
 mod slices;
 mod system_service;
 
@@ -21,11 +23,12 @@ pub(crate) use load_balancers::LoadBalancers;
 pub(crate) use mirroring::EndpointSliceMirroring;
 pub(crate) use slices::EndpointSlices;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use objects::{Key, Resource};
 use serde_json::{Map, Value, json};
-use state::{State, Stored};
+use state::{State, Stored, Term};
 
 use crate::controller_refs::controller_ref;
 use crate::writes::{background, kind_named};
@@ -58,12 +61,8 @@ fn managed_slices<'a>(
     service: &'a Key,
     controller: &'a str,
 ) -> impl Iterator<Item = &'a Arc<Stored>> {
-    state.list_in(&endpoint_slices(), &service.namespace).filter(move |slice| {
-        let meta = slice.meta();
-        meta.label(SLICE_MANAGED_BY) == Some(controller)
-            && meta.label(SERVICE_NAME) == Some(&*service.name)
-            && !meta.deleting
-    })
+    let slices = state.find(&endpoint_slices(), &service.namespace, Term::Label(SERVICE_NAME, &service.name));
+    slices.filter(move |slice| slice.meta().label(SLICE_MANAGED_BY) == Some(controller) && !slice.meta().deleting)
 }
 
 /// Writes the EndpointSlices of a Service.
@@ -84,9 +83,11 @@ impl SliceWriter<'_> {
         let mut labels = self.labels.clone();
         labels.insert(SERVICE_NAME.into(), json!(&*self.service.name));
         labels.insert(SLICE_MANAGED_BY.into(), json!(self.controller));
-        let mut known = Vec::new();
+        let (mut known, mut values) = (Vec::new(), HashMap::new());
         for slice in managed_slices(state, self.service, self.controller) {
-            known.push(Slice::of(&slice.key.name, &value_of(slice)?));
+            let value = value_of(slice)?;
+            known.push(Slice::of(&slice.key.name, &value));
+            values.insert(&*slice.key.name, value);
         }
         let find = |name: &str| state.get(&Key::new(endpoint_slices(), &self.service.namespace, name));
         for step in packing::pack(known, wanted) {
@@ -108,6 +109,13 @@ impl SliceWriter<'_> {
                 }
                 Step::Put { name, endpoints } => {
                     let Some(stored) = find(&name) else { continue };
+                    // Most slices of a large Service are unchanged, and comparing costs much less than an edit.
+                    let is_same = |slice: &Value| {
+                        slice["endpoints"].as_array() == Some(&endpoints) && slice["metadata"]["labels"].as_object() == Some(&labels)
+                    };
+                    if values.get(name.as_str()).is_some_and(is_same) {
+                        continue;
+                    }
                     draft.edit(stored, |slice| {
                         slice["endpoints"] = Value::Array(endpoints);
                         slice["metadata"]["labels"] = Value::Object(labels.clone());

@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
-use super::endpoint_builder::{EndpointBuilder, node, selects};
+use super::endpoint_builder::EndpointBuilder;
+use super::endpoint_pod::EndpointPod;
+use super::selection::ServiceSelectors;
 use super::packing::Group;
 use super::{HEADLESS, SERVICE_NAME, SLICE_MANAGED_BY, SliceWriter, endpoint_slices, labels_of, services};
-use crate::pods::{in_namespace, pods};
+use crate::pods::{on_node, pods};
 use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::{Context, Error};
 
@@ -25,11 +27,12 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 /// The controller.
 pub(crate) struct EndpointSlices {
     context: Context,
+    selectors: ServiceSelectors,
 }
 
 impl EndpointSlices {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, selectors: ServiceSelectors::new() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -41,9 +44,9 @@ impl EndpointSlices {
             return Ok(Requeue::Never);
         };
         let mut selected = Vec::new();
-        for pod in in_namespace(&state, &key.namespace).filter(|pod| selector.matches(&pod.meta().labels)) {
-            let view = pod.typed::<Pod>()?;
-            let zone = match node(&view) {
+        for pod in state.select(&pods(), &key.namespace, &selector) {
+            let view = EndpointPod::of(pod)?;
+            let zone = match view.node.as_deref() {
                 None => Some(""),
                 Some(name) => {
                     let node = state.get(&Key::new("nodes", "", name));
@@ -65,7 +68,7 @@ impl EndpointSlices {
 
 /// The endpoints of a Service, by address type and ports. Without endpoints there is one empty group for each address
 /// type.
-fn groups(builder: &EndpointBuilder, pods: &[(&str, Arc<Pod>, Option<&str>)]) -> Vec<Group> {
+fn groups(builder: &EndpointBuilder, pods: &[(&str, Arc<EndpointPod>, Option<&str>)]) -> Vec<Group> {
     let mut groups = Vec::new();
     for family in &builder.families {
         let mut by_ports: BTreeMap<String, Group> = BTreeMap::new();
@@ -85,15 +88,6 @@ fn groups(builder: &EndpointBuilder, pods: &[(&str, Arc<Pod>, Option<&str>)]) ->
     groups
 }
 
-/// The Services whose selector matches a pod, before or after the change.
-pub(super) fn services_selecting(state: &State, event: &Event) -> Vec<Key> {
-    let metas: Vec<_> = versions(event).map(|pod| pod.meta()).collect();
-    let matches = |service: &&Arc<Stored>| {
-        service.typed::<Service>().is_ok_and(|view| metas.iter().any(|meta| selects(&view, meta)))
-    };
-    keys_of(state.list_in(&services(), &event.key().namespace).filter(matches))
-}
-
 impl Controller for EndpointSlices {
     fn name(&self) -> &'static str {
         "endpointslice-controller"
@@ -103,16 +97,27 @@ impl Controller for EndpointSlices {
         vec![services(), pods(), endpoint_slices(), "nodes".into()]
     }
 
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        self.selectors.reset(state);
+        keys_of(state.list(&services()))
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         match key.resource.as_str() {
-            "services" => vec![key.clone()],
-            "pods" => services_selecting(state, event),
+            "services" => {
+ self.selectors.update(event);
+ vec![key.clone()]
+ }
+            "pods" => self.selectors.affected_by(event),
             "nodes" => {
                 // Endpoints require that the node exists, and contain its zone.
                 let zone = |node: &Stored| node.meta().label(ZONE).map(str::to_owned);
                 let moved = event.previous.as_ref().is_some_and(|previous| zone(previous) != zone(&event.current));
-                if event.kind != EventKind::Updated || moved { self.all_keys(state) } else { Vec::new() }
+                if event.kind == EventKind::Updated && !moved {
+                    return Vec::new();
+                }
+                on_node(state, &key.name).flat_map(|pod| self.selectors.selecting(pod)).collect()
             }
             _ => {
                 let managed = versions(event).filter(|slice| slice.meta().label(SLICE_MANAGED_BY) == Some(MANAGER));
@@ -133,11 +138,11 @@ mod tests {
 
     use super::*;
 
-    fn pod(name: &str, ip: &str, web: u16) -> Arc<Pod> {
+    fn pod(name: &str, ip: &str, web: u16) -> Arc<EndpointPod> {
         let value: Value = json!({"metadata": {"name": name, "namespace": "n"},
             "spec": {"containers": [{"name": "c", "ports": [{"name": "web", "containerPort": web}]}]},
             "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": "True"}]}});
-        Arc::new(serde_json::from_value(value).unwrap())
+        Arc::new(EndpointPod::new(&serde_json::from_value(value).unwrap()))
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl Scene {
         let [node, ..] = ["n1", "n2", "n3"].map(|name| {
             world.create(json!({"apiVersion": "v1", "kind": "Node",
                 "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
-                "status": {"conditions": [{"type": "Ready", "status": "True"}]}}))
+                "status": {"conditions": [{"type": "Ready", "status": "True"}], "nodeInfo": {"kubeletVersion": AGENT_VERSION}}}))
         });
         let mut scene = Self { world, clock, machine, web: node.clone(), node };
         scene.web = scene.replica("web", json!({})).await;

@@ -10,21 +10,22 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use objects::{Key, Resource};
 use serde_json::json;
-use state::{Event, State, Stored};
+use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
 use crate::pods::{is_terminal, on_node};
-use crate::runner::{Controller, Requeue, keys_of, versions};
+use crate::indexes::Indexes;
+use crate::relations::{Relation, ATTACHMENTS, claims_of};
+use crate::runner::{Controller, Requeue, versions};
 use crate::writes::{background, kind_named};
 use crate::{Context, Error, EventText};
 use registry::Draft;
 
 const COMPONENT: &str = "attachdetach-controller";
-const ATTACHMENTS: &str = "volumeattachments.storage.k8s.io";
 const DRIVERS: &str = "csidrivers.storage.k8s.io";
 /// The annotation of attachments that this controller makes.
 const OWN: &str = "volumes.barque/attached-for-pods";
@@ -61,7 +62,7 @@ struct Plan {
     wait: Vec<(String, String)>,
 }
 
-/// Compares what a node needs with all attachments, both by name. `holds` are the volumes that the node says it still uses.
+/// Compares what a node needs with the attachments that concern it, both by name. `holds` are the volumes that the node says it still uses.
 fn plan(
     node: &str,
     wanted: &BTreeMap<String, Wanted>,
@@ -86,21 +87,22 @@ fn plan(
 /// The controller.
 pub(crate) struct VolumeAttachments {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl VolumeAttachments {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let (state, node) = (self.context.store.current(), &*key.name);
-        let existing = existing(&state);
         let wanted = wanted(&state, node);
+        let existing = existing(&state, &self.indexes, node, &wanted);
         if wanted.is_empty() && !existing.values().any(|one| one.node == node) {
             return Ok(Requeue::Never);
         }
-        let (in_use, lost_in) = held(&state, node, base::clock::now());
+        let (in_use, lost_in) = held(&state, node, &existing, base::clock::now());
         let holds = |volume: &str| in_use.contains(volume);
         let plan = plan(node, &wanted, &existing, holds);
         let mut draft = Draft::new();
@@ -136,8 +138,7 @@ impl VolumeAttachments {
 fn wanted(state: &State, node: &str) -> BTreeMap<String, Wanted> {
     let mut wanted = BTreeMap::new();
     for stored in on_node(state, node).filter(|pod| !is_terminal(pod)) {
-        let Ok(pod) = stored.typed::<Pod>() else { continue };
-        for used in ::claims::of_pod(&pod) {
+        for used in claims_of(stored) {
             let claim = state.get(&Key::new(CLAIMS, &stored.key.namespace, &used.name));
             let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
             let volume =
@@ -169,7 +170,8 @@ fn is_attached(state: &State, driver: &str) -> bool {
     known.is_none_or(|driver| driver.spec.attach_required != Some(false))
 }
 
-fn existing(state: &State) -> BTreeMap<String, Existing> {
+/// The attachments of a node, and those that may be in the way of the ones that it wants.
+fn existing(state: &State, indexes: &Indexes, node: &str, wanted: &BTreeMap<String, Wanted>) -> BTreeMap<String, Existing> {
     let read = |stored: &Arc<Stored>| {
         let attachment = stored.typed::<VolumeAttachment>().ok()?;
         let existing = Existing {
@@ -180,12 +182,19 @@ fn existing(state: &State) -> BTreeMap<String, Existing> {
         };
         Some((stored.key.name.to_string(), existing))
     };
-    state.list(&ATTACHMENTS.into()).filter_map(read).collect()
+    let mut found = indexes.find(state, &Relation::AttachedTo(node.to_owned()));
+    for (name, one) in wanted {
+        found.extend(state.get(&Key::new(ATTACHMENTS, "", name)));
+        if !one.shared {
+            found.extend(indexes.find(state, &Relation::Attaches(one.volume.clone())));
+        }
+    }
+    found.into_iter().filter_map(read).collect()
 }
 
-/// The volumes that a node still uses by its own word. That of a node that has left, is out of service or has been silent for long
+/// The attached volumes that a node still uses by its own word. That of a node that has left, is out of service or has been silent for long
 /// no longer counts; the other value is when that will be.
-fn held(state: &State, node: &str, now: Timestamp) -> (BTreeSet<String>, Option<Duration>) {
+fn held(state: &State, node: &str, existing: &BTreeMap<String, Existing>, now: Timestamp) -> (BTreeSet<String>, Option<Duration>) {
     let Some(stored) = state.get(&Key::new("nodes", "", node)) else { return (BTreeSet::new(), None) };
     let Ok(known) = stored.typed::<Node>() else { return (BTreeSet::new(), None) };
     let status = known.status.as_ref();
@@ -197,15 +206,22 @@ fn held(state: &State, node: &str, now: Timestamp) -> (BTreeSet<String>, Option<
         return (BTreeSet::new(), None);
     }
     let listed: BTreeSet<&String> = status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).collect();
-    let volumes = state.list(&VOLUMES.into()).filter_map(|stored| {
+    let volumes = existing.values().filter_map(|one| {
+        let stored = state.get(&Key::new(VOLUMES, "", &one.volume))?;
         let volume = stored.typed::<PersistentVolume>().ok()?;
         listed.contains(&::claims::volume_in_use(&volume)?).then(|| stored.key.name.to_string())
     });
-    (if listed.is_empty() { BTreeSet::new() } else { volumes.collect() }, left)
+    (volumes.collect(), left)
 }
 
 fn node_key(name: &str) -> Key {
     Key::new("nodes", "", name)
+}
+
+/// The nodes of those pods that have one.
+fn nodes_of<'a>(pods: impl IntoIterator<Item = &'a Arc<Stored>>) -> Vec<Key> {
+    let nodes = pods.into_iter().map(|pod| pod.meta().field("spec.nodeName"));
+    nodes.filter(|node| !node.is_empty()).map(node_key).collect()
 }
 
 impl Controller for VolumeAttachments {
@@ -217,34 +233,34 @@ impl Controller for VolumeAttachments {
         vec!["nodes".into(), "pods".into(), CLAIMS.into(), ATTACHMENTS.into(), DRIVERS.into()]
     }
 
-    /// All nodes, and those that are gone but still have attachments.
+    /// The nodes whose pods use claims, and those that have attachments.
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        let nodes = keys_of(state.list(&"nodes".into())).into_iter();
-        let attached = existing(state).into_values().map(|one| node_key(&one.node));
-        nodes.chain(attached).collect::<BTreeSet<Key>>().into_iter().collect()
+        let attachments = state.list(&ATTACHMENTS.into()).filter_map(|stored| stored.typed::<VolumeAttachment>().ok());
+        let mut keys: BTreeSet<Key> = attachments.map(|attachment| node_key(&attachment.spec.node_name)).collect();
+        keys.extend(nodes_of(self.indexes.find(state, &Relation::UsesClaims)));
+        keys.into_iter().collect()
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
+        let users = |claim: &Key| nodes_of(self.indexes.find(state, &Relation::UsesClaim(claim.clone())));
         match key.resource.as_str() {
             "nodes" => vec![key.clone()],
-            "pods" => {
-                let uses =
-                    |pod: &&Arc<Stored>| pod.typed::<Pod>().is_ok_and(|pod| ::claims::of_pod(&pod).next().is_some());
-                let pods = versions(event).filter(uses).map(|pod| pod.meta().field("spec.nodeName").to_owned());
-                pods.filter(|node| !node.is_empty()).map(|node| node_key(&node)).collect()
-            }
+            "pods" => nodes_of(versions(event).filter(|pod| !claims_of(pod).is_empty())),
             // A pod that was put on a node by hand gets its volume only there.
-            CLAIMS => {
-                let uses = |pod: &&Arc<Stored>| {
-                    let pod = pod.typed::<Pod>();
-                    pod.is_ok_and(|pod| ::claims::of_pod(&pod).any(|claim| claim.name == *key.name))
-                };
-                let pods = state.list_in(&"pods".into(), &key.namespace).filter(uses);
-                let nodes = pods.map(|pod| pod.meta().field("spec.nodeName")).filter(|node| !node.is_empty());
-                nodes.map(node_key).collect()
+            CLAIMS => users(key),
+            ATTACHMENTS => {
+                let Ok(attachment) = event.current.typed::<VolumeAttachment>() else { return Vec::new() };
+                let mut keys = vec![node_key(&attachment.spec.node_name)];
+                // Another node may wait for the volume.
+                if let Some(volume) = &attachment.spec.source.persistent_volume_name
+                    && event.kind == EventKind::Deleted
+                {
+                    let claims = self.indexes.find(state, &Relation::BoundTo(volume.clone()));
+                    keys.extend(claims.into_iter().flat_map(|claim| users(&claim.key)));
+                }
+                keys
             }
-            // Another node may wait for this one to let go.
             _ => self.all_keys(state),
         }
     }

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use ::claims::Classes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, conditions};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, CLASSES, VOLUMES, read_classes};
-use crate::runner::{Controller, Requeue, versions};
+use crate::indexes::Indexes;
+use crate::relations::{Relation, claims_of, reserved_for};
+use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::{Context, Error, EventText, finalizers};
 use registry::{Draft, value_of};
 
@@ -51,11 +53,12 @@ enum Step {
 /// The controller.
 pub(crate) struct Claims {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl Claims {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -65,15 +68,16 @@ impl Claims {
         };
         let mut draft = Draft::new();
         if stored.meta().deleting {
-            if !is_in_use(&state, key) {
+            if !is_in_use(&state, &self.indexes, key) {
                 draft.edit(stored, |value| finalizers::remove(value, PROTECTION))?;
                 draft.commit(&self.context.store).await?;
             }
             return Ok(Requeue::Never);
         }
         let claim = stored.typed::<PersistentVolumeClaim>()?;
-        let volumes = read_volumes(&state, &claim);
-        let step = decide(&claim, &volumes, &read_classes(&state));
+        let classes = read_classes(&state);
+        let volumes = read_volumes(&state, &self.indexes, key, &claim, &classes);
+        let step = decide(&claim, &volumes, &classes);
         let mut told = None;
         let mut volume = None;
         match &step {
@@ -157,22 +161,30 @@ fn named_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|name| !name.is_empty())
 }
 
-/// The volumes that a claim can have: the one that it names, or else all.
-fn read_volumes(state: &State, claim: &PersistentVolumeClaim) -> HashMap<String, Arc<PersistentVolume>> {
+/// The volumes that a claim can have: the one that it names; or else those that are reserved for it and, unless it waits
+/// for a pod, the free ones.
+fn read_volumes(
+    state: &State,
+    indexes: &Indexes,
+    key: &Key,
+    claim: &PersistentVolumeClaim,
+    classes: &Classes,
+) -> HashMap<String, Arc<PersistentVolume>> {
     let read = |stored: &Arc<Stored>| Some((stored.key.name.to_string(), stored.typed().ok()?));
-    match named_volume(claim) {
-        Some(name) => state.get(&Key::new(VOLUMES, "", name)).and_then(read).into_iter().collect(),
-        None => state.list(&VOLUMES.into()).filter_map(read).collect(),
+    if let Some(name) = named_volume(claim) {
+        return state.get(&Key::new(VOLUMES, "", name)).and_then(read).into_iter().collect();
     }
+    let mut volumes = indexes.find(state, &Relation::ReservedFor(key.clone()));
+    if ::claims::class_of(claim).and_then(|name| classes.get(name)).is_none_or(|class| !class.waits_for_pod) {
+        volumes.extend(indexes.find(state, &Relation::Free));
+    }
+    volumes.into_iter().filter_map(read).collect()
 }
 
 /// Whether a pod that has a node uses the claim, also one that has ended: its volumes may still be mounted.
-fn is_in_use(state: &State, claim: &Key) -> bool {
-    let placed = |pod: &&Arc<Stored>| !pod.meta().field("spec.nodeName").is_empty();
-    let uses = |pod: &Arc<Stored>| {
-        pod.typed::<Pod>().is_ok_and(|pod| ::claims::of_pod(&pod).any(|used| used.name == *claim.name))
-    };
-    state.list_in(&"pods".into(), &claim.namespace).filter(placed).any(uses)
+fn is_in_use(state: &State, indexes: &Indexes, claim: &Key) -> bool {
+    let users = indexes.find(state, &Relation::UsesClaim(claim.clone()));
+    users.iter().any(|pod| !pod.meta().field("spec.nodeName").is_empty())
 }
 
 /// Decides what a claim needs next.
@@ -254,14 +266,6 @@ fn unlimited(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
     }
 }
 
-/// The claims that are not bound.
-fn unbound(state: &State) -> Vec<Key> {
-    let is_unbound = |stored: &&Arc<Stored>| {
-        stored.typed::<PersistentVolumeClaim>().is_ok_and(|claim| ::claims::bound_volume(&claim).is_none())
-    };
-    state.list(&CLAIMS.into()).filter(is_unbound).map(|stored| stored.key.clone()).collect()
-}
-
 impl Controller for Claims {
     fn name(&self) -> &'static str {
         COMPONENT
@@ -272,26 +276,21 @@ impl Controller for Claims {
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
+        let unbound = || keys_of(self.indexes.find(state, &Relation::Unbound));
         match event.key().resource.as_str() {
             CLAIMS => vec![event.key().clone()],
-            CLASSES => unbound(state),
+            CLASSES => unbound(),
             VOLUMES => {
-                let owner = |stored: &Arc<Stored>| {
-                    let volume = stored.typed::<PersistentVolume>().ok()?;
-                    let kept = volume.spec.as_ref()?.claim_ref.clone()?;
-                    Some(Key::new(CLAIMS, &kept.namespace?, &kept.name?))
-                };
-                match owner(&event.current) {
+                match event.current.typed::<PersistentVolume>().ok().and_then(|volume| reserved_for(&volume)) {
                     Some(claim) => vec![claim],
                     // A free volume is for whoever waits.
-                    None if event.kind != EventKind::Deleted => unbound(state),
+                    None if event.kind != EventKind::Deleted => unbound(),
                     None => Vec::new(),
                 }
             }
             // A claim that is being deleted waits for the end of its pods.
             _ if event.kind == EventKind::Deleted => versions(event)
-                .filter_map(|stored| stored.typed::<Pod>().ok())
-                .flat_map(|pod| ::claims::of_pod(&pod).collect::<Vec<_>>())
+                .flat_map(|pod| claims_of(pod))
                 .map(|claim| Key::new(CLAIMS, &event.key().namespace, &claim.name))
                 .collect(),
             _ => Vec::new(),

@@ -2,15 +2,18 @@
 //!
 //! Follows `pkg/controller/volume/ephemeral`.
 
+use std::sync::Arc;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Pod;
 use objects::{Key, Resource};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
 
 use super::CLAIMS;
-use crate::runner::{Controller, Requeue};
+use crate::indexes::Indexes;
+use crate::relations::{Relation, claims_of};
+use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::kind_named;
 use crate::{Context, Error};
 use registry::{Draft, value_of};
@@ -18,11 +21,12 @@ use registry::{Draft, value_of};
 /// The controller.
 pub(crate) struct EphemeralClaims {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl EphemeralClaims {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -52,9 +56,7 @@ impl EphemeralClaims {
 }
 
 fn has_ephemeral(stored: &Stored) -> bool {
-    stored.typed::<Pod>().is_ok_and(|pod| {
-        pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.ephemeral.is_some())
-    })
+    claims_of(stored).iter().any(|claim| claim.is_ephemeral)
 }
 
 /// The claims of a pod's ephemeral volumes.
@@ -91,6 +93,10 @@ impl Controller for EphemeralClaims {
 
     fn resources(&self) -> Vec<Resource> {
         vec!["pods".into(), CLAIMS.into()]
+    }
+
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        keys_of(self.indexes.find(state, &Relation::UsesClaims))
     }
 
     fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {

@@ -26,8 +26,8 @@ use ::claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
 use state::State;
 
-const CLAIMS: &str = "persistentvolumeclaims";
-const VOLUMES: &str = "persistentvolumes";
+use crate::relations::{CLAIMS, VOLUMES};
+
 const CLASSES: &str = "storageclasses.storage.k8s.io";
 
 /// All storage classes.

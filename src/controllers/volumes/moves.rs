@@ -7,11 +7,13 @@ use std::sync::Arc;
 use ::claims::{MOVE_TO, MoveState};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Object, Resource};
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
+use crate::indexes::Indexes;
+use crate::relations::{Relation, claims_of, reserved_for};
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::background;
 use crate::{Context, Error, EventText};
@@ -51,21 +53,22 @@ fn decide(volume: &PersistentVolume, wanted: Option<&str>, exists: impl Fn(&str)
 /// The controller.
 pub(crate) struct VolumeMoves {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl VolumeMoves {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let state = self.context.store.current();
         let Some(stored) = state.get(key) else { return Ok(Requeue::Never) };
         let volume = stored.typed::<PersistentVolume>()?;
-        let claim = claim_key(&volume).and_then(|key| state.get(&key));
+        let claim = reserved_for(&volume).and_then(|key| state.get(&key));
         let metadata = claim.map(|claim| value_of(claim)).transpose()?;
         let wanted = metadata.as_ref().and_then(|claim| claim["metadata"]["annotations"][MOVE_TO].as_str());
-        let others = claim.map(|claim| companions(&claim.key, &state)).unwrap_or_default();
+        let others = claim.map(|claim| companions(&claim.key, &state, &self.indexes)).unwrap_or_default();
         // Once one of them has arrived, all follow it. The claim's wish then brings them back together.
         let to = ::claims::move_of(&volume).map(|(to, _)| to);
         let is_too_late = to.is_some_and(|to| others.iter().any(|other| has_arrived(other, to)));
@@ -109,7 +112,8 @@ impl VolumeMoves {
     /// Deletes the pods that use a claim. One that nobody would make anew is left to its owner.
     async fn stop_pods(&self, claim: &Arc<Stored>, state: &State) -> Result<Requeue, Error> {
         let mut draft = Draft::new();
-        for pod in users(&claim.key, state).filter(|pod| !pod.meta().deleting) {
+        let users = self.indexes.find(state, &Relation::UsesClaim(claim.key.clone()));
+        for pod in users.into_iter().filter(|pod| !pod.meta().deleting && !pod.meta().field("spec.nodeName").is_empty()) {
             if pod.meta().owners.iter().any(|owner| owner.controller) {
                 draft.delete(pod, &background(), base::clock::now())?;
             } else {
@@ -124,19 +128,10 @@ impl VolumeMoves {
     }
 }
 
-/// The pods that have a node and use a claim.
-fn users<'a>(claim: &'a Key, state: &'a State) -> impl Iterator<Item = &'a Arc<Stored>> {
-    state.list_in(&"pods".into(), &claim.namespace).filter(|stored| {
-        !stored.meta().field("spec.nodeName").is_empty()
-            && stored.typed::<Pod>().is_ok_and(|pod| ::claims::of_pod(&pod).any(|used| used.name == *claim.name))
-    })
-}
-
 /// The other volumes of the pods that name a claim: local ones have to be on one node.
-fn companions<'a>(claim: &Key, state: &'a State) -> Vec<&'a Arc<Stored>> {
-    let pods = state.list_in(&"pods".into(), &claim.namespace).filter_map(|pod| pod.typed::<Pod>().ok());
-    let named = pods.map(|pod| ::claims::of_pod(&pod).map(|used| used.name).collect::<BTreeSet<_>>());
-    let names: BTreeSet<String> = named.filter(|names| names.contains(&*claim.name)).flatten().collect();
+fn companions<'a>(claim: &Key, state: &'a State, indexes: &Indexes) -> Vec<&'a Arc<Stored>> {
+    let pods = indexes.find(state, &Relation::UsesClaim(claim.clone()));
+    let names: BTreeSet<String> = pods.into_iter().flat_map(|pod| claims_of(pod)).map(|used| used.name).collect();
     let volume = |name: &String| {
         let other = state.get(&Key::new(CLAIMS, &claim.namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
         state.get(&Key::new(VOLUMES, "", ::claims::bound_volume(&other)?))
@@ -149,11 +144,6 @@ fn has_arrived(stored: &Stored, node: &str) -> bool {
     stored.typed::<PersistentVolume>().is_ok_and(|volume| {
         ::claims::local_node(&volume) == Some(node) || ::claims::move_of(&volume) == Some((node, MoveState::Copied))
     })
-}
-
-fn claim_key(volume: &PersistentVolume) -> Option<Key> {
-    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    Some(Key::new(CLAIMS, claim.namespace.as_deref()?, claim.name.as_deref()?))
 }
 
 /// The volume of a claim, if it is being moved.
@@ -177,7 +167,7 @@ impl Controller for VolumeMoves {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        keys_of(state.list(&VOLUMES.into()).filter(|volume| is_moving(volume)))
+        keys_of(self.indexes.find(state, &Relation::Moving))
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
@@ -188,8 +178,7 @@ impl Controller for VolumeMoves {
             CLAIMS => volume_of(&event.current, state).into_iter().collect(),
             "pods" if event.current.meta().field("spec.nodeName").is_empty() => Vec::new(),
             "pods" => {
-                let Ok(pod) = event.current.typed::<Pod>() else { return Vec::new() };
-                let claims = ::claims::of_pod(&pod).map(|claim| Key::new(CLAIMS, &key.namespace, &claim.name));
+                let claims = claims_of(&event.current).into_iter().map(|claim| Key::new(CLAIMS, &key.namespace, &claim.name));
                 claims.filter_map(|claim| volume_of(state.get(&claim)?, state)).collect()
             }
             _ if event.kind == EventKind::Deleted => self.all_keys(state),

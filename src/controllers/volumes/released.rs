@@ -10,10 +10,12 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, time};
 use serde_json::json;
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use super::{CLAIMS, VOLUMES};
-use crate::runner::{Controller, Requeue};
+use crate::indexes::Indexes;
+use crate::relations::Relation;
+use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::background;
 use crate::{Context, Error, EventText, finalizers};
 use registry::Draft;
@@ -36,11 +38,12 @@ enum Use {
 /// The controller.
 pub(crate) struct Volumes {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl Volumes {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -138,25 +141,15 @@ impl Controller for Volumes {
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        let of = |matches: &dyn Fn(&PersistentVolume) -> bool| {
-            let volumes = state.list(&VOLUMES.into());
-            let matching =
-                volumes.filter(|stored| stored.typed::<PersistentVolume>().is_ok_and(|volume| matches(&volume)));
-            matching.map(|stored: &Arc<Stored>| stored.key.clone()).collect()
-        };
         let key = event.key();
         match key.resource.as_str() {
             VOLUMES => vec![key.clone()],
             CLAIMS if !changes_binding(event) => Vec::new(),
-            CLAIMS => of(&|volume| {
-                let kept = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-                kept.is_some_and(|kept| {
-                    kept.namespace.as_deref() == Some(&*key.namespace) && kept.name.as_deref() == Some(&*key.name)
-                })
-            }),
-            _ if event.kind == EventKind::Deleted => of(&|volume| {
-                volume.metadata.deletion_timestamp.is_some() && ::claims::local_node(volume) == Some(&*key.name)
-            }),
+            CLAIMS => keys_of(self.indexes.find(state, &Relation::ReservedFor(key.clone()))),
+            _ if event.kind == EventKind::Deleted => {
+                let local = state.find(&VOLUMES.into(), "", Term::Label(::claims::NODE_LABEL, &key.name));
+                keys_of(local.filter(|volume| volume.meta().deleting))
+            }
             _ => Vec::new(),
         }
     }

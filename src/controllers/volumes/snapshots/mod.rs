@@ -11,15 +11,17 @@ pub(crate) use definitions::SnapshotKinds;
 
 use std::sync::Arc;
 
-use ::claims::{COPY_OF, DATA_FINALIZER, MADE, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
+use ::claims::{DATA_FINALIZER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource};
 use serde_json::Value;
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use super::{CLAIMS, VOLUMES};
+use crate::indexes::Indexes;
+use crate::relations::{Relation, copy_of, snapshot_source};
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::background;
 use crate::{Context, Error, EventText, finalizers};
@@ -49,11 +51,12 @@ struct Facts {
 /// The controller.
 pub(crate) struct Snapshots {
     context: Context,
+    indexes: Arc<Indexes>,
 }
 
 impl Snapshots {
-    pub fn new(context: Context) -> Self {
-        Self { context }
+    pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
+        Self { context, indexes }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -65,11 +68,11 @@ impl Snapshots {
             return self.reconcile_content(stored, &state).await;
         }
         let snapshot = value_of(stored)?;
-        let facts = facts(&snapshot, &state)?;
+        let facts = facts(&snapshot, &state, &self.indexes)?;
         let step = decide(&snapshot, &facts, base::clock::now());
         let mut draft = Draft::new();
         let content = content_key(&snapshot).and_then(|key| state.get(&key));
-        let source = claim_key(&snapshot).and_then(|key| state.get(&key));
+        let source = snapshot_source(&snapshot).and_then(|key| state.get(&key));
         let mut told = None;
         match step {
             Step::Nothing => {}
@@ -104,7 +107,7 @@ impl Snapshots {
                     value["status"] = status;
                 })?;
                 if let Some(source) = source.filter(|_| is_ready) {
-                    release(&mut draft, source, key, &state)?;
+                    release(&mut draft, source, key, &state, &self.indexes)?;
                 }
                 told = event;
             }
@@ -116,7 +119,7 @@ impl Snapshots {
             Step::Release => {
                 draft.edit(stored, |value| finalizers::remove(value, BOUND))?;
                 if let Some(source) = source {
-                    release(&mut draft, source, key, &state)?;
+                    release(&mut draft, source, key, &state, &self.indexes)?;
                 }
             }
         }
@@ -158,8 +161,9 @@ impl Snapshots {
 }
 
 /// Lets a claim go unless another snapshot of it is still being taken.
-fn release(draft: &mut Draft, claim: &Stored, snapshot: &Key, state: &State) -> Result<(), Error> {
-    let mut others = state.list_in(&SNAPSHOTS.into(), &claim.key.namespace).filter(|other| other.key != *snapshot);
+fn release(draft: &mut Draft, claim: &Stored, snapshot: &Key, state: &State, indexes: &Indexes) -> Result<(), Error> {
+    let all = indexes.find(state, &Relation::SnapshotOf(claim.key.clone()));
+    let mut others = all.into_iter().filter(|other| other.key != *snapshot);
     let is_taken = |other: &Value| {
         other["spec"]["source"]["persistentVolumeClaimName"] == *claim.key.name
             && other["status"]["boundVolumeSnapshotContentName"].is_string()
@@ -175,35 +179,23 @@ fn release(draft: &mut Draft, claim: &Stored, snapshot: &Key, state: &State) -> 
     Ok(())
 }
 
-fn facts(snapshot: &Value, state: &State) -> Result<Facts, Error> {
+fn facts(snapshot: &Value, state: &State, indexes: &Indexes) -> Result<Facts, Error> {
     let read = |key: Option<Key>| key.and_then(|key| state.get(&key)).map(|stored| value_of(stored)).transpose();
-    let claim = read(claim_key(snapshot))?;
+    let claim = read(snapshot_source(snapshot))?;
     let bound = claim.as_ref().and_then(|claim| {
         let claim: PersistentVolumeClaim = serde_json::from_value(claim.clone()).ok()?;
         ::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
     });
     let content = read(content_key(snapshot))?;
     let handle = content.as_ref().and_then(SnapshotData::of).map(|data| data.handle);
-    let copied =
-        |volume: &Arc<Stored>| handle.as_deref().is_some_and(|handle| copies(volume) == Some(handle.to_owned()));
     let classes = state.list(&SNAPSHOT_CLASSES.into()).map(|class| value_of(class)).collect::<Result<_, _>>()?;
-    let is_copied = state.list(&VOLUMES.into()).any(copied);
+    let is_copied = handle.is_some_and(|handle| !indexes.find(state, &Relation::CopyOf(handle)).is_empty());
     Ok(Facts { claim, volume: read(bound)?, content, classes, is_copied })
 }
 
-/// The snapshot that a volume is being made from.
-fn copies(volume: &Arc<Stored>) -> Option<String> {
-    let volume = volume.typed::<k8s_openapi::api::core::v1::PersistentVolume>().ok()?;
-    let is_made = volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MADE));
-    let attributes = volume.spec.as_ref()?.csi.as_ref()?.volume_attributes.as_ref()?;
-    // Without a claim no pod comes for which it would be made.
-    let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
-    attributes.get(COPY_OF).filter(|_| !is_made && !is_released).cloned()
-}
-
-fn claim_key(snapshot: &Value) -> Option<Key> {
-    let name = snapshot["spec"]["source"]["persistentVolumeClaimName"].as_str()?;
-    Some(Key::new(CLAIMS, snapshot["metadata"]["namespace"].as_str()?, name))
+/// Whether a volume is being made from a snapshot.
+fn is_copy(volume: &Stored) -> bool {
+    volume.typed::<PersistentVolume>().is_ok_and(|volume| copy_of(&volume).is_some())
 }
 
 /// The data of a VolumeSnapshot: those that it names, or the ones that are made for it.
@@ -250,19 +242,13 @@ impl Controller for Snapshots {
             SNAPSHOT_CONTENTS => owner(&event.current).into_iter().chain([key.clone()]).collect(),
             SNAPSHOT_CLASSES => keys_of(state.list(&SNAPSHOTS.into())),
             // Snapshots wait until their claim is bound.
-            CLAIMS => {
-                let of_claim = |stored: &&Arc<Stored>| {
-                    value_of(stored).is_ok_and(|value| claim_key(&value).is_some_and(|claim| claim == *key))
-                };
-                keys_of(state.list_in(&SNAPSHOTS.into(), &key.namespace).filter(of_claim))
-            }
+            CLAIMS => keys_of(self.indexes.find(state, &Relation::SnapshotOf(key.clone()))),
             // A snapshot that is being deleted waits for the volumes that are made from it.
-            VOLUMES if event.previous.as_ref().and_then(copies).is_some() => {
-                let deleted = state.list(&SNAPSHOTS.into()).filter(|snapshot| snapshot.meta().deleting);
-                keys_of(deleted)
+            VOLUMES if event.previous.as_ref().is_some_and(|volume| is_copy(volume)) => {
+                keys_of(state.find(&SNAPSHOTS.into(), "", Term::Deleting))
             }
             VOLUMES => Vec::new(),
-            _ if event.kind == EventKind::Deleted => keys_of(state.list(&SNAPSHOT_CONTENTS.into())),
+            _ if event.kind == EventKind::Deleted => keys_of(state.find(&SNAPSHOT_CONTENTS.into(), "", Term::Deleting)),
             _ => Vec::new(),
         }
     }

@@ -1,0 +1,51 @@
+//! What the controllers of nodes read of a Node most often, decoded once per revision. Pure.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use objects::conditions;
+use serde_json::Value;
+use state::Stored;
+
+use super::decide;
+
+/// A summary of a Node.
+#[derive(Debug, Default)]
+pub(super) struct NodeSummary {
+    /// Whether the node has ever reported its `Ready` condition.
+    pub has_reported: bool,
+    /// `lastHeartbeatTime` of the `Ready` condition, unless that is `Unknown`.
+    pub status_heartbeat: Option<Box<str>>,
+    /// Whether it is Ready and has the right taints, so that it needs no write while it is reachable.
+    pub is_settled: bool,
+    /// See [`decide::has_returned`].
+    pub has_returned: bool,
+    /// Whether it has a `NoExecute` taint.
+    pub has_no_execute: bool,
+    /// Whether it is not ready, and an administrator has confirmed by a taint that it is shut down.
+    pub is_out_of_service: bool,
+}
+
+impl NodeSummary {
+    pub fn of(node: &Stored) -> Arc<Self> {
+        node.summary(|node| node.decode().map(|value| Self::read(node, &value)).unwrap_or_default())
+    }
+
+    fn read(stored: &Stored, node: &Value) -> Self {
+        let ready = decide::ready(node);
+        let taints = node["spec"]["taints"].as_array().map_or(&[][..], Vec::as_slice);
+        let mut tainted = serde_json::json!({"spec": node["spec"], "status": {"conditions": node["status"]["conditions"]}});
+        decide::taint(&mut tainted, false, Timestamp::UNIX_EPOCH);
+        let heartbeat = conditions::field(&node["status"], "Ready", "lastHeartbeatTime");
+        Self {
+            has_reported: !ready.is_empty() && decide::ready_reason(node) != decide::NEVER_UPDATED,
+            status_heartbeat: matches!(ready, "True" | "False").then(|| heartbeat.into()),
+            is_settled: ready == "True" && tainted["spec"] == node["spec"],
+            has_returned: decide::has_returned(node),
+            has_no_execute: taints.iter().any(|taint| taint["effect"] == "NoExecute"),
+            is_out_of_service: taints.iter().any(|taint| taint["key"] == ::claims::OUT_OF_SERVICE)
+                && stored.typed::<Node>().is_ok_and(|node| ::claims::is_out_of_service(&node)),
+        }
+    }
+}
