@@ -95,7 +95,10 @@ pub async fn run(
     tasks.spawn("events", post_events(client.clone(), context.options.node.clone(), queued_events));
     tasks.spawn("node", node::keep_registered(context.clone(), facts, floor.clone(), node_uid, ending.stopping()));
     let (slowdown, slowed) = watch::channel(std::time::Duration::ZERO);
-    tasks.spawn("heartbeat", node::send_heartbeats(context.clone(), registered_uid.clone(), slowdown, ending.stopping()));
+    tasks.spawn(
+        "heartbeat",
+        node::send_heartbeats(context.clone(), registered_uid.clone(), slowdown, ending.stopping()),
+    );
     tasks.spawn("epoch", node::save_epoch(context.clone(), ending.stopping()));
     tasks.spawn("disk", node::watch_disk_pressure(context.clone(), ending.stopping()));
     tasks.spawn("lease", node::renew_lease(context.clone(), registered_uid, slowed, ending.stopping()));

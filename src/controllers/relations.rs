@@ -19,7 +19,8 @@ pub(crate) const ATTACHMENTS: &str = "volumeattachments.storage.k8s.io";
 
 /// The resources whose objects have relations.
 pub(crate) static RESOURCES: LazyLock<[Resource; 9]> = LazyLock::new(|| {
-    ["pods", "nodes", "services", CLAIMS, VOLUMES, ATTACHMENTS, SNAPSHOTS, POD_RANGES, POD_RANGES_IPV6].map(Resource::from)
+    ["pods", "nodes", "services", CLAIMS, VOLUMES, ATTACHMENTS, SNAPSHOTS, POD_RANGES, POD_RANGES_IPV6]
+        .map(Resource::from)
 });
 
 /// A property of an object, mostly a reference to another one.

@@ -53,6 +53,11 @@ pub(crate) trait Controller: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// How many keys it reconciles at the same time.
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
+    }
+
     /// The keys to reconcile at the start, and after a watch has lost its place in history. By default those of all objects
     /// of the first resource.
     fn all_keys(&self, state: &State) -> Vec<Key> {
@@ -125,7 +130,7 @@ async fn list_and_watch(controller: &dyn Controller, context: &Context, reporter
     let mut running = FuturesUnordered::new();
     loop {
         queue.advance(Instant::now());
-        while running.len() < CONCURRENCY
+        while running.len() < controller.concurrency()
             && let Some(key) = queue.take()
         {
             running.push(sync(controller, key));

@@ -7,6 +7,7 @@ mod certificates;
 mod data_keys;
 mod jobs;
 mod namespaces;
+mod node_costs;
 mod node_outages;
 mod nodes;
 mod services;

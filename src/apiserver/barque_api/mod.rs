@@ -216,12 +216,10 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     // machine's.
     let mut to_probe = Vec::new();
     if !uid.is_empty() {
-        to_probe = context
-            .api
-            .store
-            .heartbeat(NodeHeartbeat { node, uid, probes }, deadline)
-            .await
-            .map_err(|error| Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}")))?;
+        to_probe =
+            context.api.store.heartbeat(NodeHeartbeat { node, uid, probes }, deadline).await.map_err(|error| {
+                Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}"))
+            })?;
     }
     let mut answer = json!({"masters": context.api.cluster.masters()});
     if !to_probe.is_empty() {

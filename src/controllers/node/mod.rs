@@ -38,6 +38,8 @@ pub(crate) use pod_ranges::NodeRanges;
 pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";
+/// Nodes or pods that are reconciled at the same time: when a rack fails, thousands of pods each need a write.
+const CONCURRENCY: usize = 64;
 
 /// The controller of nodes. Each is reconciled when it or its Lease changes, and when its silence would become significant.
 pub(crate) struct NodeLifecycle {
@@ -148,6 +150,11 @@ impl NodeLifecycle {
 impl Controller for NodeLifecycle {
     fn name(&self) -> &'static str {
         COMPONENT
+    }
+
+    fn concurrency(&self) -> usize {
+        // Each also writes the pods of its node.
+        CONCURRENCY / 8
     }
 
     fn resources(&self) -> Vec<Resource> {

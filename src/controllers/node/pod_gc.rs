@@ -13,9 +13,9 @@ use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 use tokio::time::Instant;
 
-use crate::pods::{is_terminal, on_node};
 use super::summary::NodeSummary;
 use crate::indexes::Indexes;
+use crate::pods::{is_terminal, on_node};
 use crate::relations::Relation;
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::forced;
@@ -109,6 +109,10 @@ impl PodGc {
 impl Controller for PodGc {
     fn name(&self) -> &'static str {
         "pod-garbage-collector"
+    }
+
+    fn concurrency(&self) -> usize {
+        super::CONCURRENCY
     }
 
     fn resources(&self) -> Vec<Resource> {

@@ -2,7 +2,10 @@
 
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, ReplicationController};
+use k8s_openapi::api::core::v1::{
+    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod,
+    PodSpec, ReplicationController,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use objects::Key;
 use state::{State, Stored, Term};

@@ -35,7 +35,8 @@ impl NodeSummary {
     fn read(stored: &Stored, node: &Value) -> Self {
         let ready = decide::ready(node);
         let taints = node["spec"]["taints"].as_array().map_or(&[][..], Vec::as_slice);
-        let mut tainted = serde_json::json!({"spec": node["spec"], "status": {"conditions": node["status"]["conditions"]}});
+        let mut tainted =
+            serde_json::json!({"spec": node["spec"], "status": {"conditions": node["status"]["conditions"]}});
         decide::taint(&mut tainted, false, Timestamp::UNIX_EPOCH);
         let heartbeat = conditions::field(&node["status"], "Ready", "lastHeartbeatTime");
         Self {

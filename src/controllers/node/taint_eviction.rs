@@ -192,6 +192,10 @@ impl Controller for TaintEviction {
         COMPONENT
     }
 
+    fn concurrency(&self) -> usize {
+        super::CONCURRENCY
+    }
+
     fn resources(&self) -> Vec<Resource> {
         vec!["nodes".into(), "pods".into()]
     }

@@ -158,9 +158,9 @@ impl Controller for LegacyEndpoints {
         let key = event.key();
         match key.resource.as_str() {
             "services" => {
- self.selectors.update(event);
- vec![key.clone()]
- }
+                self.selectors.update(event);
+                vec![key.clone()]
+            }
             "pods" => self.selectors.affected_by(event),
             _ => {
                 // Endpoints that a user creates before their Service are not managed here.

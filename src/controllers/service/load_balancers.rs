@@ -196,7 +196,9 @@ impl Controller for LoadBalancers {
         if key.resource == endpoint_slices() {
             let name = event.current.meta().label(SERVICE_NAME);
             let service = name.and_then(|name| state.get(&Key::new(services(), &key.namespace, name)));
-            return keys_of(service.filter(|one| one.typed::<Service>().is_ok_and(|one| is_balanced(&one) && is_local(&one))));
+            return keys_of(
+                service.filter(|one| one.typed::<Service>().is_ok_and(|one| is_balanced(&one) && is_local(&one))),
+            );
         }
         // Most clusters have none, and then no Node is decoded.
         if self.indexes.oldest(state, &Relation::LoadBalancer, |_| 1).is_empty() {

@@ -111,7 +111,8 @@ impl SliceWriter<'_> {
                     let Some(stored) = find(&name) else { continue };
                     // Most slices of a large Service are unchanged, and comparing costs much less than an edit.
                     let is_same = |slice: &Value| {
-                        slice["endpoints"].as_array() == Some(&endpoints) && slice["metadata"]["labels"].as_object() == Some(&labels)
+                        slice["endpoints"].as_array() == Some(&endpoints)
+                            && slice["metadata"]["labels"].as_object() == Some(&labels)
                     };
                     if values.get(name.as_str()).is_some_and(is_same) {
                         continue;

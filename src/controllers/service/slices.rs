@@ -14,8 +14,8 @@ use state::{Event, EventKind, State, Stored};
 
 use super::endpoint_builder::EndpointBuilder;
 use super::endpoint_pod::EndpointPod;
-use super::selection::ServiceSelectors;
 use super::packing::Group;
+use super::selection::ServiceSelectors;
 use super::{HEADLESS, SERVICE_NAME, SLICE_MANAGED_BY, SliceWriter, endpoint_slices, labels_of, services};
 use crate::pods::{on_node, pods};
 use crate::runner::{Controller, Requeue, keys_of, versions};
@@ -106,9 +106,9 @@ impl Controller for EndpointSlices {
         let key = event.key();
         match key.resource.as_str() {
             "services" => {
- self.selectors.update(event);
- vec![key.clone()]
- }
+                self.selectors.update(event);
+                vec![key.clone()]
+            }
             "pods" => self.selectors.affected_by(event),
             "nodes" => {
                 // Endpoints require that the node exists, and contain its zone.

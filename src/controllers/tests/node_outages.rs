@@ -118,6 +118,13 @@ impl Scene {
         self.write(&self.node, |node| conditions::set(&mut node["status"], ready, (self.clock)()));
     }
 
+    /// Renews the Lease of `n1` with a clock that is years behind.
+    fn renew_lease(&self) {
+        let renewed = time::format_micro((self.clock)() - Duration::from_secs(100_000_000));
+        self.world.create(json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": "n1", "namespace": "kube-node-lease"}, "spec": {"renewTime": renewed}}));
+    }
+
     fn set(&self, machine: Machine) {
         self.machine.send_replace(machine);
     }
@@ -163,7 +170,8 @@ async fn pass(seconds: u64) {
 async fn agents(store: Store, liveness: Arc<Liveness>, machine: watch::Receiver<Machine>, stopping: base::Stopping) {
     while stopping.sleep(Duration::from_secs(1)).await {
         let (state, machine) = (store.current(), *machine.borrow());
-        for node in state.list(&"nodes".into()).filter(|node| &*node.key.name != "n1" || machine == Machine::Healthy) {
+        let agents = state.list(&"nodes".into()).filter(|node| store::heartbeat_interval::has_agent(node));
+        for node in agents.filter(|node| &*node.key.name != "n1" || machine == Machine::Healthy) {
             let (node, uid) = (node.key.name.to_string(), node.meta().uid.to_string());
             let send = |probes| liveness.record(NodeHeartbeat { node: node.clone(), uid: uid.clone(), probes });
             let asked = send((machine != Machine::NotProbed).then(RouterProbes::default));
@@ -330,4 +338,56 @@ async fn tolerations_that_users_wrote_win() {
         assert_eq!(scene.state(&long), "evicted", "{machine:?}");
         scene.world.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_an_agent_lives_by_its_lease_or_its_status() {
+    let mut scene = Scene::start().await;
+    scene.write(&scene.node, |node| node["status"]["nodeInfo"]["kubeletVersion"] = json!("kwok-v0.7.0"));
+    for round in 0..6 {
+        pass(45).await;
+        assert_eq!(scene.ready()[0], "True", "round {round}");
+        match round {
+            0 | 1 | 5 => scene.renew_lease(),
+            2 => scene = scene.change_leader().await,
+            _ => scene.write(&scene.node, |node| {
+                node["status"]["conditions"][0]["lastHeartbeatTime"] = json!(time::format((scene.clock)()));
+            }),
+        }
+    }
+    pass(49).await;
+    assert_eq!(scene.state(&scene.web), "ready");
+    pass(1).await;
+    assert_eq!(scene.ready(), ["Unknown", "NodeStatusUnknown"]);
+    pass(2).await;
+    assert_eq!(scene.state(&scene.web), "evicted");
+    // It returns, and has the long grace period again.
+    scene.report("True", "KubeletReady");
+    pass(45).await;
+    assert_eq!(scene.ready()[0], "True");
+    assert!(scene.world.value(&scene.node).unwrap()["spec"]["taints"].is_null());
+    scene.world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_never_reports_has_a_minute() {
+    let mut scene = Scene::start().await;
+    scene.node = scene.world.create(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "new"}}));
+    pass(59).await;
+    assert_eq!(scene.ready(), ["", ""]);
+    pass(1).await;
+    assert_eq!(scene.ready(), ["Unknown", "NodeStatusNeverUpdated"]);
+    scene.world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lease_of_an_agent_does_not_delay_its_detection_by_a_new_leader() {
+    let scene = Scene::start().await;
+    scene.set(Machine::Dead);
+    let scene = scene.change_leader().await;
+    pass(2).await;
+    scene.renew_lease();
+    pass(2).await;
+    assert_eq!(scene.ready(), ["Unknown", "NodeStatusUnknown"]);
+    scene.world.stop().await;
 }

@@ -17,9 +17,9 @@ use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
-use crate::pods::{is_terminal, on_node};
 use crate::indexes::Indexes;
-use crate::relations::{Relation, ATTACHMENTS, claims_of};
+use crate::pods::{is_terminal, on_node};
+use crate::relations::{ATTACHMENTS, Relation, claims_of};
 use crate::runner::{Controller, Requeue, versions};
 use crate::writes::{background, kind_named};
 use crate::{Context, Error, EventText};
@@ -171,7 +171,12 @@ fn is_attached(state: &State, driver: &str) -> bool {
 }
 
 /// The attachments of a node, and those that may be in the way of the ones that it wants.
-fn existing(state: &State, indexes: &Indexes, node: &str, wanted: &BTreeMap<String, Wanted>) -> BTreeMap<String, Existing> {
+fn existing(
+    state: &State,
+    indexes: &Indexes,
+    node: &str,
+    wanted: &BTreeMap<String, Wanted>,
+) -> BTreeMap<String, Existing> {
     let read = |stored: &Arc<Stored>| {
         let attachment = stored.typed::<VolumeAttachment>().ok()?;
         let existing = Existing {
@@ -194,7 +199,12 @@ fn existing(state: &State, indexes: &Indexes, node: &str, wanted: &BTreeMap<Stri
 
 /// The attached volumes that a node still uses by its own word. That of a node that has left, is out of service or has been silent for long
 /// no longer counts; the other value is when that will be.
-fn held(state: &State, node: &str, existing: &BTreeMap<String, Existing>, now: Timestamp) -> (BTreeSet<String>, Option<Duration>) {
+fn held(
+    state: &State,
+    node: &str,
+    existing: &BTreeMap<String, Existing>,
+    now: Timestamp,
+) -> (BTreeSet<String>, Option<Duration>) {
     let Some(stored) = state.get(&Key::new("nodes", "", node)) else { return (BTreeSet::new(), None) };
     let Ok(known) = stored.typed::<Node>() else { return (BTreeSet::new(), None) };
     let status = known.status.as_ref();

@@ -113,7 +113,8 @@ impl VolumeMoves {
     async fn stop_pods(&self, claim: &Arc<Stored>, state: &State) -> Result<Requeue, Error> {
         let mut draft = Draft::new();
         let users = self.indexes.find(state, &Relation::UsesClaim(claim.key.clone()));
-        for pod in users.into_iter().filter(|pod| !pod.meta().deleting && !pod.meta().field("spec.nodeName").is_empty()) {
+        for pod in users.into_iter().filter(|pod| !pod.meta().deleting && !pod.meta().field("spec.nodeName").is_empty())
+        {
             if pod.meta().owners.iter().any(|owner| owner.controller) {
                 draft.delete(pod, &background(), base::clock::now())?;
             } else {
@@ -178,7 +179,8 @@ impl Controller for VolumeMoves {
             CLAIMS => volume_of(&event.current, state).into_iter().collect(),
             "pods" if event.current.meta().field("spec.nodeName").is_empty() => Vec::new(),
             "pods" => {
-                let claims = claims_of(&event.current).into_iter().map(|claim| Key::new(CLAIMS, &key.namespace, &claim.name));
+                let claims =
+                    claims_of(&event.current).into_iter().map(|claim| Key::new(CLAIMS, &key.namespace, &claim.name));
                 claims.filter_map(|claim| volume_of(state.get(&claim)?, state)).collect()
             }
             _ if event.kind == EventKind::Deleted => self.all_keys(state),
