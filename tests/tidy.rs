@@ -103,6 +103,7 @@ fn crates_use_only_lower_levels() {
         ("apiserver", 4),
         ("agent", 5),
         ("master", 5),
+        ("hollow", 6),
     ]
     .into();
     let only_in = [("openraft", "consensus"), ("rocksdb", "storage"), ("bollard", "runtime")];

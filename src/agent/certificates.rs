@@ -6,7 +6,7 @@ use base::{Backoff, Stopping};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::Client;
-use identity::{CaBundle, KeyRequest, ReloadableCert, ReloadableTrust, signers};
+use identity::{CaBundle, Credential, KeyRequest, ReloadableCert, ReloadableTrust, signers};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -130,7 +130,7 @@ fn is_of_newest(certificate: &ReloadableCert, issuers: &str) -> bool {
 async fn renew(node: &str, client: &Client, stored: &StoredCertificate, serving: bool) -> Result<(), String> {
     let text = |error: identity::Error| error.to_string();
     let key = KeyRequest::for_agent(node, serving).map_err(text)?;
-    let requesting = request_certificate(client, &key, serving);
+    let requesting = async { wait_for_certificate(client, create_request(client, &key, serving).await?).await };
     let issued = base::within(CERTIFICATE_DEADLINE, "the certificate request", requesting).await;
     let certificate = issued.map_err(|late| late.to_string())??;
     let credential = key.complete(certificate).map_err(text)?;
@@ -146,8 +146,23 @@ async fn renew(node: &str, client: &Client, stored: &StoredCertificate, serving:
     Ok(())
 }
 
-/// Creates a CertificateSigningRequest and waits for the certificate.
-async fn request_certificate(client: &Client, key: &KeyRequest, serving: bool) -> Result<String, String> {
+/// Has the cluster issue a client certificate for `node` to an administrator, and deletes the request.
+///
+/// # Errors
+/// With a message, when the request fails, is denied, or is not approved in time.
+pub async fn issue_node_credential(administrator: &Client, node: &str) -> Result<Credential, String> {
+    let key = KeyRequest::for_agent(node, false).map_err(|error| error.to_string())?;
+    let request = create_request(administrator, &key, false).await?;
+    let path = format!("{PATH}/{}", request["metadata"]["name"].as_str().unwrap_or_default());
+    let waiting = wait_for_certificate(administrator, request);
+    let issued = base::within(CERTIFICATE_DEADLINE, "the certificate request", waiting).await;
+    // Otherwise the cluster deletes it later.
+    let _ = administrator.delete(&path, None).await;
+    key.complete(issued.map_err(|late| late.to_string())??).map_err(|error| error.to_string())
+}
+
+/// Creates a CertificateSigningRequest.
+async fn create_request(client: &Client, key: &KeyRequest, serving: bool) -> Result<Value, String> {
     let (signer, usage) =
         if serving { (signers::KUBELET_SERVING, "server auth") } else { (signers::KUBELET_CLIENT, "client auth") };
     let request = json!({
@@ -155,7 +170,13 @@ async fn request_certificate(client: &Client, key: &KeyRequest, serving: bool) -
         "metadata": {"generateName": "csr-"},
         "spec": {"request": STANDARD.encode(key.request_pem()), "signerName": signer, "usages": ["digital signature", usage]},
     });
-    let mut known = client.create(PATH, &request).await.map_err(|error| error.to_string())?;
+    // Repeatable: a second request does no harm.
+    let call = client::Call::new(http::Method::POST, PATH).json(&request).repeatable();
+    client.json(call).await.map_err(|error| error.to_string())
+}
+
+/// Waits for the certificate of the `known` request.
+async fn wait_for_certificate(client: &Client, mut known: Value) -> Result<String, String> {
     let name = known["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     loop {
         if let Some(outcome) = outcome(&known) {

@@ -173,8 +173,8 @@ impl Context {
         if let Some(entry) = self.lock_pods().get_mut(uid) {
             entry.eviction = Some(failure);
         }
-        // The next snapshot wakes the workers.
-        self.runtime_cache.request_relist();
+        // The next snapshot wakes its worker.
+        self.runtime_cache.request_relist(uid);
     }
 
     /// Why a pod was evicted, if it was.

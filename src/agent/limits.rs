@@ -39,6 +39,20 @@ pub(crate) const DISK_FREE_MIN: u64 = 512 * 1024 * 1024;
 /// The interval in which the runtime is relisted even without an event, in case one was lost.
 pub(crate) const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The most pods that are relisted one by one. For more, one list of everything costs the engine less.
+pub(crate) const RELIST_PODS_MAX: usize = 4;
+
+/// The interval of relists and of syncs without an event on a hollow node, whose runtime loses no events and whose pods
+/// have no volumes to refresh.
+pub(crate) const HOLLOW_RESYNC_INTERVAL: Duration = Duration::from_secs(1800);
+
+/// How long the first status of a pod waits for the start of its containers. A pod that starts within it needs one write
+/// instead of three.
+pub(crate) const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
+
+/// The interval in which a pending resize is checked again: other pods may have freed resources.
+pub(crate) const RESIZE_RETRY: Duration = Duration::from_secs(2);
+
 /// The first and longest pause after the runtime failed to list.
 pub(crate) const RELIST_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 

@@ -69,6 +69,10 @@ pub struct Options {
     pub engine_timeout: Duration,
     /// Becomes true when the agent has registered its node.
     pub registered: watch::Sender<bool>,
+    /// The taints with which the Node is created.
+    pub(crate) taints: Vec<serde_json::Value>,
+    /// Whether the node is hollow: nothing on this machine is used, see [`crate::run_hollow`].
+    pub(crate) hollow: bool,
 }
 
 /// The options of the gateway.
@@ -118,6 +122,8 @@ impl Options {
             heartbeat: Duration::from_secs(1),
             engine_timeout: crate::limits::ENGINE_TIMEOUT,
             registered: watch::Sender::new(false),
+            taints: Vec::new(),
+            hollow: false,
         }
     }
 

@@ -3,19 +3,20 @@
 use crate::certificates::renew_certificates;
 use crate::context::Context;
 use crate::data_folder::DataFolder;
+use crate::limits::{HOLLOW_RESYNC_INTERVAL, RELIST_INTERVAL};
 use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
 use crate::{Error, Options, pod_workers, server};
 use base::{Shutdown, Stopping, TaskGroup};
 use client::{Client, Gateway};
 use identity::tls::ServerTls;
-use pods::events::{EventRecorder, post_events};
+use pods::events::{AgentEvent, EventRecorder, post_events};
 use runtime::Runtime;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// Runs a node agent until `stopping`. The containers go on without it, and an agent that is started with the same data
 /// folder adopts them.
@@ -84,45 +85,60 @@ pub async fn run(
     // The node's first status must not invite pods to a full disk.
     node::check_disk(&context).await;
 
-    let ending = stopping.child();
+    let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
+        tasks.spawn("epoch", node::save_epoch(context.clone(), stopping.clone()));
+        tasks.spawn("disk", node::watch_disk_pressure(context.clone(), stopping.clone()));
+        if let Some(certificates) = context.options.certificates.clone() {
+            let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());
+            let renewing = renew_certificates(node, client.clone(), certificates, authorities, stopping.clone());
+            tasks.spawn("certificates", renewing);
+        }
+        volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
+        let network = Arc::new(network_context(&context));
+        tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));
+        tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
+        tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
+        if let Some((listener, tls)) = gateway {
+            let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };
+            let gateway = Gateway::with_options(client.endpoints().clone(), tls, options);
+            tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
+        }
+    };
+    let outcome = run_node(context.clone(), facts, queued_events, stopping, spawn_host_tasks).await;
+    context.data_folder.pods.close();
+    outcome
+}
+
+/// Registers the node and runs its pods until `stopping`. `spawn_host_tasks` starts the tasks that hollow nodes lack.
+pub(crate) async fn run_node(
+    context: Arc<Context>,
+    facts: NodeFacts,
+    queued_events: mpsc::Receiver<AgentEvent>,
+    stopping: Stopping,
+    spawn_host_tasks: impl FnOnce(&TaskGroup, Stopping),
+) -> Result<(), Error> {
+    let (ending, floor) = (stopping.child(), context.floor.clone());
     let failed: Arc<Mutex<Option<String>>> = Arc::default();
     let tasks = fatal_group(ending.clone(), failed.clone());
     let (node_uid, registered_uid) = watch::channel(None);
     let listing = context.clone();
     tasks.spawn_critical("runtime cache", async move {
-        listing.runtime_cache.run(&*listing.runtime, listing.options.engine_timeout).await;
+        let interval = if listing.options.hollow { HOLLOW_RESYNC_INTERVAL } else { RELIST_INTERVAL };
+        listing.runtime_cache.run(&*listing.runtime, interval, listing.options.engine_timeout).await;
     });
-    tasks.spawn("events", post_events(client.clone(), context.options.node.clone(), queued_events));
-    tasks.spawn("node", node::keep_registered(context.clone(), facts, floor.clone(), node_uid, ending.stopping()));
+    // Boxed, because the wrappers of a task hold several copies of its future.
+    let posting = post_events(context.client.clone(), context.options.node.clone(), queued_events);
+    tasks.spawn("events", Box::pin(posting));
+    let registering = node::keep_registered(context.clone(), facts, floor.clone(), node_uid, ending.stopping());
+    tasks.spawn("node", Box::pin(registering));
     let (slowdown, slowed) = watch::channel(std::time::Duration::ZERO);
-    tasks.spawn(
-        "heartbeat",
-        node::send_heartbeats(context.clone(), registered_uid.clone(), slowdown, ending.stopping()),
-    );
-    tasks.spawn("epoch", node::save_epoch(context.clone(), ending.stopping()));
-    tasks.spawn("disk", node::watch_disk_pressure(context.clone(), ending.stopping()));
-    tasks.spawn("lease", node::renew_lease(context.clone(), registered_uid, slowed, ending.stopping()));
-    if let Some(certificates) = context.options.certificates.clone() {
-        let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());
-        let renewing = renew_certificates(node, client.clone(), certificates, authorities, ending.stopping());
-        tasks.spawn("certificates", renewing);
-    }
-    volumes::spawn_tasks(&context.volumes, &tasks, &floor, &ending.stopping());
-    let network = Arc::new(network_context(&context));
-    tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), ending.stopping()));
-    tasks.spawn("health", pod_network::serve_health(network, ending.stopping()));
-    tasks.spawn("server", server::serve(context.clone(), listener, tls, ending.stopping()));
-    if let Some((listener, tls)) = gateway {
-        let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };
-        let gateway = Gateway::with_options(client.endpoints().clone(), tls, options);
-        let stopping = ending.stopping();
-        tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
-    }
-    let data_folder = context.data_folder.clone();
+    let beating = node::send_heartbeats(context.clone(), registered_uid.clone(), slowdown, ending.stopping());
+    tasks.spawn("heartbeat", Box::pin(beating));
+    tasks.spawn("lease", Box::pin(node::renew_lease(context.clone(), registered_uid, slowed, ending.stopping())));
+    spawn_host_tasks(&tasks, ending.stopping());
     pod_workers::dispatch(context, floor, ending.stopping()).await;
     ending.trigger();
     tasks.abort_and_join().await;
-    data_folder.pods.close();
     match failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
         Some(task) => Err(Error::Task(task)),
         None => Ok(()),

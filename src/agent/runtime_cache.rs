@@ -1,15 +1,17 @@
 //! A cache of the sandboxes and containers in the container runtime, shared by all pod workers.
 //!
-//! It is relisted on every event of the runtime, on request, and every few seconds in case an event was lost. A worker
-//! that has changed something requests a relist and waits for it: an older snapshot does not show the change.
+//! A pod is relisted on each of its events and on request; everything is relisted every few seconds in case an event was
+//! lost. A worker that has changed something requests a relist and waits for it: an older snapshot does not show the
+//! change.
 
-use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_INTERVAL, RELIST_PAUSE};
+use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_MAX};
 use base::Backoff;
+use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
 use pods::observed::{ObservedPod, RuntimeSnapshot};
-use runtime::Runtime;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use runtime::{Event, Runtime};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -17,22 +19,44 @@ use tokio::time::Instant;
 /// A cache of the sandboxes and containers in the container runtime.
 #[derive(Debug)]
 pub(crate) struct RuntimeCache {
-    /// The number of the last request.
-    requested: AtomicU64,
+    requests: Mutex<Requests>,
     wake: Notify,
     snapshots: watch::Sender<Arc<RuntimeSnapshot>>,
+    /// The workers to wake, by pod uid.
+    subscribers: Mutex<HashMap<String, Weak<Notify>>>,
+}
+
+#[derive(Debug)]
+struct Requests {
+    /// The number of the last request.
+    number: u64,
+    /// The uids of the pods to relist.
+    pods: BTreeSet<String>,
+    /// Whether everything is to be relisted, and every worker woken.
+    everything: bool,
 }
 
 impl RuntimeCache {
+    /// The `covers` of the first list.
+    pub const FIRST_LIST: u64 = 1;
+
     pub fn new() -> Self {
-        Self { requested: AtomicU64::new(0), wake: Notify::new(), snapshots: watch::Sender::new(Arc::default()) }
+        Self {
+            requests: Mutex::new(Requests { number: Self::FIRST_LIST, pods: BTreeSet::new(), everything: true }),
+            wake: Notify::new(),
+            snapshots: watch::Sender::new(Arc::default()),
+            subscribers: Mutex::default(),
+        }
     }
 
-    /// Requests a relist. Snapshots whose `covers` is at least the returned number are newer than this call.
-    pub fn request_relist(&self) -> u64 {
-        let number = self.requested.fetch_add(1, Ordering::SeqCst) + 1;
+    /// Requests a relist of a pod, which wakes its worker. Snapshots whose `covers` is at least the returned number have
+    /// a state of the pod that is newer than this call.
+    pub fn request_relist(&self, uid: &str) -> u64 {
+        let mut requests = lock(&self.requests);
+        requests.number += 1;
+        requests.pods.insert(uid.to_owned());
         self.wake.notify_one();
-        number
+        requests.number
     }
 
     /// The last snapshot.
@@ -45,9 +69,19 @@ impl RuntimeCache {
         self.snapshots.subscribe()
     }
 
+    /// For the worker of a pod: notified after each snapshot that concerns the pod.
+    pub fn subscribe_pod(&self, uid: &str) -> Arc<Notify> {
+        let (notify, mut subscribers) = (Arc::new(Notify::new()), lock(&self.subscribers));
+        if subscribers.len() == subscribers.capacity() {
+            subscribers.retain(|_, subscriber| subscriber.strong_count() > 0);
+        }
+        subscribers.insert(uid.to_owned(), Arc::downgrade(&notify));
+        notify
+    }
+
     /// Waits until none of these instances of a pod runs.
     pub async fn until_exited(&self, uid: &str, ids: &[String]) {
-        let (needed, mut snapshots) = (self.request_relist(), self.subscribe());
+        let (needed, mut snapshots) = (self.request_relist(uid), self.subscribe());
         let exited = |snapshot: &Arc<RuntimeSnapshot>| {
             let mut instances = snapshot.pods.get(uid).into_iter().flat_map(|(_, pod)| &pod.containers);
             snapshot.covers >= needed && !instances.any(|it| it.state.is_running() && ids.contains(&it.id))
@@ -56,48 +90,95 @@ impl RuntimeCache {
         let _ = snapshots.wait_for(exited).await;
     }
 
-    /// Lists without end. The runtime counts as down when it refuses connections for `timeout`; one that is only slow
-    /// gets much longer.
-    pub async fn run(&self, runtime: &dyn Runtime, timeout: Duration) {
+    /// Lists without end, everything at least once in `interval`. The runtime counts as down when it refuses connections
+    /// for `timeout`; one that is only slow gets much longer.
+    pub async fn run(&self, runtime: &dyn Runtime, interval: Duration, timeout: Duration) {
         let mut events = runtime.events();
         let mut pause = Backoff::doubling(RELIST_PAUSE.0, RELIST_PAUSE.1);
         // The agent starts only when the runtime has answered.
         let mut health = Health::listed(Instant::now());
+        let mut due = Instant::now();
         loop {
             // One list covers all events that wait: a list for each would keep a busy engine busy.
             for _ in 0..RELIST_EVENTS_MAX {
-                if events.next().now_or_never().flatten().is_none() {
-                    break;
-                }
+                let Some(event) = events.next().now_or_never().flatten() else { break };
+                self.record(event);
             }
-            let covers = self.requested.load(Ordering::SeqCst);
-            match runtime.list().await {
-                Ok(listing) => {
+            let mut requests = self.take_requests();
+            requests.everything |= Instant::now() >= due;
+            if requests.everything {
+                due = Instant::now() + interval;
+            }
+            match self.relist(runtime, &requests).await {
+                Ok(()) => {
                     pause.reset();
                     health = Health::listed(Instant::now());
-                    let covers = covers.max(1);
-                    let snapshot = RuntimeSnapshot { covers, pods: ObservedPod::group(listing), error: None };
-                    self.snapshots.send_replace(Arc::new(snapshot));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to list containers, retrying");
                     let ping = runtime.ping().await;
                     health.pinged(&ping, Instant::now());
                     let error = health.is_down(Instant::now(), timeout).then(|| error.to_string());
-                    let last = self.snapshot();
-                    let snapshot = RuntimeSnapshot { covers: last.covers, pods: last.pods.clone(), error };
-                    self.snapshots.send_replace(Arc::new(snapshot));
+                    self.snapshots.send_modify(|snapshot| Arc::make_mut(snapshot).error = error);
+                    lock(&self.requests).everything = true;
                     pause.wait().await;
                     continue;
                 }
             }
             tokio::select! {
                 () = self.wake.notified() => {}
-                Some(_) = events.next() => {}
-                () = tokio::time::sleep(RELIST_INTERVAL) => {}
+                Some(event) = events.next() => self.record(event),
+                () = tokio::time::sleep_until(due) => {}
             }
         }
     }
+
+    fn record(&self, event: Event) {
+        let mut requests = lock(&self.requests);
+        match event {
+            Event::Resync => requests.everything = true,
+            Event::Changed { pod, .. } => drop(requests.pods.insert(pod.uid)),
+        }
+    }
+
+    fn take_requests(&self) -> Requests {
+        let mut requests = lock(&self.requests);
+        let none = Requests { number: requests.number, pods: BTreeSet::new(), everything: false };
+        std::mem::replace(&mut *requests, none)
+    }
+
+    /// Publishes a snapshot that serves the requests, and wakes the workers that it concerns.
+    async fn relist(&self, runtime: &dyn Runtime, requests: &Requests) -> runtime::Result<()> {
+        let Requests { number: covers, pods: requested, everything } = requests;
+        let mut changed = Vec::new();
+        if *everything || requested.len() > RELIST_PODS_MAX {
+            let pods = ObservedPod::group(runtime.list().await?);
+            let snapshot = Arc::new(RuntimeSnapshot { covers: *covers, pods, error: None });
+            let last = self.snapshots.send_replace(snapshot.clone());
+            let differs = |uid: &&String| *everything || last.pods.get(*uid) != snapshot.pods.get(*uid);
+            changed.extend(lock(&self.subscribers).keys().filter(differs).cloned());
+        } else if !requested.is_empty() {
+            let listings = try_join_all(requested.iter().map(|uid| runtime.list_pod(uid))).await?;
+            self.snapshots.send_modify(|snapshot| {
+                // Copies only while a reader holds the last snapshot.
+                let snapshot = Arc::make_mut(snapshot);
+                snapshot.covers = *covers;
+                for (uid, listing) in requested.iter().zip(listings) {
+                    snapshot.pods.remove(uid);
+                    snapshot.pods.extend(ObservedPod::group(listing));
+                }
+            });
+        }
+        let subscribers = lock(&self.subscribers);
+        for worker in requested.iter().chain(&changed).filter_map(|uid| subscribers.get(uid)?.upgrade()) {
+            worker.notify_one();
+        }
+        Ok(())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Tells a runtime that is down from one that is busy.
@@ -137,7 +218,7 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::ENGINE_TIMEOUT;
+    use crate::limits::{ENGINE_TIMEOUT, RELIST_INTERVAL};
     use runtime::sim::{Sim, SimOptions};
 
     /// The seconds until a runtime that lists nothing and answers pings like this is down.
@@ -161,6 +242,38 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_change_wakes_only_the_worker_of_its_pod() {
+        let sim = Sim::open(runtime::Scope::new("c", "n").unwrap(), SimOptions::default()).unwrap();
+        let cache = RuntimeCache::new();
+        let start = async |uid: &str| {
+            let pod = runtime::PodRef { namespace: "ns".into(), name: uid.into(), uid: uid.into() };
+            sim.run_sandbox(runtime::SandboxSpec { pod, ..Default::default() }).await.unwrap()
+        };
+        let changing = async {
+            let (changed, other) = (cache.subscribe_pod("changed"), cache.subscribe_pod("other"));
+            tokio::join!(changed.notified(), other.notified());
+            let sandbox = start("changed").await;
+            changed.notified().await;
+            assert_eq!(cache.snapshot().pods["changed"].1.sandboxes[0], sandbox);
+            // So many at once are found by a list of everything.
+            for index in 0..=RELIST_PODS_MAX {
+                start(&format!("burst-{index}")).await;
+            }
+            sim.remove_sandbox(&sandbox.id).await.unwrap();
+            changed.notified().await;
+            assert_eq!(cache.snapshot().pods.len(), RELIST_PODS_MAX + 1);
+            assert_eq!(other.notified().now_or_never(), None);
+            // The periodic list wakes everybody.
+            other.notified().await;
+        };
+        tokio::select! {
+            biased;
+            () = changing => {}
+            () = cache.run(&sim, RELIST_INTERVAL, ENGINE_TIMEOUT) => unreachable!("it lists without end"),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn lists_that_time_out_do_not_make_the_runtime_down() {
         let sim = Sim::open(runtime::Scope::new("c", "n").unwrap(), SimOptions::default()).unwrap();
         // Also when the agent starts in the middle of it.
@@ -176,7 +289,7 @@ mod tests {
         tokio::select! {
             biased;
             () = watching => {}
-            () = cache.run(&sim, ENGINE_TIMEOUT) => unreachable!("it lists without end"),
+            () = cache.run(&sim, RELIST_INTERVAL, ENGINE_TIMEOUT) => unreachable!("it lists without end"),
         }
     }
 }

@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::doctor::args::DoctorArgs;
 use crate::flags;
+use crate::hollow::HollowArgs;
 use crate::logging::LogArgs;
 use crate::setup::args::{InitArgs, JoinArgs};
 
@@ -49,6 +50,8 @@ pub enum Command {
     Node(NodeArgs),
     /// Run a local proxy that forwards API connections to a healthy master
     Gateway(GatewayArgs),
+    /// Run simulated nodes for a capacity test
+    Hollow(HollowArgs),
     /// Manage join tokens
     Token(TokenArgs),
     /// List, rotate and replace the cluster's keys
@@ -70,10 +73,10 @@ pub enum Command {
 }
 
 impl Command {
-    /// Number of worker threads: a master scales with the machine, all other commands use two.
+    /// Number of worker threads: a master and hollow nodes scale with the machine, all other commands use two.
     pub fn threads(&self) -> usize {
         match self {
-            Self::Master(MasterArgs { command: None, .. }) => {
+            Self::Master(MasterArgs { command: None, .. }) | Self::Hollow(_) => {
                 std::thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 8))
             }
             _ => 2,

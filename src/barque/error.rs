@@ -153,6 +153,9 @@ pub enum Error {
     /// The container runtime.
     #[error(transparent)]
     Runtime(#[from] ::runtime::Error),
+    /// Hollow nodes.
+    #[error(transparent)]
+    Hollow(#[from] ::hollow::Error),
     /// A node agent.
     #[error(transparent)]
     Agent(#[from] ::agent::Error),

@@ -10,6 +10,7 @@ mod first_start;
 mod flags;
 mod gateway;
 mod gateway_epoch;
+mod hollow;
 mod join_token;
 mod key_replacement;
 mod keys;
@@ -120,6 +121,7 @@ async fn run(command: Command) -> Result<(), Error> {
         },
         Command::Node(args) => node::run(args).await,
         Command::Gateway(args) => gateway::run(args).await,
+        Command::Hollow(args) => Box::pin(hollow::run(args)).await,
         Command::Token(args) => token::run(args).await,
         Command::Keys(args) => keys::run(args).await,
         Command::Backup(args) => backup::run(args).await,

@@ -38,9 +38,10 @@ impl Mirror {
         let path = "/apis/discovery.k8s.io/v1/endpointslices";
         let slices =
             Reflector::start(client(), source(path), stopping, |object| Ok::<_, Infallible>(Slice::read(&object)));
-        let nodes = Reflector::start(client(), source("/api/v1/nodes"), stopping, |object| {
-            Ok::<_, Infallible>(Node::read(&object))
-        });
+        // Hollow nodes have no router, and their pods get no traffic.
+        let path = format!("/api/v1/nodes?labelSelector=%21{}", identity::node_labels::HOLLOW);
+        let nodes =
+            Reflector::start(client(), source(&path), stopping, |object| Ok::<_, Infallible>(Node::read(&object)));
         let changes = [services.subscribe(), slices.subscribe(), nodes.subscribe()];
         Self { services, slices, nodes, changes }
     }

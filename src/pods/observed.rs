@@ -3,10 +3,10 @@
 use runtime::{Container, Listing, PodRef, Sandbox};
 use std::collections::BTreeMap;
 
-/// All pods in the container runtime, as one list has found them.
-#[derive(Debug, Default)]
+/// All pods in the container runtime, as they were last listed.
+#[derive(Debug, Clone, Default)]
 pub struct RuntimeSnapshot {
-    /// The list began after all requests up to this number; 0 before the first list.
+    /// All requests for a relist up to this number are served; 0 before the first list.
     pub covers: u64,
     /// The pods, by uid.
     pub pods: BTreeMap<String, (PodRef, ObservedPod)>,

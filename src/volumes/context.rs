@@ -56,6 +56,22 @@ impl Context {
             None => Place::own(&options.dir),
         };
         let local = LocalVolumes::open(place, options.volumes_bytes, options.share, options.engine_shares_mounts).await;
+        Self::new(options, local, folders, client, events)
+    }
+
+    /// As [`Self::open`] without any access to the machine, for a node that sets up no volumes.
+    pub fn unopened(options: Options, folders: PodFolders, client: Arc<Client>, events: EventRecorder) -> Self {
+        let local = LocalVolumes::new(Place::own(&options.dir), None, 1, None);
+        Self::new(options, local, folders, client, events)
+    }
+
+    fn new(
+        options: Options,
+        local: LocalVolumes,
+        folders: PodFolders,
+        client: Arc<Client>,
+        events: EventRecorder,
+    ) -> Self {
         let drivers = Drivers::new(options.kubelet_dir);
         let Options { node, to_agents, .. } = options;
         Self { node, to_agents, client, events, folders, local, drivers, files: NamedLocks::default() }

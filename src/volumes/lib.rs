@@ -45,7 +45,7 @@ pub use pod_files::{managed_file, read_termination_message, termination_message_
 pub use pod_folders::PodFolders;
 pub use receive::receive;
 pub use selinux::label_volumes;
-pub use setup::{VolumeError, are_set_up, device, refresh, set_up};
+pub use setup::{VolumeError, are_set_up, check_sources, device, refresh, set_up};
 
 use base::{Stopping, TaskGroup};
 use client::RevisionFloor;

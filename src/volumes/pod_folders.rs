@@ -58,6 +58,12 @@ impl PodFolders {
         Ok(folder)
     }
 
+    /// Folders that are not created, for a node that sets up no volumes.
+    pub fn unopened(dir: &Path) -> Self {
+        let memory = AgentMemoryFolder { path: dir.join(MEMORY), own_tmpfs: false, previous: None };
+        Self { dir: dir.to_owned(), memory }
+    }
+
     /// Unmounts the agent's own tmpfs if no pod has a volume there. The agent must have ended.
     pub fn close(&self) {
         if !self.memory.own_tmpfs {

@@ -44,6 +44,18 @@ pub fn set_up(
     Ok(())
 }
 
+/// Checks that the ConfigMaps, Secrets and keys of a pod's volumes exist, as [`set_up`] does, but writes nothing.
+///
+/// # Errors
+/// For the first volume that lacks one.
+pub fn check_sources(pod: &Pod, downward: &DownwardValues, bundle: &ConfigBundle) -> Result<(), VolumeError> {
+    for volume in view::spec(pod).volumes.iter().flatten() {
+        payload(pod, volume, downward, bundle)
+            .map_err(|it| VolumeError { volume: volume.name.clone(), reason: it.0 })?;
+    }
+    Ok(())
+}
+
 /// Updates the files of the pod's volumes from their sources. A volume whose source has been deleted keeps its last
 /// files.
 pub fn refresh(folder: &PodFolders, pod: &Pod, downward: &DownwardValues, bundle: &ConfigBundle, stamp: &str) {

@@ -43,6 +43,8 @@ pub(crate) struct DataFolder {
     /// The folders of the pods and their volumes.
     pub pods: PodFolders,
     cluster: String,
+    /// Whether it is that of a hollow node, which saves nothing.
+    hollow: bool,
 }
 
 /// The size of a file system and its free space.
@@ -68,7 +70,7 @@ impl DataFolder {
     pub fn open(options: &Options, engine_shares_mounts: bool) -> Result<(Self, Seen), Error> {
         let Options { dir, memory_dir, cluster, node, .. } = options;
         let pods = PodFolders::open(dir, memory_dir.as_ref(), cluster, node, engine_shares_mounts)?;
-        let folder = Self { dir: dir.clone(), pods, cluster: cluster.clone() };
+        let folder = Self { dir: dir.clone(), pods, cluster: cluster.clone(), hollow: false };
         let path = folder.checkpoint_path();
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
@@ -87,6 +89,12 @@ impl DataFolder {
             return Err(Error::OtherCluster { path: folder.dir, expected, found });
         }
         Ok((folder, checkpoint.seen))
+    }
+
+    /// The folder of a hollow node, which is not created and ignores writes.
+    pub fn hollow(options: &Options) -> Self {
+        let Options { dir, cluster, .. } = options;
+        Self { dir: dir.clone(), pods: PodFolders::unopened(dir), cluster: cluster.clone(), hollow: true }
     }
 
     /// The space on the file system of the data folder, on which the pods' volumes lie.
@@ -205,6 +213,9 @@ impl DataFolder {
     }
 
     fn write_json<T: Serialize + ?Sized>(&self, path: &Path, value: &T) -> Result<(), Error> {
+        if self.hollow {
+            return Ok(());
+        }
         let bytes =
             serde_json::to_vec(value).map_err(|error| Error::disk("encode", path)(std::io::Error::other(error)))?;
         Ok(replace_file(path, &bytes)?)

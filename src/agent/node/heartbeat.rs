@@ -137,7 +137,9 @@ fn slowdown_of(answer: &Value) -> Duration {
 async fn update_masters(context: &Context, masters: &[Address]) {
     let endpoints = context.client.endpoints();
     let saved = !context.masters_unsaved.load(Ordering::Relaxed);
-    if masters.is_empty() || (saved && endpoints.learned() == masters) {
+    let learned = endpoints.learned();
+    let is_known = learned.len() == masters.len() && masters.iter().all(|master| learned.contains(master));
+    if masters.is_empty() || (saved && is_known) {
         return;
     }
     if let Err(error) = endpoints.replace(masters.iter().cloned()) {

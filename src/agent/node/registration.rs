@@ -39,6 +39,7 @@ pub(crate) async fn keep_registered(
     let is_real = facts.info.engine == "docker";
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
     let mut written: Option<(Instant, Reported)> = None;
+    let mut written_version = Value::Null;
     loop {
         let runtime = context.runtime_cache.snapshot().error.clone();
         let connected = network.borrow_and_update().connected().filter(|_| is_real);
@@ -55,7 +56,10 @@ pub(crate) async fn keep_registered(
             rollback: unacknowledged_rollback(&context, seen.as_deref()),
         };
         let missing = reflector.snapshot().synced && seen.is_none();
-        let marked = seen.as_deref().is_some_and(is_marked_unreachable) && problems.runtime.is_none();
+        // A taint stays for a moment after the status was written. Writing it again would only delay the leader.
+        let is_marked =
+            |node: &Value| node["metadata"]["resourceVersion"] != written_version && is_marked_unreachable(node);
+        let marked = seen.as_deref().is_some_and(is_marked) && problems.runtime.is_none();
         facts.ipv6 = *ipv6.borrow_and_update();
         {
             // While it is borrowed no pod adds a volume, which would take an outdated listing for its own.
@@ -72,6 +76,7 @@ pub(crate) async fn keep_registered(
                 Some(Ok(node)) => {
                     pause.reset();
                     context.volumes.set_listed(facts.volumes_in_use.clone());
+                    written_version = node["metadata"]["resourceVersion"].clone();
                     let found = node["metadata"]["uid"].as_str().map(str::to_owned);
                     uid.send_if_modified(|known| {
                         let changed = *known != found;
@@ -79,7 +84,9 @@ pub(crate) async fn keep_registered(
                         changed
                     });
                     if written.is_none() {
-                        tracing::info!(node = facts.options.node, "the node is registered");
+                        if !facts.options.hollow {
+                            tracing::info!(node = facts.options.node, "the node is registered");
+                        }
                         facts.options.registered.send_replace(true);
                     }
                     written = Some((Instant::now(), state));
@@ -161,6 +168,16 @@ async fn create(context: &Context, facts: &NodeFacts) -> Result<Value, Error> {
     context.client.create("/api/v1/nodes", &facts.node()).await
 }
 
+/// The bytes that local volumes may take; `None` on a hollow node, and when that is not known.
+async fn volume_room(context: &Context) -> Option<u64> {
+    if context.options.hollow {
+        return None;
+    }
+    let volumes = context.volumes.clone();
+    let room = blocking(move || volumes.room()).await;
+    room.inspect_err(|error| tracing::warn!(error, "failed to read local volume capacity")).ok()
+}
+
 /// Creates the Node if it is missing, and writes its labels and its status.
 async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) -> Result<Value, Error> {
     let path = format!("/api/v1/nodes/{}", facts.options.node);
@@ -177,9 +194,7 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
         let patch = json!({"metadata": {"labels": facts.labels()}});
         context.client.patch(&path, PatchKind::Merge, &patch).await?;
     }
-    let volumes = context.volumes.clone();
-    let room = blocking(move || volumes.room()).await;
-    let room = room.inspect_err(|error| tracing::warn!(error, "failed to read local volume capacity")).ok();
+    let room = volume_room(context).await;
     // After a start the reflector may not have the Node yet, and with it the acknowledgement.
     let rollback = unacknowledged_rollback(context, Some(&node));
     let problems = NodeProblems { rollback, ..problems.clone() };

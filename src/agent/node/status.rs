@@ -75,11 +75,12 @@ impl NodeFacts {
 
     /// The Node to create.
     pub fn node(&self) -> Value {
+        let taints = &self.options.taints;
         json!({
             "apiVersion": "v1",
             "kind": "Node",
             "metadata": {"name": self.options.node, "labels": self.labels()},
-            "spec": {},
+            "spec": if taints.is_empty() { json!({}) } else { json!({"taints": taints}) },
         })
     }
 
@@ -96,7 +97,8 @@ impl NodeFacts {
             capacity[claims::ROOM] = json!(kibibytes(i64::try_from(room).unwrap_or(i64::MAX)));
         }
         let own = std::iter::once(self.options.address).chain(self.ipv6.map(IpAddr::V6));
-        let own = own.map(|address| ("InternalIP", address.to_string()));
+        // Nothing must connect to a hollow node, or route to it.
+        let own = own.filter(|_| !self.options.hollow).map(|address| ("InternalIP", address.to_string()));
         let external = self.options.external_address.map(|address| ("ExternalIP", address.to_string()));
         let addresses = own.chain(external).chain([("Hostname", self.options.node.clone())]);
         let addresses = addresses.map(|(kind, address)| json!({"type": kind, "address": address}));

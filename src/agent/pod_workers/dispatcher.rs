@@ -20,10 +20,14 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// The interval in which the highest revision seen is saved even without a change of this node's pods.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The shortest interval between two searches for the folders of deleted pods.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The key of the pods that the cluster does not know among what could not be saved; no uid is like it.
 const UNKNOWN: &str = "unknown";
@@ -38,7 +42,11 @@ struct WorkerHandle {
 pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) {
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", context.options.node);
     let source = ListWatch { path, floor: floor.clone() };
-    let reflector = Reflector::start((*context.client).clone(), source, &stopping, |value: Value| {
+    let reflector = Reflector::start((*context.client).clone(), source, &stopping, |mut value: Value| {
+        // Half of a pod's memory, and of no use here.
+        if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("managedFields");
+        }
         serde_json::from_value::<Pod>(value)
     });
     let workers = TaskGroup::new("pods");
@@ -46,6 +54,8 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
         context: context.clone(),
         workers,
         handles: BTreeMap::new(),
+        worker_ended: Arc::default(),
+        cleanup_due: Instant::now(),
         leftovers: Arc::default(),
         saved: floor.seen(),
         unsaved: BTreeSet::new(),
@@ -57,9 +67,11 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
     if stopping.unless(snapshots.wait_for(|snapshot| snapshot.covers > 0)).await.is_none() {
         return;
     }
-    let folder = context.data_folder.clone();
-    for pod in tokio::task::spawn_blocking(move || folder.saved_pods()).await.unwrap_or_default() {
-        dispatcher.dispatch_pod(Arc::new(pod), true);
+    if !context.options.hollow {
+        let folder = context.data_folder.clone();
+        for pod in tokio::task::spawn_blocking(move || folder.saved_pods()).await.unwrap_or_default() {
+            dispatcher.dispatch_pod(Arc::new(pod), true);
+        }
     }
     let mut changes = reflector.subscribe();
     let mut unknown = context.unknown_pods.subscribe();
@@ -76,11 +88,14 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
             dispatcher.keep_unknown_pods(&list.epoch, list.rollback, &pods).await;
             dispatcher.update(&pods, &snapshot).await;
         }
+        // While it is held, the reflector copies its objects for every change.
+        drop(list);
         tokio::select! {
             () = stopping.stopped() => break,
             changed = changes.changed() => if changed.is_err() { break },
             changed = snapshots.changed() => if changed.is_err() { break },
             changed = unknown.changed() => if changed.is_err() { break },
+            () = dispatcher.worker_ended.notified() => {}
             () = floor.marker_changed(seen.marker.as_ref()) => {}
             () = tokio::time::sleep(SAVE_INTERVAL) => {}
         }
@@ -93,6 +108,9 @@ struct Dispatcher {
     workers: TaskGroup,
     /// The workers, by pod uid.
     handles: BTreeMap<String, WorkerHandle>,
+    worker_ended: Arc<Notify>,
+    /// The earliest time of the next search for the folders of deleted pods.
+    cleanup_due: Instant,
     /// Held while the folders of deleted pods are deleted whose volumes lie elsewhere.
     leftovers: Arc<tokio::sync::Mutex<()>>,
     saved: Seen,
@@ -117,13 +135,16 @@ impl Dispatcher {
         }
     }
 
-    /// Runs `write`. An error is logged once, and recorded under `name` until a retry succeeds.
+    /// Runs `write`, unless the node is hollow. An error is logged once, and recorded under `name` until a retry succeeds.
     async fn save(
         &mut self,
         name: String,
         what: &str,
         write: impl FnOnce() -> Result<(), Error> + Send + 'static,
     ) -> bool {
+        if self.context.options.hollow {
+            return true;
+        }
         match blocking(write).await {
             Ok(()) => {
                 self.unsaved.remove(&name);
@@ -186,9 +207,11 @@ impl Dispatcher {
 
     /// Whether a pod has to wait for one of its name that the cluster does not know: both may write to the same volumes.
     fn waits_for_unknown_pod(&self, pod: &Pod) -> bool {
+        if self.handles.contains_key(pod.metadata.uid.as_deref().unwrap_or_default()) {
+            return false;
+        }
         let name = view::pod_ref(pod).to_string();
-        !self.handles.contains_key(pod.metadata.uid.as_deref().unwrap_or_default())
-            && self.context.unknown_pods.borrow().pods.values().chain(self.ending.values()).any(|other| *other == name)
+        self.context.unknown_pods.borrow().pods.values().chain(self.ending.values()).any(|other| *other == name)
     }
 
     /// Updates the workers from an up-to-date list of this node's pods.
@@ -197,7 +220,8 @@ impl Dispatcher {
         for (uid, pod) in pods.iter().filter(|(_, pod)| !self.waits_for_unknown_pod(pod)).collect::<Vec<_>>() {
             let known = self.handles.get(uid).map(|handle| handle.desired.borrow().clone());
             let previous = known.as_ref().and_then(|desired| desired.pod.as_deref());
-            if self.unsaved.contains(uid) || !previous.is_some_and(|it| view::same_desired_state(it, pod)) {
+            let is_saved = |it: &Pod| std::ptr::eq(it, &**pod) || view::same_desired_state(it, pod);
+            if self.unsaved.contains(uid) || !previous.is_some_and(is_saved) {
                 let (folder, of, pod) = (self.context.data_folder.clone(), uid.clone(), pod.clone());
                 self.save(uid.clone(), &format!("pod {}", view::pod_ref(&pod)), move || folder.save_pod(&of, &pod))
                     .await;
@@ -237,7 +261,10 @@ impl Dispatcher {
             }
         }
         self.ending.retain(|uid, _| self.handles.contains_key(uid));
-        self.delete_leftovers(pods, snapshot).await;
+        if !self.context.options.hollow && Instant::now() >= self.cleanup_due {
+            self.cleanup_due = Instant::now() + CLEANUP_INTERVAL;
+            self.delete_leftovers(pods, snapshot).await;
+        }
     }
 
     /// Deletes the folders of pods that no longer exist.
@@ -304,7 +331,13 @@ impl Dispatcher {
         // A cluster that loses this pod then loses a write to the Lease too, which shows the rollback.
         self.context.lease_due.notify_one();
         let name = format!("worker of {pod_ref}");
-        self.workers.spawn(name, run_worker(self.context.clone(), pod_ref.clone(), receiver));
+        // Boxed, because the wrappers of a task hold several copies of its future.
+        let worker = Box::pin(run_worker(self.context.clone(), pod_ref.clone(), receiver));
+        let ended = self.worker_ended.clone();
+        self.workers.spawn(name, async move {
+            worker.await;
+            ended.notify_one();
+        });
         self.handles.insert(pod_ref.uid.clone(), WorkerHandle { desired: sender, pod_ref });
     }
 }

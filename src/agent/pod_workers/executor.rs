@@ -101,6 +101,7 @@ impl Executor {
                 completed(stopper.stop(&stop).await)
             }
             Action::Remove { id, .. } => completed(self.context.runtime.remove_container(&id).await),
+            Action::CleanUp if self.context.options.hollow => Outcome::CleanedUp,
             Action::CleanUp => {
                 let (folder, uid) = (self.context.data_folder.pods.clone(), self.pod_ref.uid.clone());
                 // The pod has ended, and may stay in the API for long. While its sandbox runs, that keeps the address.
@@ -142,14 +143,16 @@ impl Executor {
         .await;
         let (folder, pod, stamp) = (self.context.data_folder.pods.clone(), pod.clone(), self.stamp.clone());
         let downward = self.context.downward_values(self.address, self.ipv6);
-        if let Err(message) = volumes::set_up_claims(&self.context.volumes, &pod).await {
+        let hollow = self.context.options.hollow;
+        if !hollow && let Err(message) = volumes::set_up_claims(&self.context.volumes, &pod).await {
             self.record_event(None, true, "FailedMount", message.clone());
             return Outcome::VolumesFailed(message);
         }
         let outcome = match bundle {
+            Ok(bundle) if hollow => volumes::check_sources(&pod, &downward, &bundle).map_err(|error| error.to_string()),
             Ok(bundle) => blocking(move || volumes::set_up(&folder, &pod, &downward, &bundle, &stamp)).await,
             // No master answers. Volumes that were set up before are used as they are.
-            Err(reason) if volumes::are_set_up(&folder, &pod) => {
+            Err(reason) if !hollow && volumes::are_set_up(&folder, &pod) => {
                 tracing::debug!(pod = %self.pod_ref, reason, "failed to refresh pod volumes, using existing content");
                 Ok(())
             }
@@ -222,7 +225,9 @@ impl Executor {
         target: Option<String>,
     ) -> Outcome {
         let Some(container) = view::container(pod, &name) else { return Outcome::Completed };
-        if let Err(message) = volumes::check_servers(&self.context.volumes, pod, &container).await {
+        if !self.context.options.hollow
+            && let Err(message) = volumes::check_servers(&self.context.volumes, pod, &container).await
+        {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             return Outcome::ContainerFailed { container: name.clone(), reason: "CreateContainerError", message };
         }

@@ -11,7 +11,7 @@ use crate::pod::view;
 use base::blocking;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use pods::config::{Freshness, env_references};
-use runtime::{ContainerSpec, Image};
+use runtime::{ContainerSpec, EnvVar, Image, Mount};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -54,6 +54,12 @@ impl Launch<'_> {
         let freshness = if attempt == 0 { Freshness::Current } else { Freshness::CurrentOrLastKnown };
         let mut bundle =
             context.configs.bundle(&view::pod_ref(pod).namespace, &env_references(container), freshness).await?;
+        if context.options.hollow {
+            let env = environment(pod, container, &self.downward, &bundle, Vec::new()).map_err(|error| error.0)?;
+            let empty_profile = runtime_spec::seccomp_file(pod, container).map(|_| "{}".to_owned());
+            let spec = self.spec(env, Vec::new(), Vec::new(), empty_profile)?;
+            return Ok((spec, MountGuard { _subpath_mounts: None, _files: None }));
+        }
         let files_lock = self.lock_and_update_files().await?;
         let on_host = view::spec(pod).host_network == Some(true);
         let routed = context.network.serves(on_host, self.downward.addresses.first().copied());
@@ -91,6 +97,18 @@ impl Launch<'_> {
         })
         .await?;
         let files_lock = files_lock.filter(|_| self.refreshed_mounts().any(has_subpath));
+        let spec = self.spec(env, mounts, devices, seccomp_file)?;
+        Ok((spec, MountGuard { _subpath_mounts: subpath_mounts, _files: files_lock }))
+    }
+
+    fn spec(
+        self,
+        env: Vec<EnvVar>,
+        mounts: Vec<Mount>,
+        devices: Vec<(String, PathBuf)>,
+        seccomp_file: Option<String>,
+    ) -> Result<ContainerSpec, String> {
+        let Self { context, pod, container, attempt, .. } = self;
         let launch = LaunchContext {
             attempt,
             sandbox_id: self.sandbox_id,
@@ -104,8 +122,7 @@ impl Launch<'_> {
             seccomp_file,
             downward: &self.downward,
         };
-        let spec = runtime_spec::container_spec(pod, container, launch).map_err(|error| error.0)?;
-        Ok((spec, MountGuard { _subpath_mounts: subpath_mounts, _files: files_lock }))
+        runtime_spec::container_spec(pod, container, launch).map_err(|error| error.0)
     }
 
     /// Takes the lock of the pod's volume files if the container mounts any, and updates them unless they were set up for

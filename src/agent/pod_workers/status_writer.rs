@@ -9,6 +9,7 @@ use client::{Call, Client, RevisionFloor};
 use http::Method;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use runtime::PodRef;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 /// Writes the status of one pod until it is dropped.
 #[derive(Debug)]
 pub(crate) struct StatusWriter {
-    newest: watch::Sender<Value>,
+    newest: watch::Sender<Encoded>,
     written: watch::Receiver<WrittenStatus>,
     /// The revision of the pod at which an overwritten status was last found.
     corrected: u64,
@@ -31,10 +32,38 @@ impl Drop for StatusWriter {
     }
 }
 
+/// A status as JSON text, which takes a tenth of the memory of a `Value`. Empty before the first status.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Encoded(Arc<str>);
+
+impl Encoded {
+    fn new(status: &Value) -> Self {
+        Self(status.to_string().into())
+    }
+
+    /// Null before the first status.
+    fn decode(&self) -> Value {
+        serde_json::from_str(&self.0).unwrap_or_default()
+    }
+}
+
+/// What is read of the pod in the response to a write.
+#[derive(Deserialize)]
+struct WrittenPod {
+    metadata: WrittenMetadata,
+    status: Option<PodStatus>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WrittenMetadata {
+    resource_version: String,
+}
+
 /// The status of the last write that ended.
 #[derive(Debug, Default)]
 struct WrittenStatus {
-    status: Value,
+    status: Encoded,
     /// The pod's revision and status in the API after the write; `None` when the pod was not found.
     result: Option<(u64, Option<PodStatus>)>,
 }
@@ -78,9 +107,9 @@ fn revision(pod: &Pod) -> Option<u64> {
 impl StatusWriter {
     /// Starts the writer of a pod.
     pub fn start(client: Arc<Client>, floor: RevisionFloor, pod: PodRef) -> Self {
-        let (newest, wanted) = watch::channel(Value::Null);
+        let (newest, wanted) = watch::channel(Encoded::default());
         let (done, written) = watch::channel(WrittenStatus::default());
-        let task = base::task::spawn(format!("status of {pod}"), write_all(client, floor, pod, wanted, done));
+        let task = base::task::spawn(format!("status of {pod}"), Box::pin(write_all(client, floor, pod, wanted, done)));
         Self { newest, written, corrected: 0, task }
     }
 
@@ -95,12 +124,22 @@ impl StatusWriter {
         drop(written);
         self.corrected = overwritten.unwrap_or(self.corrected);
         self.newest.send_if_modified(|newest| {
-            let changed = overwritten.is_some() || !equal_except_times(newest, &status);
+            let changed = overwritten.is_some() || !equal_except_times(&newest.decode(), &status);
             if changed {
-                *newest = status;
+                *newest = Encoded::new(&status);
             }
             changed
         });
+    }
+
+    /// Waits for the end of a write that `pod` has overwritten already: [`Self::write`] could not tell before.
+    pub async fn overwritten_during_write(&mut self, pod: Option<&Pod>) {
+        while self.written.changed().await.is_ok() {
+            if pod.is_some_and(|pod| self.written.borrow().overwritten(pod).is_some()) {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// The pod with the newest status, which the API may not have yet. The next status is computed from it: a container
@@ -108,10 +147,10 @@ impl StatusWriter {
     pub fn with_newest_status(&self, pod: &Arc<Pod>) -> Arc<Pod> {
         let (written, newest) = (self.written.borrow(), self.newest.borrow());
         let up_to_date = written.result.as_ref().is_some_and(|(at, _)| revision(pod) >= Some(*at));
-        if newest.is_null() || (up_to_date && written.status == *newest) {
+        if newest.0.is_empty() || (up_to_date && written.status == *newest) {
             return Arc::clone(pod);
         }
-        match merged(pod.status.as_ref(), &newest) {
+        match merged(pod.status.as_ref(), &newest.decode()) {
             Ok(status) => Arc::new(Pod { status: Some(status), ..Pod::clone(pod) }),
             Err(error) => {
                 tracing::warn!(pod = pod.metadata.name.as_deref(), %error, "failed to parse pod status");
@@ -126,8 +165,8 @@ impl StatusWriter {
         let (newest, mut written) = (self.newest.subscribe(), self.written.clone());
         async move {
             let reached = written.wait_for(|written| {
-                let newest = newest.borrow();
-                OWN_FIELDS.iter().all(|field| written.status.get(field) == newest.get(field))
+                let (written, newest) = (written.status.decode(), newest.borrow().decode());
+                OWN_FIELDS.iter().all(|field| written.get(field) == newest.get(field))
             });
             if tokio::time::timeout(timeout, reached).await.is_err() {
                 tracing::debug!("timed out writing final pod status");
@@ -140,7 +179,7 @@ async fn write_all(
     client: Arc<Client>,
     floor: RevisionFloor,
     pod: PodRef,
-    mut wanted: watch::Receiver<Value>,
+    mut wanted: watch::Receiver<Encoded>,
     done: watch::Sender<WrittenStatus>,
 ) {
     // TODO: patch only the agent's own conditions, as the kubelet does; writing all of them can revert another client's
@@ -154,17 +193,19 @@ async fn write_all(
         let generation = floor.generation();
         loop {
             let status = wanted.borrow_and_update().clone();
-            let patch = json!({"metadata": {"uid": pod.uid}, "status": status});
+            let patch = format!(r#"{{"metadata":{{"uid":{}}},"status":{}}}"#, json!(pod.uid), status.0);
             // Repeatable: only this agent writes these fields.
             let call = Call::new(Method::PATCH, &*path)
-                .body("application/merge-patch+json", patch.to_string())
+                .body("application/merge-patch+json", patch)
                 .deadline(STATUS_DEADLINE)
                 .repeatable();
-            match client.json(call).await {
-                Ok(answer) => {
+            // Boxed, so that an idle writer does not keep the memory of a call.
+            let response = Box::pin(client.request(call)).await;
+            match response.and_then(|it| if it.status.is_success() { Ok(it.body) } else { Err(it.refusal()) }) {
+                Ok(body) => {
                     pause.reset();
-                    let result = serde_json::from_value::<Pod>(answer).ok();
-                    let result = result.and_then(|pod| Some((revision(&pod)?, pod.status)));
+                    let result = serde_json::from_slice::<WrittenPod>(&body).ok();
+                    let result = result.and_then(|pod| Some((pod.metadata.resource_version.parse().ok()?, pod.status)));
                     done.send_replace(WrittenStatus { status, result });
                     break;
                 }
@@ -197,13 +238,13 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_for_the_final_status_ignores_replaced_ones() {
-        let (newest, _wanted) = watch::channel(json!({"phase": "Running"}));
+        let (newest, _wanted) = watch::channel(Encoded::new(&json!({"phase": "Running"})));
         let (done, written) = watch::channel(WrittenStatus::default());
         let task = base::task::spawn("no writer", std::future::ready(()));
         let writer = StatusWriter { newest, written, corrected: 0, task };
         let mut waiting = Box::pin(writer.wait_until_written(Duration::from_secs(600)));
         assert_eq!((&mut waiting).now_or_never(), None);
-        let last = json!({"phase": "Failed"});
+        let last = Encoded::new(&json!({"phase": "Failed"}));
         writer.newest.send_replace(last.clone());
         assert_eq!((&mut waiting).now_or_never(), None);
         done.send_replace(WrittenStatus { status: last, result: None });

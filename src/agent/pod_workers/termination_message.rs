@@ -14,8 +14,8 @@ const LOG_TAIL: (u64, usize) = (80, 2048);
 pub(super) async fn read(context: &Context, pod: &Pod, instance: &Container) -> String {
     let (folder, uid) = (context.data_folder.pods.clone(), instance.pod.uid.clone());
     let (name, attempt) = (instance.name.clone(), instance.attempt);
-    let message = blocking(move || volumes::read_termination_message(&folder, &uid, &name, attempt)).await;
-    let message = message.unwrap_or_default();
+    let reading = move || volumes::read_termination_message(&folder, &uid, &name, attempt);
+    let message = if context.options.hollow { String::new() } else { blocking(reading).await.unwrap_or_default() };
     let falls_back = view::container(pod, &instance.name)
         .is_some_and(|it| it.termination_message_policy.as_deref() == Some("FallbackToLogsOnError"));
     if message.is_empty() && falls_back && instance.state.exit().is_some_and(|exit| exit.code != 0) {

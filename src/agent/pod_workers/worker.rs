@@ -7,7 +7,8 @@ use super::termination_message;
 use super::volume_files::{FilesLock, stamp};
 use crate::context::Context;
 use crate::limits::{
-    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, PULL_SECONDS, RETRY_SECONDS, WORKER_QUEUE_MAX,
+    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, FIRST_STATUS_DELAY, HOLLOW_RESYNC_INTERVAL,
+    PULL_SECONDS, RESIZE_RETRY, RETRY_SECONDS, WORKER_QUEUE_MAX,
 };
 use crate::pod::admission::{check_affinity, selects_nodes};
 use crate::pod::backoff::RetryState;
@@ -20,17 +21,18 @@ use crate::pod::sync::{Action, Plan, SyncInput, sync};
 use crate::pod::termination::{StopReason, image_changed};
 use crate::pod::view;
 use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
+use crate::runtime_cache::RuntimeCache;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pods::CONFIG_AGE;
 use pods::config::Freshness;
-use pods::observed::RuntimeSnapshot;
-use runtime::PodRef;
+use runtime::{PodRef, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
+use tokio::time::Instant;
 
 /// The prefix of the keys of recorded `BackOff` events. No id of a container begins with it.
 const BACKOFF_EVENT: &str = "backoff ";
@@ -59,9 +61,8 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
     let (finished, finished_actions) = mpsc::channel(WORKER_QUEUE_MAX);
     let (probe_results, results) = mpsc::channel(WORKER_QUEUE_MAX);
     let status_writer = StatusWriter::start(context.client.clone(), context.floor.clone(), pod_ref.clone());
-    let needed = context.runtime_cache.request_relist();
     let worker = Worker {
-        snapshots: context.runtime_cache.subscribe(),
+        relisted: context.runtime_cache.subscribe_pod(&pod_ref.uid),
         context,
         pod_ref,
         desired,
@@ -70,9 +71,10 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         status_writer,
         finished,
         probe_results,
-        needed,
+        needed: RuntimeCache::FIRST_LIST,
+        first_status_due: Some(Instant::now() + FIRST_STATUS_DELAY),
         restored: false,
-        volumes_refreshed: tokio::time::Instant::now(),
+        volumes_refreshed: Instant::now(),
         volumes_pod: None,
         handled: Vec::new(),
         pre_stops: BTreeMap::new(),
@@ -84,17 +86,21 @@ struct Worker {
     context: Arc<Context>,
     pod_ref: PodRef,
     desired: watch::Receiver<DesiredPod>,
-    snapshots: watch::Receiver<Arc<RuntimeSnapshot>>,
+    /// Notified when the runtime cache has news of this pod.
+    relisted: Arc<Notify>,
     record: PodRecord,
     probes: Probes,
     status_writer: StatusWriter,
-    finished: mpsc::Sender<FinishedAction>,
+    /// Boxed, because a channel allocates room for 32 messages.
+    finished: mpsc::Sender<Box<FinishedAction>>,
     probe_results: mpsc::Sender<ProbeResult>,
     /// The number of the last requested relist. Older snapshots do not show all that this worker has done.
     needed: u64,
+    /// Until when the first status may wait for the start of a container; `None` once it has stopped waiting.
+    first_status_due: Option<Instant>,
     /// Whether the record was restored from the pod's status in the API.
     restored: bool,
-    volumes_refreshed: tokio::time::Instant,
+    volumes_refreshed: Instant,
     /// The pod from which its volumes were last written.
     volumes_pod: Option<Arc<Pod>>,
     /// The ids of ended instances whose termination message was read, and the keys of recorded back-off events.
@@ -104,33 +110,60 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(mut self, mut finished: mpsc::Receiver<FinishedAction>, mut results: mpsc::Receiver<ProbeResult>) {
+    async fn run(
+        mut self,
+        mut finished: mpsc::Receiver<Box<FinishedAction>>,
+        mut results: mpsc::Receiver<ProbeResult>,
+    ) {
         loop {
-            let snapshot = self.snapshots.borrow_and_update().clone();
-            let mut wake_at = None;
-            if snapshot.covers >= self.needed {
-                let empty = ObservedPod::default();
-                let observed = snapshot.pods.get(&self.pod_ref.uid).map_or(&empty, |(_, observed)| observed);
-                let plan = self.sync(observed).await;
+            let mut pause = CONFIG_AGE;
+            if let Some(observed) = self.observed() {
+                let plan = self.sync(&observed).await;
                 if plan.finished {
                     return;
                 }
-                wake_at = plan.wake_at;
+                pause = self.pause(&plan);
             }
-            let pause = match wake_at {
-                Some(at) => Duration::try_from(at.duration_since(base::clock::now())).unwrap_or(Duration::ZERO),
-                None => CONFIG_AGE,
-            };
-            // The minimum prevents a busy loop when the time has passed and nothing has changed.
-            let pause = pause.clamp(Duration::from_millis(20), CONFIG_AGE);
+            let pod = self.desired.borrow().pod.clone();
             tokio::select! {
-                Some(action) = finished.recv() => self.record_outcome(action),
+                Some(action) = finished.recv() => self.record_outcome(*action),
                 Some(result) = results.recv() => self.record_probe(result),
                 changed = self.desired.changed() => if changed.is_err() { return },
-                changed = self.snapshots.changed() => if changed.is_err() { return },
+                () = self.relisted.notified() => {}
+                () = self.status_writer.overwritten_during_write(pod.as_deref()) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
+    }
+
+    /// The pod in the container runtime; `None` while the cache does not show all that this worker has done.
+    fn observed(&self) -> Option<ObservedPod> {
+        let snapshot = self.context.runtime_cache.snapshot();
+        let observed = || snapshot.pods.get(&self.pod_ref.uid).map(|(_, observed)| observed.clone());
+        (snapshot.covers >= self.needed).then(|| observed().unwrap_or_default())
+    }
+
+    /// The time until the next sync without an event.
+    fn pause(&self, plan: &Plan) -> Duration {
+        let longest = if self.context.options.hollow { HOLLOW_RESYNC_INTERVAL } else { CONFIG_AGE };
+        let planned = plan.wake_at.map(|at| Duration::try_from(at.duration_since(base::clock::now())));
+        let pauses = [
+            planned.map(Result::unwrap_or_default),
+            self.first_status_due.map(|due| due.saturating_duration_since(Instant::now())),
+            self.record.pending_resize.as_ref().map(|_| RESIZE_RETRY),
+        ];
+        // The minimum prevents a busy loop when the time has passed and nothing has changed.
+        pauses.into_iter().flatten().fold(longest, Duration::min).max(Duration::from_millis(20))
+    }
+
+    /// Whether the pod's first status waits because its first container is about to start.
+    fn delays_status(&mut self, pod: &Pod, observed: &ObservedPod, plan: &Plan) -> bool {
+        let is_starting = !plan.terminating
+            && (!plan.actions.is_empty() || !self.record.in_progress.is_empty())
+            && observed.containers.iter().all(|container| container.state == State::Created)
+            && pod.status.as_ref().is_none_or(|status| status.container_statuses.is_none());
+        self.first_status_due = self.first_status_due.filter(|due| is_starting && Instant::now() < *due);
+        self.first_status_due.is_some()
     }
 
     /// Starts the next actions, and writes the pod's status.
@@ -150,6 +183,9 @@ impl Worker {
         }
         self.remove_old_instances(observed);
         self.record.forced = desired.forced;
+        if desired.gone || desired.from_disk {
+            self.first_status_due = None;
+        }
         let pod = desired.pod.as_deref();
         let plan = sync(&SyncInput { pod, gone: desired.gone, observed, record: &self.record, now });
         if let Some(failure) = &plan.failure {
@@ -157,7 +193,7 @@ impl Worker {
             self.record.failure = Some(failure.clone());
         }
         if let Some(pod) = &desired.pod {
-            if !desired.gone && !desired.from_disk {
+            if !desired.gone && !desired.from_disk && !self.delays_status(pod, observed, &plan) {
                 self.write_status(pod, observed, &plan, now);
             }
             let wanted = wanted_probes(pod, observed, &self.record, plan.terminating);
@@ -357,19 +393,22 @@ impl Worker {
             if let Some(written) = final_status {
                 written.await;
             }
-            let outcome = executor.execute(action).await;
+            // Boxed, because the wrappers of a task hold several copies of its future.
+            let outcome = Box::pin(executor.execute(action)).await;
             if let Outcome::Failed(reason) = &outcome {
                 tracing::debug!(pod = %executor.pod_ref, key, reason, "pod action failed, retrying");
                 // The action still counts as in progress, which delays the retry.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            let _ = finished.send(FinishedAction { key, outcome }).await;
+            let _ = finished.send(Box::new(FinishedAction { key, outcome })).await;
         });
     }
 
     fn record_outcome(&mut self, action: FinishedAction) {
         self.record.in_progress.remove(&action.key);
-        self.needed = self.context.runtime_cache.request_relist();
+        if !matches!(action.outcome, Outcome::VolumesReady | Outcome::ImageReady { .. }) {
+            self.needed = self.context.runtime_cache.request_relist(&self.pod_ref.uid);
+        }
         let now = base::clock::now();
         let record = &mut self.record;
         match action.outcome {
@@ -466,6 +505,9 @@ impl Worker {
 
     /// Updates the files of mounted ConfigMaps, Secrets and tokens periodically, and at once when the pod changes.
     fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
+        if self.context.options.hollow {
+            return;
+        }
         let written = self.volumes_pod.get_or_insert_with(|| pod.clone());
         let changed = !Arc::ptr_eq(written, pod)
             && (written.metadata.labels != pod.metadata.labels
@@ -480,7 +522,7 @@ impl Worker {
         if !due || !runs || !any || view::is_terminal(pod) || self.record.in_progress.contains("volumes") {
             return;
         }
-        self.volumes_refreshed = tokio::time::Instant::now();
+        self.volumes_refreshed = Instant::now();
         self.volumes_pod = Some(pod.clone());
         let (context, pod) = (self.context.clone(), pod.clone());
         let freshness = if changed { Freshness::CurrentOrLastKnown } else { Freshness::Recent };

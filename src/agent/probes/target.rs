@@ -49,7 +49,8 @@ impl Target {
     /// Connects to `host` where the probe names one, otherwise through the runtime to the pod. `None` when a simulated
     /// program has answered already.
     pub(super) async fn connect(&self, host: Option<&str>, port: u16) -> Result<Option<Connection>, CheckError> {
-        if let Some(host) = host.filter(|host| !host.is_empty()) {
+        // A hollow node connects to nothing.
+        if let Some(host) = host.filter(|host| !host.is_empty() && !self.context.options.hollow) {
             let stream =
                 TcpStream::connect((host, port)).await.map_err(|error| format!("dial tcp {host}:{port}: {error}"))?;
             return Ok(Some(Box::pin(stream)));

@@ -18,7 +18,8 @@ const PARALLEL: usize = 16;
 /// Checks the network and shows what was found.
 pub async fn run(args: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let nodes = quorum::guard(&client, client.list("/api/v1/nodes")).await?;
+    let path = format!("/api/v1/nodes?labelSelector=%21{}", identity::node_labels::HOLLOW);
+    let nodes = quorum::guard(&client, client.list(&path)).await?;
     let report = diagnose(&client, nodes["items"].as_array().map_or(&[][..], Vec::as_slice)).await;
     match args.output {
         Output::Json => println!("{}", json!(report)),

@@ -91,6 +91,11 @@ impl LocalVolumes {
         if let Some(reason) = &plain {
             tracing::info!(reason, "using plain directories for local volumes; size limits are not enforced");
         }
+        Self::new(place, limit, share, plain)
+    }
+
+    /// The volumes in a folder. `plain` is the reason why they are plain folders, if they are.
+    pub fn new(place: Place, limit: Option<u64>, share: u32, plain: Option<String>) -> Self {
         Self {
             place,
             limit,
