@@ -79,7 +79,7 @@ chaos: tools-build tools-test
 	$(RELEASE) --bins
 	$(CARGO_TARGET_DIR)/release/chaos $(CHAOS)
 
-# Durable writes; BENCH=rollout: until pods are ready; as root also BENCH=network (Services, names, VXLAN) and BENCH=volumes.
+# Barque beside Kubernetes and etcd; writes docs/plots. BENCH=scale, rollout, network, volumes and more: see docs/benchmarks.md.
 bench: tools-build tools-bench
 	$(RELEASE) --bins
 	$(CARGO_TARGET_DIR)/release/bench $(BENCH)

@@ -36,6 +36,9 @@ pub enum Error {
     /// The cluster's answer is not understood.
     #[error("unexpected answer: {0}")]
     Answer(String),
+    /// A benchmark cannot start or continue; the text says why.
+    #[error("{0}")]
+    Aborted(String),
     /// The cluster broke a rule, after which a campaign cannot go on.
     #[error("{0}")]
     Broken(Finding),

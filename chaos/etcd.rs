@@ -3,7 +3,7 @@
 //!
 //! The client writes gRPC's frames itself (one message behind five bytes), so that neither side pays for a library.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,17 +14,20 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use crate::Error;
+use crate::fixture::Process;
 use crate::load::{Outcome, Requests, drive};
+use crate::relay::Relay;
 
 /// What a member counts its leaders by.
 const CHANGES: &str = "etcd_server_leader_changes_seen_total ";
 /// Bytes of each value.
 const VALUE_BYTES: usize = 1_024;
 
-/// Three members on loopback, ended when dropped.
+/// Three members on loopback, killed when dropped.
 pub struct Trio {
-    members: Vec<Child>,
+    members: Vec<Process>,
     ports: Vec<u16>,
+    _relays: Vec<Relay>,
     // Removed after the members have ended.
     _folder: tempfile::TempDir,
 }
@@ -33,45 +36,63 @@ impl Trio {
     /// Starts the members and waits until puts succeed.
     ///
     /// # Errors
-    /// [`Error::System`] when etcd is not installed; [`Error::Late`] when it does not take a put within 20 seconds.
+    /// [`Error::System`] when etcd is not installed; [`Error::Late`] when it does not accept a put in time.
     pub async fn start() -> Result<Self, Error> {
+        Self::start_apart(Duration::ZERO).await
+    }
+
+    /// As [`Trio::start`], with this round-trip time between the members.
+    ///
+    /// # Errors
+    /// As [`Trio::start`].
+    pub async fn start_apart(round_trip: Duration) -> Result<Self, Error> {
         let folder = tempfile::Builder::new().prefix("etcd-").tempdir().map_err(Error::system("make a folder"))?;
-        let [a, b, c, d, e, f] = base::ports::for_process().map_err(Error::system("find free ports"))?;
-        let ports = [(a, b), (c, d), (e, f)];
+        let ports: [u16; 3] = base::ports::for_process().map_err(Error::system("find free ports"))?;
+        let peers: [u16; 3] = base::ports::for_process().map_err(Error::system("find free ports"))?;
+        let (advertised, relays) = Relay::in_front_of(&peers, round_trip)?;
         let initial: Vec<String> =
-            ports.iter().enumerate().map(|(number, (_, peer))| format!("m{number}=http://127.0.0.1:{peer}")).collect();
-        let initial = initial.join(",");
-        let mut trio =
-            Self { members: Vec::new(), ports: ports.iter().map(|(client, _)| *client).collect(), _folder: folder };
-        for (number, (client, peer)) in ports.iter().enumerate() {
-            let (client, peer) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
-            let data = trio._folder.path().join(format!("m{number}"));
-            let child = Command::new("etcd")
-                .args([
-                    "--name",
-                    &format!("m{number}"),
-                    "--initial-cluster-state",
-                    "new",
-                    "--initial-cluster",
-                    &initial,
-                ])
+            advertised.iter().enumerate().map(|(number, port)| format!("m{number}={}", url(*port))).collect();
+        let start = |number: usize| {
+            let (name, client) = (format!("m{number}"), url(ports[number]));
+            let mut command = Command::new("etcd");
+            command
+                .args(["--name", &name, "--initial-cluster-state", "new", "--initial-cluster", &initial.join(",")])
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer, "--log-level", "error"])
-                .arg("--data-dir")
-                .arg(&data)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .map_err(Error::system("start etcd (apt-get install etcd-server)"))?;
-            trio.members.push(child);
-        }
-        let port = trio.ports[0];
-        let writes = async || match Writer::connect(port, "warm".into()).await {
-            Ok(mut client) => client.send(0).await,
-            Err(_) => false,
+                .args(["--listen-peer-urls", &url(peers[number])])
+                .args(["--initial-advertise-peer-urls", &url(advertised[number])])
+                .args(["--quota-backend-bytes", "8000000000", "--logger", "zap", "--log-level", "error", "--data-dir"])
+                .arg(folder.path().join(&name));
+            Process::start(&mut command, &folder.path().join(format!("{name}.log")))
         };
-        testkit::Wait::new("etcd").every(Duration::from_millis(100)).poll_async(writes).await?;
+        let members = (0..ports.len()).map(start).collect::<Result<_, _>>()?;
+        let trio = Self { members, ports: ports.to_vec(), _relays: relays, _folder: folder };
+        trio.writable().await?;
         Ok(trio)
+    }
+
+    /// Waits until every member accepts a put.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when one does not in time.
+    pub async fn writable(&self) -> Result<(), Error> {
+        for port in &self.ports {
+            let put = async || match Writer::connect(*port, "warm".into()).await {
+                Ok(mut client) => client.send(0).await,
+                Err(_) => false,
+            };
+            testkit::Wait::new("a put to etcd").every(Duration::from_millis(100)).poll_async(put).await?;
+        }
+        Ok(())
+    }
+
+    /// The members' processes.
+    pub fn members(&self) -> &[Process] {
+        &self.members
+    }
+
+    /// The members' client URLs, separated by commas.
+    pub fn urls(&self) -> String {
+        self.ports.iter().copied().map(url).collect::<Vec<_>>().join(",")
     }
 
     /// How often the members have seen a leader change since their start; the most that one of them has.
@@ -103,14 +124,8 @@ impl Trio {
     }
 }
 
-impl Drop for Trio {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            // One that has ended already needs no more.
-            let _ = member.kill();
-            let _ = member.wait();
-        }
-    }
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
 }
 
 struct Writer {

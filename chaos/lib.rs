@@ -22,6 +22,7 @@ pub mod load;
 pub mod network;
 mod probe;
 pub mod registry;
+pub mod relay;
 pub mod serving;
 mod shared;
 mod wait;

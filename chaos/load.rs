@@ -7,6 +7,20 @@ use tokio::time::Instant;
 
 use crate::Error;
 
+/// The percentiles by which a latency distribution is recorded.
+pub const PERCENTILES: [f64; 8] = [1.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9];
+
+/// The latencies at [`PERCENTILES`] in milliseconds; zeros without readings.
+pub fn distribution(latencies: &mut [Duration]) -> [f64; PERCENTILES.len()] {
+    latencies.sort_unstable();
+    PERCENTILES.map(|percentile| percentile_ms(latencies, percentile))
+}
+
+fn percentile_ms(sorted: &[Duration], percentile: f64) -> f64 {
+    let at = (percentile * sorted.len().saturating_sub(1) as f64 / 100.0) as usize;
+    sorted.get(at).map_or(0.0, |latency| latency.as_secs_f64() * 1_000.0)
+}
+
 /// What one measurement gave.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Outcome {
@@ -16,18 +30,10 @@ pub struct Outcome {
     pub p50_ms: f64,
     /// 99th percentile of latency.
     pub p99_ms: f64,
+    /// Latencies at [`PERCENTILES`].
+    pub distribution_ms: [f64; PERCENTILES.len()],
     /// Requests that failed.
     pub failed: u64,
-}
-
-impl Outcome {
-    /// The outcome with the median rate.
-    pub fn median(all: &[Self]) -> Self {
-        let mut sorted = all.to_vec();
-        sorted.sort_by(|left, right| left.rate.total_cmp(&right.rate));
-        let failed = all.iter().map(|one| one.failed).sum();
-        sorted.get(sorted.len() / 2).map_or_else(Self::default, |one| Self { failed, ..*one })
-    }
 }
 
 /// One client's request, by number; true when it was acknowledged.
@@ -51,12 +57,9 @@ pub async fn drive<R: Requests>(clients: Vec<R>, duration: Duration) -> Result<O
         failed += own_failed;
     }
     let seconds = began.elapsed().as_secs_f64();
-    latencies.sort_unstable();
-    let quantile = |part: f64| {
-        let at = (part * latencies.len().saturating_sub(1) as f64) as usize;
-        latencies.get(at).map_or(0.0, |latency| latency.as_secs_f64() * 1_000.0)
-    };
-    Ok(Outcome { rate: latencies.len() as f64 / seconds, p50_ms: quantile(0.5), p99_ms: quantile(0.99), failed })
+    let distribution_ms = distribution(&mut latencies);
+    let (p50_ms, p99_ms) = (percentile_ms(&latencies, 50.0), percentile_ms(&latencies, 99.0));
+    Ok(Outcome { rate: latencies.len() as f64 / seconds, p50_ms, p99_ms, distribution_ms, failed })
 }
 
 async fn one<R: Requests>(mut client: R, end: Instant) -> (Vec<Duration>, u64) {
@@ -72,4 +75,17 @@ async fn one<R: Requests>(mut client: R, end: Instant) -> (Vec<Duration>, u64) {
         number += 1;
     }
     (latencies, failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distribution_is_taken_from_sorted_readings() {
+        let mut latencies: Vec<Duration> = (0..=1_000).rev().map(Duration::from_secs).collect();
+        let seconds = distribution(&mut latencies).map(|ms| ms / 1_000.0);
+        assert_eq!(seconds, [10.0, 250.0, 500.0, 750.0, 900.0, 950.0, 990.0, 999.0]);
+        assert_eq!(distribution(&mut []), [0.0; PERCENTILES.len()]);
+    }
 }

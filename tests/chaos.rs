@@ -1,16 +1,20 @@
 //! Two minutes of faults on real masters, and campaigns against masters with a planted fault, which must be found.
-//! `make chaos` runs the same for longer.
+//! `make chaos` runs the same for longer. Also a smoke test of the benchmarks.
 
 use std::process::Command;
 
-/// Runs the chaos program; what it prints is shown when it does not end with 0.
 fn chaos(arguments: &[&str]) {
-    let program = chaos::program_beside("chaos").unwrap_or_else(|error| panic!("{error}"));
-    let output = Command::new(program).args(arguments).output().expect("the chaos program starts");
+    run("chaos", arguments);
+}
+
+/// Runs a program of the chaos package, and shows its output if it fails.
+fn run(name: &str, arguments: &[&str]) {
+    let program = chaos::program_beside(name).unwrap_or_else(|error| panic!("{error}"));
+    let output = Command::new(program).args(arguments).output().expect("the program starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(
         output.status.success(),
-        "chaos {}: {}\n{}{}",
+        "{name} {}: {}\n{}{}",
         arguments.join(" "),
         output.status,
         text(&output.stdout),
@@ -121,4 +125,31 @@ fn the_planted_stopped_pod_is_found() {
 #[test]
 fn the_planted_accepted_clone_is_found() {
     chaos(&["planted", "accepted-clone"]);
+}
+
+/// Every benchmark of the control plane at a tiny size, without the systems that it is compared with.
+#[test]
+fn benchmarks_run_and_report_at_a_tiny_size() {
+    let out = tempfile::tempdir().unwrap();
+    let invocations = [
+        "requests --seconds 1 --clients 2 --watchers 3 --listed 5",
+        "requests --seconds 1 --clients 2 --delay 5",
+        "scheduling --nodes 12 --pods 6,12 --singles 1",
+        "operations --idle-seconds 1 --replicas 8",
+        "scale --nodes 5 --pods-per-node 3 --minutes 0.02",
+        "rollout --replicas 3",
+    ];
+    for arguments in invocations {
+        let mut arguments: Vec<&str> = arguments.split(' ').collect();
+        arguments.extend(["--alone", "--runs", "1", "--out", out.path().to_str().unwrap()]);
+        run("bench", &arguments);
+    }
+    let tables = std::fs::read_to_string(out.path().join("tables.md")).unwrap();
+    let rows = ["| watch ", "| create, 5 ms apart ", "| anti-affinity ", "## Leader failure", "nodes die", "| simulated "];
+    for expected in rows {
+        assert!(tables.contains(expected), "{expected:?} is missing:\n{tables}");
+    }
+    for plot in ["scheduling-rate.svg", "latency-create.svg", "scale-recovery.svg"] {
+        assert!(out.path().join(plot).is_file(), "{plot} is missing");
+    }
 }

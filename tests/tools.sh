@@ -6,7 +6,7 @@
 #   tools.sh images   the packages for the images of the tutorial
 #   tools.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   tools.sh test     what the tests need besides: a Docker engine, clients, images
-#   tools.sh bench    etcd, for comparison, and a Docker engine
+#   tools.sh bench    etcd and Kubernetes' control plane, for comparison, and a Docker engine
 #   tools.sh kubernetes  a real Kubernetes, for comparison
 #   tools.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
 #   tools.sh test-machines  what builds and runs Debian machines
@@ -258,6 +258,22 @@ python_tool() { # NAME VERSION
   exit 1
 }
 
+# Kubernetes' programs, from conda-forge.
+fetch_kubernetes() {
+  local folder=$CLIENTS/kubernetes
+  [ -x "$folder/bin/kubelet" ] && return
+  command -v micromamba >/dev/null || { say "Kubernetes comes from conda-forge: install micromamba, then repeat"; return 1; }
+  say "fetching Kubernetes $KUBERNETES_VERSION"
+  micromamba create -y -q -p "$folder" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION" >&2
+}
+
+bench_tools() {
+  local package
+  for package in busybox-static etcd-server openssl; do need_package "$package"; done
+  start_engine
+  fetch_kubernetes || say "Kubernetes $KUBERNETES_VERSION could not be installed; the benchmarks run without it"
+}
+
 # A real Kubernetes to compare with: its programs from conda-forge, the rest from Debian.
 kubernetes_tools() {
   local package folder=$CLIENTS/kubernetes
@@ -265,11 +281,7 @@ kubernetes_tools() {
   for package in busybox-static containernetworking-plugins etcd-server iproute2 iptables nftables openssl; do need_package "$package"; done
   command -v containerd >/dev/null || install containerd runc
   fetch_clients
-  if [ ! -x "$folder/bin/kubelet" ]; then
-    command -v micromamba >/dev/null || { say "Kubernetes comes from conda-forge: install micromamba, then repeat"; exit 1; }
-    say "fetching Kubernetes $KUBERNETES_VERSION"
-    micromamba create -y -q -p "$folder" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION" >&2
-  fi
+  fetch_kubernetes || exit 1
   ln -sfn "$CLIENTS/kubectl-1.37" "$folder/bin/kubectl"
 }
 
@@ -310,7 +322,7 @@ case "${1:-}" in
   images) image_tools ;;
   lint) lint_tools ;;
   test) test_tools ;;
-  bench) need_package etcd-server; start_engine ;;
+  bench) bench_tools ;;
   kubernetes) kubernetes_tools ;;
   package) need_package dpkg-dev ;;
   test-package) start_engine; need_package debootstrap ;;

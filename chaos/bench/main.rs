@@ -1,68 +1,83 @@
-//! Benchmarks: durable writes beside etcd's, rollouts, the pod network, and volumes. The first two can be compared with another
-//! build of Barque, in alternation on one machine.
+//! Benchmarks: Barque's control plane beside Kubernetes' and etcd, large clusters of hollow nodes, container starts
+//! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
 
-mod barque;
+mod api;
+mod failover;
+mod manifests;
 mod network;
+mod operations;
+mod options;
+mod plane;
+mod report;
+mod requests;
+mod results;
 mod rollout;
+mod scale;
+mod scheduling;
+mod swarm;
+mod tracker;
+mod usage;
 mod volumes;
+mod watches;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use chaos::figures::table;
-use chaos::load::Outcome;
-use chaos::{Cluster, Error, Shape, etcd};
-use clap::{Parser, Subcommand};
+use chaos::Error;
+use clap::{Args, Parser, Subcommand};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
 
-/// Durable writes by 1, 16, 64 and 256 clients.
+use crate::api::failed;
+use crate::options::Options;
+use crate::results::Results;
+
+/// Without a subcommand: requests, scheduling and operations.
 #[derive(Debug, Parser)]
 #[command(name = "bench", args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(subcommand)]
     what: Option<What>,
     #[command(flatten)]
-    writes: Writes,
+    options: Options,
+    #[command(flatten)]
+    requests: requests::Arguments,
+    #[command(flatten)]
+    scheduling: scheduling::Arguments,
+    #[command(flatten)]
+    operations: operations::Arguments,
 }
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// The time until all pods of a Deployment are ready, with simulated containers
-    Rollout(rollout::Rollout),
+    /// Creates, updates, gets, lists and watches, beside Kubernetes and etcd
+    Requests(With<requests::Arguments>),
+    /// Pods bound per second, and their CPU and memory, as a cluster fills; beside Kubernetes
+    Scheduling(With<scheduling::Arguments>),
+    /// Idle cost, a rolling update and the leader's death, beside Kubernetes
+    Operations(With<operations::Arguments>),
+    /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
+    Scale(With<scale::Arguments>),
+    /// The time until all pods of a Deployment are ready on real agents; with --swarm beside Docker Swarm
+    Rollout(With<rollout::Arguments>),
+    /// Write the tables and plots from saved results
+    Report(Options),
     /// Rules of Services beside iptables, names, and the throughput of VXLAN; needs root
     Network(network::Network),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
     Volumes(volumes::Volumes),
 }
 
-#[derive(Debug, clap::Args)]
-struct Writes {
-    /// Seconds of each measurement
-    #[arg(long, default_value_t = 5)]
-    seconds: u64,
-    /// Rounds; medians are shown
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
-    /// Numbers of clients
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
-    clients: Vec<usize>,
-    /// Leave etcd out
-    #[arg(long)]
-    alone: bool,
-    /// Another build of `barque` to measure in etcd's place
-    #[arg(long, value_name = "PROGRAM", conflicts_with = "alone")]
-    beside: Option<PathBuf>,
+/// A benchmark's own flags and the shared ones.
+#[derive(Debug, Args)]
+struct With<A: Args> {
+    #[command(flatten)]
+    own: A,
+    #[command(flatten)]
+    options: Options,
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    let outcome = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .worker_threads(2)
-        .build()
-        .map_err(Error::system("start the runtime"))
-        .and_then(|runtime| runtime.block_on(measure(&cli)));
-    match outcome {
+    match dispatch(&Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error}");
@@ -71,66 +86,57 @@ fn main() -> ExitCode {
     }
 }
 
-async fn measure(cli: &Cli) -> Result<(), Error> {
+fn dispatch(cli: &Cli) -> Result<(), Error> {
     match &cli.what {
-        Some(What::Rollout(rollout)) => rollout::measure(rollout).await,
+        Some(What::Requests(With { own, options })) => run(options, async |to| requests::measure(options, own, to).await),
+        Some(What::Scheduling(With { own, options })) => {
+            run(options, async |to| scheduling::measure(options, own, to).await)
+        }
+        Some(What::Operations(With { own, options })) => {
+            run(options, async |to| operations::measure(options, own, to).await)
+        }
+        Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
+        Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
+        Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Network(network)) => network::measure(network),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
-        None => writes(&cli.writes).await,
+        None => run(&cli.options, async |to| {
+            Box::pin(requests::measure(&cli.options, &cli.requests, to)).await?;
+            Box::pin(scheduling::measure(&cli.options, &cli.scheduling, to)).await?;
+            Box::pin(operations::measure(&cli.options, &cli.operations, to)).await
+        }),
     }
 }
 
-/// What this build's writes are compared with.
-enum Other {
-    Etcd(etcd::Trio),
-    Build(Cluster),
+/// Runs a benchmark and reports what it measured, even if it fails. A signal cancels it, which removes its clusters.
+fn run(options: &Options, benchmark: impl AsyncFnOnce(&mut Results) -> Result<(), Error>) -> Result<(), Error> {
+    // Every client and hollow node has connections of its own; child processes inherit the limit.
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(failed("read the limit on open files"))?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(failed("raise the limit on open files"))?;
+    let mut results = Results::open(&options.out, options.append)?;
+    // All clients share one thread, which is the cheapest way to generate the load.
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build();
+    let outcome = runtime.map_err(Error::system("start the runtime"))?.block_on(async {
+        let listen = |kind| signal(kind).map_err(Error::system("listen for signals"));
+        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        tokio::select! {
+            outcome = Box::pin(benchmark(&mut results)) => outcome,
+            _ = interrupt.recv() => Err(Error::Aborted("interrupted".into())),
+            _ = terminate.recv() => Err(Error::Aborted("terminated".into())),
+        }
+    });
+    let reported = if results.measured.is_empty() { Ok(()) } else { report::write(&results) };
+    outcome.and(reported)
 }
 
-impl Other {
-    async fn start(cli: &Writes, shape: Shape) -> Result<Option<Self>, Error> {
-        match &cli.beside {
-            Some(program) => Ok(Some(Self::Build(Cluster::for_failover(program, shape)?))),
-            None if cli.alone => Ok(None),
-            None => Ok(Some(Self::Etcd(etcd::Trio::start().await?))),
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
 
-    async fn writes(&self, clients: usize, duration: Duration, round: usize) -> Result<Outcome, Error> {
-        match self {
-            Self::Etcd(trio) => trio.puts(clients, duration, round).await,
-            Self::Build(cluster) => barque::creates(cluster, clients, duration, round).await,
-        }
-    }
-}
+    use super::*;
 
-async fn writes(cli: &Writes) -> Result<(), Error> {
-    let shape = Shape { masters: 3, nodes: 0, runtime: "sim" };
-    let cluster = Cluster::for_failover(&Cluster::binary_beside()?, shape)?;
-    let other = Other::start(cli, shape).await?;
-    let duration = Duration::from_secs(cli.seconds);
-    let mut rows = Vec::new();
-    for &clients in &cli.clients {
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        for round in 0..cli.rounds {
-            if let Some(other) = &other {
-                theirs.push(other.writes(clients, duration, round).await?);
-            }
-            ours.push(barque::creates(&cluster, clients, duration, round).await?);
-        }
-        let (ours, theirs) = (Outcome::median(&ours), Outcome::median(&theirs));
-        let ratio = if theirs.rate > 0.0 { format!("{:.2}", ours.rate / theirs.rate) } else { "-".to_owned() };
-        rows.push(vec![
-            clients.to_string(),
-            format!("{:.0}", ours.rate),
-            format!("{:.1} / {:.1}", ours.p50_ms, ours.p99_ms),
-            format!("{:.0}", theirs.rate),
-            format!("{:.1} / {:.1}", theirs.p50_ms, theirs.p99_ms),
-            ratio,
-            format!("{}", ours.failed + theirs.failed),
-        ]);
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
     }
-    let theirs = if cli.beside.is_some() { "beside/s" } else { "etcd/s" };
-    let header = ["clients", "barque/s", "p50 / p99 ms", theirs, "p50 / p99 ms", "ratio", "failed"];
-    println!("{}", table(&header, &rows));
-    Ok(())
 }

@@ -1,61 +1,71 @@
-//! The rollout benchmark: the time from the request for a Deployment until all its pods are ready. Containers are
-//! simulated, so that masters and agents are measured and not a container engine.
+//! The time from the request for a Deployment until all its pods are ready, with real agents. Containers are simulated,
+//! so that masters and agents are measured; or they are real, and Docker Swarm starts as many on the same engine.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use chaos::figures::{Samples, table};
 use chaos::{Cluster, Error, IMAGE, Shape};
 use client::{Call, Client};
 use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+use crate::manifests::DEPLOYMENTS;
+use crate::options::{Options, System};
+use crate::results::{Key, Results};
+use crate::swarm;
+
 /// Pods for each node; a node takes 110.
 const PODS_PER_NODE: u16 = 100;
 /// How long one rollout may take.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[derive(Debug, clap::Args)]
-pub struct Rollout {
-    /// Pods of the Deployment
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..=5_000))]
-    replicas: u16,
-    /// Rounds, each on a new cluster; medians are shown
-    #[arg(long, default_value_t = 5)]
-    rounds: usize,
-    /// Another build of `barque` to measure in alternation
-    #[arg(long, value_name = "PROGRAM")]
-    beside: Option<PathBuf>,
+pub struct Arguments {
+    /// Pods of the Deployment [default: 1000; with real containers: 50]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=5_000))]
+    replicas: Option<u16>,
+    /// Run real containers on the local Docker engine
+    #[arg(long)]
+    docker: bool,
+    /// As --docker, in alternation with as many tasks of Docker Swarm; the engine must not be in a swarm
+    #[arg(long)]
+    swarm: bool,
 }
 
-/// Measures this build, and the other one in alternation.
-pub async fn measure(rollout: &Rollout) -> Result<(), Error> {
-    let program = Cluster::binary_beside()?;
-    let (mut ours, mut theirs) = (Samples::default(), Samples::default());
-    for _ in 0..rollout.rounds {
-        if let Some(other) = &rollout.beside {
-            theirs.add(once(other, rollout.replicas).await?);
-        }
-        ours.add(once(&program, rollout.replicas).await?);
+/// Runs the benchmark.
+pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
+    let real = arguments.docker || arguments.swarm;
+    let (runtime, case, replicas) = if real { ("docker", "real", 50) } else { ("sim", "simulated", 1_000) };
+    let replicas = arguments.replicas.unwrap_or(replicas);
+    let mut systems = options.builds();
+    if arguments.swarm {
+        swarm::check_engine()?;
+        systems.push(System::Swarm);
     }
-    let seconds = |samples: &Samples| {
-        let quantile = |part: f64| samples.quantile(part) / 1_000.0;
-        if samples.is_empty() { "-".to_owned() } else { format!("{:.2} / {:.2}", quantile(0.5), quantile(1.0)) }
-    };
-    let ratio = ours.quantile(0.5) / theirs.quantile(0.5);
-    let ratio = if theirs.is_empty() { "-".to_owned() } else { format!("{ratio:.2}") };
-    let header = ["pods", "rounds", "all ready, s (median / worst)", "beside, s (median / worst)", "ratio"];
-    let row = vec![rollout.replicas.to_string(), ours.len().to_string(), seconds(&ours), seconds(&theirs), ratio];
-    println!("{}", table(&header, &[row]));
+    if real {
+        chaos::ensure_image()?;
+    }
+    for run in options.runs(3) {
+        for &system in &systems {
+            println!("rollout: {replicas} {case} containers on {}, run {run}", system.name());
+            let time = match system {
+                System::Swarm => swarm::start_tasks(replicas, PATIENCE).await?,
+                _ => Box::pin(once(&options.program(system)?, runtime, replicas)).await?,
+            };
+            results.record(Key::new("rollout", case, replicas.into(), system), &[("ready_s", time.as_secs_f64())])?;
+        }
+    }
     Ok(())
 }
 
 /// One rollout on a cluster of its own.
-async fn once(program: &Path, replicas: u16) -> Result<Duration, Error> {
+async fn once(program: &Path, runtime: &'static str, replicas: u16) -> Result<Duration, Error> {
     let nodes = u8::try_from(replicas.div_ceil(PODS_PER_NODE)).unwrap_or(u8::MAX);
-    let cluster = Cluster::for_failover(program, Shape { masters: 3, nodes, runtime: "sim" })?;
+    let cluster = Cluster::for_failover(program, Shape { masters: 3, nodes, runtime })?;
+    for master in cluster.masters()? {
+        println!("  {}: pid {}, {}", master.name, master.pid, master.role);
+    }
     let client = cluster.gateway_client()?;
     // Connected before the clock runs.
     client.json(Call::get("/version")).await?;

@@ -1,0 +1,74 @@
+//! CPU time and memory of processes, from `/proc`.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+/// The unit of CPU times in `/proc`, which is the same on all Linux systems.
+const TICKS_PER_SECOND: f64 = 100.0;
+/// Processes that together use fewer cores than this are idle.
+const IDLE_CORES: f64 = 0.25;
+
+/// The CPU time of these processes so far, in seconds.
+pub fn cpu_seconds(pids: &[i32]) -> f64 {
+    pids.iter().filter_map(|pid| cpu_ticks(&read(*pid, "stat"))).sum::<u64>() as f64 / TICKS_PER_SECOND
+}
+
+/// The resident memory of these processes, in MB.
+pub fn memory_mb(pids: &[i32]) -> f64 {
+    pids.iter().filter_map(|pid| resident_kib(&read(*pid, "status"))).sum::<u64>() as f64 * 1_024.0 / 1e6
+}
+
+/// Whether a process has not exited.
+pub fn is_running(pid: i32) -> bool {
+    fields(&read(pid, "stat")).next().is_some_and(|state| state != "Z")
+}
+
+/// The cores that these processes use on average during the next `window`.
+pub async fn cores(pids: &[i32], window: Duration) -> f64 {
+    let (before, began) = (cpu_seconds(pids), Instant::now());
+    sleep(window).await;
+    (cpu_seconds(pids) - before) / began.elapsed().as_secs_f64()
+}
+
+/// Waits until the processes are idle for one `window`. Returns false if they are still busy after `limit`.
+pub async fn wait_until_idle(pids: &[i32], window: Duration, limit: Duration) -> bool {
+    let end = Instant::now() + limit;
+    while Instant::now() < end {
+        if cores(pids, window).await < IDLE_CORES {
+            return true;
+        }
+    }
+    false
+}
+
+fn read(pid: i32, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+}
+
+/// The fields of `stat` after the command name, which may contain spaces and parentheses.
+fn fields(stat: &str) -> impl Iterator<Item = &str> {
+    stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace()
+}
+
+/// `utime` plus `stime`.
+fn cpu_ticks(stat: &str) -> Option<u64> {
+    let mut times = fields(stat).skip(11).map(|field| field.parse::<u64>().ok());
+    Some(times.next()?? + times.next()??)
+}
+
+fn resident_kib(status: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proc_files_are_parsed() {
+        assert_eq!(cpu_ticks("7 (a) b) S 1 7 7 0 -1 4194560 900 0 3 0 120 34 5 6 20 0 9"), Some(154));
+        assert_eq!(cpu_ticks(""), None);
+        assert_eq!(resident_kib("VmHWM:\t 9000 kB\nVmRSS:\t  4200 kB\n"), Some(4_200));
+    }
+}
