@@ -145,7 +145,8 @@ fn benchmarks_run_and_report_at_a_tiny_size() {
         run("bench", &arguments);
     }
     let tables = std::fs::read_to_string(out.path().join("tables.md")).unwrap();
-    let rows = ["| watch ", "| create, 5 ms apart ", "| anti-affinity ", "## Leader failure", "nodes die", "| simulated "];
+    let rows =
+        ["| watch ", "| create, 5 ms apart ", "| anti-affinity ", "## Leader failure", "nodes die", "| simulated "];
     for expected in rows {
         assert!(tables.contains(expected), "{expected:?} is missing:\n{tables}");
     }

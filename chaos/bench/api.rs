@@ -218,9 +218,8 @@ mod tests {
     #[test]
     fn lines_are_reassembled_across_chunks() {
         let mut buffer = LineBuffer::default();
-        let mut push = |chunk: &str| {
-            buffer.push(chunk.as_bytes()).map(String::from_utf8_lossy).collect::<Vec<_>>().join("|")
-        };
+        let mut push =
+            |chunk: &str| buffer.push(chunk.as_bytes()).map(String::from_utf8_lossy).collect::<Vec<_>>().join("|");
         assert_eq!([push("a"), push("b\nc\nd"), push(""), push("\n")], ["", "ab|c", "", "d"]);
     }
 }

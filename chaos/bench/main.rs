@@ -88,7 +88,9 @@ fn main() -> ExitCode {
 
 fn dispatch(cli: &Cli) -> Result<(), Error> {
     match &cli.what {
-        Some(What::Requests(With { own, options })) => run(options, async |to| requests::measure(options, own, to).await),
+        Some(What::Requests(With { own, options })) => {
+            run(options, async |to| requests::measure(options, own, to).await)
+        }
         Some(What::Scheduling(With { own, options })) => {
             run(options, async |to| scheduling::measure(options, own, to).await)
         }

@@ -103,7 +103,8 @@ impl Options {
                 systems.push(system);
                 continue;
             };
-            let reason = format!("{} cannot be measured: {program} is missing; run tests/tools.sh bench", system.name());
+            let reason =
+                format!("{} cannot be measured: {program} is missing; run tests/tools.sh bench", system.name());
             if named {
                 return Err(Error::Aborted(reason));
             }

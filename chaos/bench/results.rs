@@ -65,7 +65,8 @@ impl Results {
 
     /// Prints and saves the metrics of one run.
     pub fn record(&mut self, key: Key, metrics: &[(impl AsRef<str>, f64)]) -> Result<(), Error> {
-        let shown: Vec<String> = metrics.iter().map(|(name, value)| format!("{}={}", name.as_ref(), number(*value))).collect();
+        let shown: Vec<String> =
+            metrics.iter().map(|(name, value)| format!("{}={}", name.as_ref(), number(*value))).collect();
         println!("= {} {} {} {}: {}", key.benchmark, key.case, key.size, key.system.name(), shown.join(" "));
         if self.measured.insert(key.clone()) && !self.append {
             self.data.remove(&key);

@@ -165,7 +165,8 @@ impl Cluster {
                 println!("  held for {seconds} s: {lost} NotReady, {failures} failed requests, p99 {p99:.1} ms");
             }
         }
-        let percent = |pids: &[i32], before: f64| (usage::cpu_seconds(pids) - before) * 100.0 / began.elapsed().as_secs_f64();
+        let percent =
+            |pids: &[i32], before: f64| (usage::cpu_seconds(pids) - before) * 100.0 / began.elapsed().as_secs_f64();
         let totals = [
             ("minutes", duration.as_secs_f64() / 60.0),
             ("cpu_percent", percent(&plane.pids(), cpu)),

@@ -50,7 +50,12 @@ pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Res
     Ok(())
 }
 
-async fn fill(plane: &Plane, arguments: &Arguments, constraint: Constraint, results: &mut Results) -> Result<(), Error> {
+async fn fill(
+    plane: &Plane,
+    arguments: &Arguments,
+    constraint: Constraint,
+    results: &mut Results,
+) -> Result<(), Error> {
     plane.add_nodes(arguments.nodes).await?;
     let bound = Tracker::start(&plane.apis, Subject::BoundPods).await?;
     plane.settle().await;

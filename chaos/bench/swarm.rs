@@ -80,7 +80,9 @@ impl Swarm {
         });
         docker(&["swarm", "leave", "--force"])?;
         if !self.had_bridge && docker(&["network", "inspect", BRIDGE]).is_ok() {
-            wait_blocking("the removal of the swarm's bridge", PATIENCE, || docker(&["network", "rm", BRIDGE]).map(Some))?;
+            wait_blocking("the removal of the swarm's bridge", PATIENCE, || {
+                docker(&["network", "rm", BRIDGE]).map(Some)
+            })?;
         }
         removed
     }
@@ -89,7 +91,9 @@ impl Swarm {
 impl Drop for Swarm {
     fn drop(&mut self) {
         if let Err(error) = self.leave() {
-            eprintln!("bench: failed to remove the swarm: {error}; check `docker info` and run `docker swarm leave --force`");
+            eprintln!(
+                "bench: failed to remove the swarm: {error}; check `docker info` and run `docker swarm leave --force`"
+            );
         }
     }
 }

@@ -239,7 +239,8 @@ async fn watch_once(
 
 /// Replaces the tracked objects and returns the list's resourceVersion.
 async fn list(api: &Api, subject: Subject, sender: &watch::Sender<Tracked>) -> Result<String, Error> {
-    let body = api.call(Method::GET, subject.path().trim_end_matches(['?', '&']), subject.accept().0, Bytes::new()).await?;
+    let body =
+        api.call(Method::GET, subject.path().trim_end_matches(['?', '&']), subject.accept().0, Bytes::new()).await?;
     let list: List = serde_json::from_slice(&body).map_err(failed("parse a list"))?;
     let included = list.items.into_iter().flatten().filter(|object| subject.includes(object));
     let members = included.map(|object| (object.metadata.name, object.spec.node_name)).collect();

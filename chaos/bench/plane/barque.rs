@@ -99,7 +99,10 @@ impl Masters {
     fn spawn(&self, member: usize) -> Result<Process, Error> {
         let stem = self.folder.join(name(member));
         let mut command = Command::new(&self.admin.barque);
-        Process::start(command.args(["master", "--config"]).arg(stem.with_extension("yaml")), &stem.with_extension("log"))
+        Process::start(
+            command.args(["master", "--config"]).arg(stem.with_extension("yaml")),
+            &stem.with_extension("log"),
+        )
     }
 }
 

@@ -59,7 +59,8 @@ impl Plane {
         let folder = tempfile::Builder::new().prefix("bench-").tempdir().map_err(Error::system("make a folder"))?;
         let (processes, apis) = if system == System::Kubernetes {
             println!("starting Kubernetes");
-            let (components, apis) = Box::pin(Components::start(&options.kubernetes(), folder.path(), settings)).await?;
+            let (components, apis) =
+                Box::pin(Components::start(&options.kubernetes(), folder.path(), settings)).await?;
             (Processes::Kubernetes(components), apis)
         } else {
             let (masters, apis) = Box::pin(Masters::start(options.program(system)?, folder.path(), settings)).await?;
@@ -190,7 +191,12 @@ pub fn check_running(process: &Process) -> Result<(), Error> {
         return Ok(());
     }
     let log = process.log_path();
-    Err(Error::Aborted(format!("process {} has exited; {} ends with:\n{}", process.pid(), log.display(), log_tail(log))))
+    Err(Error::Aborted(format!(
+        "process {} has exited; {} ends with:\n{}",
+        process.pid(),
+        log.display(),
+        log_tail(log)
+    )))
 }
 
 /// Waits until the API server that `process` runs is ready.

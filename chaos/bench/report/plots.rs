@@ -93,7 +93,11 @@ const BY_SIZE: &[BySize] = &[
         title: "Recovery from the leader's death, s",
         benchmark: "scale",
         size: "hollow nodes",
-        lines: &[("leader", "write_s", ", first write"), ("leader", "bound_s", ", pod bound"), ("leader", "restart_s", ", restart")],
+        lines: &[
+            ("leader", "write_s", ", first write"),
+            ("leader", "bound_s", ", pod bound"),
+            ("leader", "restart_s", ", restart"),
+        ],
         logarithmic: true,
     },
 ];
@@ -127,8 +131,11 @@ impl BySize {
                 }
             }
         }
-        let line = |((system, dash), points): ((System, usize), _)| {
-            Line { label: format!("{}{}", system.name(), self.lines[dash].2), color: color(system), dash, points }
+        let line = |((system, dash), points): ((System, usize), _)| Line {
+            label: format!("{}{}", system.name(), self.lines[dash].2),
+            color: color(system),
+            dash,
+            points,
         };
         Plot {
             title: self.title.to_owned(),
@@ -144,7 +151,8 @@ impl BySize {
 fn latency<'a>(data: &Data, title: String, lines: impl Iterator<Item = (&'a Key, String, usize)>) -> Plot {
     let position = |percentile: f64| -(1.0 - percentile / 100.0).log10();
     let line = |(key, label, dash): (&Key, String, usize)| {
-        let point = |percentile: &f64| Some((position(*percentile), summary(&data[key], &percentile_name(*percentile))?));
+        let point =
+            |percentile: &f64| Some((position(*percentile), summary(&data[key], &percentile_name(*percentile))?));
         Line { label, color: color(key.system), dash, points: PERCENTILES.iter().filter_map(point).collect() }
     };
     Plot {

@@ -31,7 +31,13 @@ const TABLES: &[Table] = &[
         benchmark: "requests",
         case: None,
         size: "Clients",
-        columns: &[("per_second", "Per second"), ("p50", "p50, ms"), ("p99", "p99, ms"), ("cpu_us", "CPU each, µs"), FAILED],
+        columns: &[
+            ("per_second", "Per second"),
+            ("p50", "p50, ms"),
+            ("p99", "p99, ms"),
+            ("cpu_us", "CPU each, µs"),
+            FAILED,
+        ],
     },
     Table {
         title: "Scheduling",
@@ -68,7 +74,13 @@ const TABLES: &[Table] = &[
         size: "Pods",
         columns: &[("create_s", "Created, s"), ("update_s", "Updated, s"), ("update_cpu_s", "CPU of the update, s")],
     },
-    Table { title: "Leader failure", benchmark: "operations", case: Some("failover"), size: "Nodes", columns: &FAILOVER },
+    Table {
+        title: "Leader failure",
+        benchmark: "operations",
+        case: Some("failover"),
+        size: "Nodes",
+        columns: &FAILOVER,
+    },
     Table {
         title: "Hollow nodes: start",
         benchmark: "scale",

@@ -105,7 +105,11 @@ fn scale(data: &Data) -> Vec<Target> {
     for (small, large) in [(100, 1_000), (1_000, 5_000)] {
         for (cost, case, metric) in costs {
             let what = format!("{cost} at {} nodes, relative to {}", number(large as f64), number(small as f64));
-            targets.push((what, ratio(at(large, case, metric), at(small, case, metric)), AtMost((large / small) as f64)));
+            targets.push((
+                what,
+                ratio(at(large, case, metric), at(small, case, metric)),
+                AtMost((large / small) as f64),
+            ));
         }
     }
     targets
@@ -115,7 +119,8 @@ fn others(data: &Data) -> Vec<Target> {
     let mut targets = Vec::new();
     for (clients, times) in [(1, 3.0), (16, 8.0), (64, 10.0), (256, 10.0)] {
         let rate = |system| value(data, "requests", "create", clients, system, "per_second");
-        for (system, what, least) in [(System::Etcd, "etcd's puts", 1.0), (System::Kubernetes, "kube-apiserver", times)] {
+        for (system, what, least) in [(System::Etcd, "etcd's puts", 1.0), (System::Kubernetes, "kube-apiserver", times)]
+        {
             let what = format!("creates at concurrency {clients}, relative to {what}");
             targets.push((what, ratio(rate(System::Barque), rate(system)), AtLeast(least)));
         }
