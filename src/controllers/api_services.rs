@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, ServiceReference};
 use objects::{Key, Resource, conditions, kind};
 use serde_json::{Value, json};
 use state::{Event, State, Stored};
@@ -178,9 +178,11 @@ fn served(definition: &Stored) -> Vec<String> {
 
 /// The keys of the APIServices whose server is behind a Service.
 fn behind(state: &State, namespace: &str, name: &str) -> Vec<Key> {
+    struct Backend(Option<ServiceReference>);
     let is_behind = |stored: &&Arc<Stored>| {
-        let service = stored.typed::<APIService>().ok().and_then(|view| view.spec.as_ref()?.service.clone());
-        service.is_some_and(|service| {
+        let backend =
+            stored.summary(|one| Backend(one.decode::<APIService>().ok().and_then(|view| view.spec?.service)));
+        backend.0.as_ref().is_some_and(|service| {
             (service.namespace.as_deref(), service.name.as_deref()) == (Some(namespace), Some(name))
         })
     };

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use objects::{Key, Resource};
 use rbac::RbacKind;
 use serde_json::Value;
-use state::{Event, State};
+use state::{Event, State, Stored};
 
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
@@ -42,9 +42,9 @@ fn roles(state: &State) -> Vec<Value> {
 
 /// The keys of the cluster roles with an aggregation rule.
 fn aggregated(state: &State) -> Vec<Key> {
-    let is_aggregated = |role: &Value| !role["aggregationRule"].is_null();
-    let roles = state.list(&RbacKind::ClusterRole.resource());
-    keys_of(roles.filter(|stored| value_of(stored).is_ok_and(|role| is_aggregated(&role))))
+    struct IsAggregated(bool);
+    let read = |stored: &Stored| IsAggregated(value_of(stored).is_ok_and(|role| !role["aggregationRule"].is_null()));
+    keys_of(state.list(&RbacKind::ClusterRole.resource()).filter(|stored| stored.summary(read).0))
 }
 
 impl Controller for ClusterRoleAggregation {
@@ -63,6 +63,10 @@ impl Controller for ClusterRoleAggregation {
     /// Every aggregated role may select the one that has changed.
     fn keys_for_event(&self, _: &Event, state: &State) -> Vec<Key> {
         aggregated(state)
+    }
+
+    fn is_paced(&self) -> bool {
+        true
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use objects::selector::Labels;
 use objects::{IndexedMeta, Key, Resource};
+use serde::Deserialize;
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{State, Stored, Term};
 use store::FencedStore;
 
 use crate::Error;
 use crate::pods::is_terminal;
-use crate::runner::{keys_of, versions};
 use registry::{Draft, kind_of};
 
 /// Owners of one kind and the resource that they manage by selector: ReplicaSets their pods, Deployments their
@@ -27,12 +27,7 @@ pub(crate) struct ControllerRefs {
     pub managed: &'static str,
     /// Whether an owner, given first, may adopt an orphan that its selector matches.
     pub can_adopt: fn(&Stored, &Stored) -> bool,
-    /// Whether a quota may have kept an owner from creating pods, so that it is reconciled when one allows more.
-    pub awaits_quota: fn(&Value) -> bool,
 }
-
-const QUOTAS: &str = "resourcequotas";
-const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 
 /// An owner, as read at the start of a sync.
 pub(crate) struct Owner {
@@ -47,44 +42,6 @@ impl ControllerRefs {
         self.owners.into()
     }
 
-    /// What a controller that creates pods for these owners watches: the owners, their pods, and the quotas and service
-    /// accounts that owners of refused pods wait for.
-    pub fn watched_with_pods(&self) -> Vec<Resource> {
-        vec![self.resource(), self.managed.into(), QUOTAS.into(), SERVICE_ACCOUNTS.into()]
-    }
-
-    /// The owners that a change may concern.
-    pub fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        let key = event.key();
-        if key.resource == self.resource() {
-            return vec![key.clone()];
-        }
-        let owners = || state.list_in(&self.resource(), &key.namespace);
-        if key.resource.as_str() == SERVICE_ACCOUNTS {
-            // Pods are refused until their service account exists.
-            return if event.kind == EventKind::Created { keys_of(owners()) } else { Vec::new() };
-        }
-        if key.resource.as_str() == QUOTAS {
-            if !admission::quota::may_admit_more(event) {
-                return Vec::new();
-            }
-            let waits = |owner: &&Arc<Stored>| owner.typed::<Value>().is_ok_and(|value| (self.awaits_quota)(&value));
-            return keys_of(owners().filter(waits));
-        }
-        // The owners before and after the change: an object may have been released by one and adopted by another.
-        let mut keys: Vec<Key> = versions(event).filter_map(|object| self.controller_key(object)).collect();
-        let meta = event.current.meta();
-        if meta.controller().is_none() {
-            // An orphan may be adopted.
-            let matches = |owner: &&Arc<Stored>| match owner.typed::<Value>() {
-                Ok(value) => selector(&value).is_ok_and(|selector| selector.matches(&meta.labels)),
-                Err(_) => false,
-            };
-            keys.extend(keys_of(owners().filter(matches)));
-        }
-        keys
-    }
-
     /// The owner that an object names as its controller.
     pub fn controller_key(&self, object: &Stored) -> Option<Key> {
         let owner = object.meta().controller().filter(|owner| &*owner.kind == self.kind)?;
@@ -94,8 +51,8 @@ impl ControllerRefs {
     /// The objects that name an owner as their controller.
     pub fn owned<'a>(&self, state: &'a State, owner: &'a Stored) -> impl Iterator<Item = &'a Arc<Stored>> + use<'a> {
         let uid = &owner.meta().uid;
-        let near = state.list_in(&self.managed.into(), &owner.key.namespace);
-        near.filter(move |object| object.meta().controller().is_some_and(|known| known.uid == *uid))
+        let dependents = state.find(&self.managed.into(), &owner.key.namespace, Term::Owner(uid));
+        dependents.filter(move |object| object.meta().controller().is_some_and(|known| known.uid == *uid))
     }
 
     /// Reads an owner; `None` when it is gone.
@@ -104,16 +61,29 @@ impl ControllerRefs {
             return Ok(None);
         };
         let value = stored.typed::<Value>()?;
-        let selector = selector(&value)?;
+        let selector = selector(stored, &value["spec"]["selector"])?;
         Ok(Some(Owner { stored: Arc::clone(stored), value, selector }))
     }
 
     /// Adopts and releases objects, each in a transaction of its own, so that a write conflict over one does not hold
     /// up the others. Returns whether anything was written: then `state` is out of date.
     pub async fn claim(&self, store: &FencedStore, state: &State, owner: &Owner) -> Result<bool, Error> {
+        let owned: Vec<Arc<Stored>> = self.owned(state, &owner.stored).cloned().collect();
+        self.claim_with(store, state, owner, &owned).await
+    }
+
+    /// As [`ControllerRefs::claim`], for a caller that has read the owned objects that may have to be released.
+    pub async fn claim_with(
+        &self,
+        store: &FencedStore,
+        state: &State,
+        owner: &Owner,
+        owned: &[Arc<Stored>],
+    ) -> Result<bool, Error> {
         let (uid, deleting) = (&*owner.stored.meta().uid, owner.stored.meta().deleting);
+        let orphans = self.orphans(state, owner);
         let mut wrote = false;
-        for object in state.list_in(&self.managed.into(), &owner.stored.key.namespace) {
+        for object in owned.iter().chain(&orphans) {
             let mut draft = Draft::new();
             match claim(object.meta(), uid, deleting, &owner.selector) {
                 Claim::Adopt if (self.can_adopt)(&owner.stored, object) => adopt(&mut draft, &owner.stored, object)?,
@@ -125,12 +95,35 @@ impl ControllerRefs {
         }
         Ok(wrote)
     }
+
+    /// The orphans that the selector of an owner may match.
+    fn orphans(&self, state: &State, owner: &Owner) -> Vec<Arc<Stored>> {
+        let namespace = &owner.stored.key.namespace;
+        let Some(first) = state.find(&self.managed.into(), namespace, Term::Orphan).next() else { return Vec::new() };
+        let mut terms = State::terms_of(&owner.selector);
+        terms.push(vec![Term::Orphan]);
+        let found = state.candidates(first.key.clone(), &terms).take_while(|one| one.key.namespace == *namespace);
+        found.filter(|one| one.meta().controller().is_none()).cloned().collect()
+    }
 }
 
-fn selector(owner: &Value) -> Result<Labels, objects::Status> {
-    let selector = &owner["spec"]["selector"];
+/// The `spec.selector` of an object; `None` if it is invalid.
+pub(crate) fn selector_of(stored: &Stored) -> Option<Labels> {
+    #[derive(Deserialize)]
+    struct Selecting {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    struct Spec {
+        #[serde(default)]
+        selector: Value,
+    }
+    selector(stored, &stored.decode::<Selecting>().ok()?.spec.selector).ok()
+}
+
+fn selector(owner: &Stored, selector: &Value) -> Result<Labels, objects::Status> {
     // That of a ReplicationController is a plain map of labels.
-    if owner["kind"] == "ReplicationController" {
+    if owner.key.resource.as_str() == "replicationcontrollers" {
         return Labels::from_value(&json!({"matchLabels": selector}));
     }
     Labels::from_value(selector)

@@ -97,9 +97,9 @@ impl CustomResourceDefinitions {
 /// The new status of a definition; `None` if it does not change. Every tenure asks this of all definitions, so the
 /// schemas are decoded only of one whose status does change. Validation has refused schemas that would change it.
 fn new_status(state: &State, stored: &Stored) -> Result<Option<Value>, Error> {
-    let own = stored.typed::<Summary>()?;
+    let own = Summary::of(stored)?;
     let others: Vec<Arc<Summary>> =
-        same_group(state, &stored.key).map(|other| other.typed()).collect::<Result<_, _>>()?;
+        same_group(state, &stored.key).map(|other| Summary::of(other)).collect::<Result<_, _>>()?;
     let built_in = kind::all().iter().map(AsRef::as_ref);
     let (taken, now) =
         (TakenNames::of_others(&own.0, others.iter().map(|other| &other.0), built_in), base::clock::now());
@@ -141,6 +141,10 @@ impl Controller for CustomResourceDefinitions {
         let mut keys = keys_of(same_group(state, key));
         keys.push(key.clone());
         keys
+    }
+
+    fn is_paced(&self) -> bool {
+        true
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
@@ -185,7 +189,7 @@ mod tests {
                 assert!(value_of(stored).is_err());
                 assert_eq!(custom_resources::read(stored).unwrap().versions, ["v1"]);
                 assert_eq!(new_status(&state, stored).unwrap(), None);
-                summaries.push(stored.typed::<Summary>().unwrap());
+                summaries.push(Summary::of(stored).unwrap());
             }
             summaries
         };

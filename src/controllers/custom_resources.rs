@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use state::{Revision, State, Stored};
 
+use crate::{Error, reads};
+
 /// The resource of CustomResourceDefinitions.
 pub(crate) fn crds() -> Resource {
     Resource::new("apiextensions.k8s.io", "customresourcedefinitions")
@@ -43,7 +45,7 @@ pub(crate) struct CustomResources {
 
 #[derive(Default)]
 struct Cache {
-    revision: Revision,
+    revision: Option<Revision>,
     all: Arc<[Arc<CustomResource>]>,
     by_name: HashMap<Box<str>, (Revision, Arc<CustomResource>)>,
 }
@@ -52,7 +54,12 @@ impl CustomResources {
     /// The custom resources of a state, by the names of their definitions.
     pub fn of(&self, state: &State) -> Arc<[Arc<CustomResource>]> {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.revision == state.revision() {
+        let is_unchanged = |since: Revision| {
+            since == state.revision()
+                || (since < state.revision()
+                    && state.events_after(&crds(), since).is_some_and(|mut events| events.next().is_none()))
+        };
+        if cache.revision.replace(state.revision()).is_some_and(is_unchanged) {
             return Arc::clone(&cache.all);
         }
         let mut before = std::mem::take(&mut cache.by_name);
@@ -69,7 +76,6 @@ impl CustomResources {
             all.push(Arc::clone(&described));
             cache.by_name.insert(name, (stored.revision, described));
         }
-        cache.revision = state.revision();
         cache.all = all.into();
         Arc::clone(&cache.all)
     }
@@ -80,11 +86,18 @@ impl CustomResources {
     }
 }
 
-/// A definition without its schemas, which are most of it. It is the typed view of definitions, so each revision is
-/// decoded once for all controllers and all tenures of a master.
+/// A definition without its schemas, which are most of it. Each revision is decoded once for all controllers and all
+/// tenures of a master.
 #[derive(Deserialize)]
 #[serde(from = "Definition")]
 pub(crate) struct Summary(pub Value);
+
+impl Summary {
+    /// The summary of a definition.
+    pub fn of(stored: &Stored) -> Result<Arc<Self>, Error> {
+        reads::summary(stored, |stored| stored.decode::<Self>().map(Arc::new))
+    }
+}
 
 impl From<Definition> for Summary {
     fn from(Definition { metadata, spec, status }: Definition) -> Self {
@@ -122,7 +135,7 @@ struct Version {
 
 /// The custom resource of a definition; `None` if it cannot be decoded.
 pub(crate) fn read(stored: &Stored) -> Option<CustomResource> {
-    let summary = stored.typed::<Summary>().ok()?;
+    let summary = Summary::of(stored).ok()?;
     let spec = &summary.0["spec"];
     let served = spec["versions"].as_array()?.iter().filter(|version| version["served"] == true);
     Some(CustomResource {

@@ -27,9 +27,11 @@ mod namespace;
 mod network;
 mod node;
 pub mod options;
+mod owner_index;
 mod pods;
 mod priority_classes;
 mod queue;
+mod reads;
 mod relations;
 mod replicaset;
 mod resource_quota;
@@ -46,6 +48,7 @@ mod system_namespaces;
 mod token_cleaner;
 mod validating_policy_status;
 mod volumes;
+mod watches;
 mod writes;
 
 #[cfg(test)]

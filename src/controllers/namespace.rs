@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource, kind};
-use state::{Event, EventKind, Revision, State, Stored};
+use state::{Event, EventKind, Revision, State, Stored, Term};
 use tokio::sync::Semaphore;
 
 use crate::custom_resources::{CustomResources, crds};
@@ -145,7 +145,7 @@ impl Controller for Namespaces {
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
-        if key.resource == api_services() {
+        if key.namespace.is_empty() && key.resource == api_services() {
             // Namespaces may wait for a server that is available again, or whose APIService was deleted.
             let mut keys = deleting(state);
             keys.push(key.clone());
@@ -159,6 +159,10 @@ impl Controller for Namespaces {
         state.get(&key).filter(|namespace| namespace.meta().deleting).map(|_| key).into_iter().collect()
     }
 
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
         if key.resource == api_services() { self.update_condition(key).boxed() } else { self.reconcile(key).boxed() }
     }
@@ -166,7 +170,7 @@ impl Controller for Namespaces {
 
 /// The keys of the namespaces that are being deleted.
 fn deleting(state: &State) -> Vec<Key> {
-    keys_of(state.list(&resource()).filter(|one| one.meta().deleting))
+    keys_of(state.find(&resource(), "", Term::Deleting))
 }
 
 /// Whether a change may allow the deletion of a namespace to progress. Changes of its status do not, as this controller
@@ -177,7 +181,7 @@ fn is_relevant(event: &Event) -> bool {
     let spec = |stored: &Stored| value_of(stored).map(|value| value["spec"].clone()).ok();
     event.kind == EventKind::Deleted
         || deletion(before) != deletion(now)
-        || event.key().resource == resource() && spec(before) != spec(now)
+        || event.key().resource.as_str() == "namespaces" && spec(before) != spec(now)
 }
 
 fn resource() -> Resource {

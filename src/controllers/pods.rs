@@ -3,22 +3,27 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use objects::{Resource, Status};
+use serde::Deserialize;
 use serde_json::{Value, json};
-use state::{State, Stored, Term};
+use state::{Event, EventKind, State, Stored, Term};
 use store::FencedStore;
 
 use crate::controller_refs::controller_ref;
-use crate::writes::{background, kind_named};
-use crate::{Context, Error};
+use crate::writes::{DELETIONS_MAX, background, kind_named};
+use crate::{Context, Error, reads};
 use registry::Draft;
 
 /// Pods that one sync creates or deletes at most, as upstream's.
 pub(crate) const BURST_REPLICAS: usize = 500;
 /// Pods created in one transaction: enough to share an fsync, few enough to fail together.
 const BATCH: usize = 50;
+/// Pods that are admitted before the thread is yielded to other tasks.
+const YIELD_EVERY: usize = 10;
 
 /// The phase of a pod, in the order in which surplus pods are deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,18 +54,77 @@ pub(crate) struct PodInfo {
     pub deletion_cost: i32,
 }
 
+/// The parts of [`PodInfo`] that are not in the indexed metadata; kept with each revision of a pod.
+#[derive(Clone, Copy)]
+struct Details {
+    ready_since: Option<Timestamp>,
+    created: Timestamp,
+    restarts: i32,
+    deletion_cost: i32,
+}
+
+impl Details {
+    fn of(stored: &Stored) -> Result<Self, Error> {
+        reads::summary(stored, |stored| {
+            let SlimPod { metadata, status } = stored.decode()?;
+            let status = status.unwrap_or_default();
+            let created = metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+            let ready =
+                status.conditions.into_iter().flatten().find(|one| one.r#type == "Ready" && one.status == "True");
+            Ok(Self {
+                ready_since: ready.map(|ready| ready.last_transition_time.map_or(created, |time| time.0)),
+                created,
+                restarts: status.container_statuses.iter().flatten().map(|one| one.restart_count).max().unwrap_or(0),
+                deletion_cost: metadata.annotations.and_then(|all| all.deletion_cost?.parse().ok()).unwrap_or(0),
+            })
+        })
+    }
+}
+
+#[derive(Deserialize)]
+struct SlimPod {
+    metadata: SlimMetadata,
+    status: Option<SlimStatus>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SlimMetadata {
+    creation_timestamp: Option<Time>,
+    annotations: Option<SlimAnnotations>,
+}
+
+#[derive(Deserialize)]
+struct SlimAnnotations {
+    #[serde(rename = "controller.kubernetes.io/pod-deletion-cost")]
+    deletion_cost: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SlimStatus {
+    conditions: Option<Vec<SlimCondition>>,
+    container_statuses: Option<Vec<SlimContainerStatus>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct SlimCondition {
+    r#type: String,
+    status: String,
+    last_transition_time: Option<Time>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct SlimContainerStatus {
+    restart_count: i32,
+}
+
 impl PodInfo {
-    /// Reads a pod.
+    /// Reads a pod. Each revision is decoded once.
     pub fn of(stored: &Stored) -> Result<Self, Error> {
-        let pod = stored.typed::<Pod>()?;
-        let (metadata, meta) = (&pod.metadata, stored.meta());
-        let status = pod.status.as_ref();
-        let ready = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
-        let ready = ready.into_iter().find(|condition| condition.type_ == "Ready" && condition.status == "True");
-        let created = metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-        let since = ready.map(|condition| condition.last_transition_time.as_ref().map_or(created, |time| time.0));
-        let restarts = status.and_then(|status| status.container_statuses.as_ref());
-        let cost = metadata.annotations.as_ref().and_then(|map| map.get("controller.kubernetes.io/pod-deletion-cost"));
+        let (Details { ready_since, created, restarts, deletion_cost }, meta) = (Details::of(stored)?, stored.meta());
         Ok(Self {
             name: stored.key.name.to_string(),
             uid: meta.uid.to_string(),
@@ -72,11 +136,11 @@ impl PodInfo {
                 "Unknown" => Phase::Unknown,
                 _ => Phase::Pending,
             },
-            ready_since: since,
+            ready_since,
             terminating: meta.deleting,
             created,
-            restarts: restarts.into_iter().flatten().map(|one| one.restart_count).max().unwrap_or(0),
-            deletion_cost: cost.and_then(|cost| cost.parse().ok()).unwrap_or(0),
+            restarts,
+            deletion_cost,
         })
     }
 
@@ -101,6 +165,19 @@ impl PodInfo {
 /// Whether a pod has terminated: it has succeeded or failed.
 pub(crate) fn is_terminal(pod: &Stored) -> bool {
     matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed")
+}
+
+/// Whether an event changes how a pod counts as a replica: its labels, owners, phase, readiness or deletion. Its binding
+/// and most updates of its status do not.
+pub(crate) fn changes_replica(event: &Event) -> bool {
+    let Some(previous) = event.previous.as_ref().filter(|_| event.kind == EventKind::Updated) else { return true };
+    let (old, new) = (previous.meta(), event.current.meta());
+    let ready_since = |pod: &Stored| Details::of(pod).map(|details| details.ready_since);
+    old.deleting != new.deleting
+        || old.field("status.phase") != new.field("status.phase")
+        || old.labels != new.labels
+        || old.owners != new.owners
+        || !matches!((ready_since(previous), ready_since(&event.current)), (Ok(old), Ok(new)) if old == new)
 }
 
 /// Pods of a namespace.
@@ -164,6 +241,9 @@ pub(crate) async fn create(
         draft.require_exists(owner);
         let (mut names, mut refused) = (Vec::new(), None);
         for pod in pods.by_ref().take(BATCH) {
+            if names.len() % YIELD_EVERY == YIELD_EVERY - 1 {
+                tokio::task::yield_now().await;
+            }
             match draft.create(&context.registry, &state, kind, pod).await {
                 Ok(key) => names.push(key.name),
                 Err(error) => {
@@ -194,6 +274,9 @@ pub(crate) async fn create(
 
 /// Deletes the pods of an owner that have these names, and records an event for each. `mutate` changes a pod in the
 /// write that begins its deletion.
+///
+/// # Errors
+/// That of the first deletion that failed; the others are carried out all the same.
 pub(crate) async fn delete<T>(
     context: &Context,
     component: &'static str,
@@ -203,17 +286,28 @@ pub(crate) async fn delete<T>(
     mutate: fn(&mut Value),
 ) -> Result<(), Error> {
     let names: HashSet<&str> = names.iter().map(String::as_str).collect();
+    let mut deletions: Vec<BoxFuture<'_, Result<(), Error>>> = Vec::new();
     for (pod, _) in pods {
-        if !names.contains(&*pod.key.name) {
-            continue;
+        if names.contains(&*pod.key.name) {
+            deletions.push(delete_one(context, component, owner, pod, mutate).boxed());
         }
-        let mut draft = Draft::new();
-        draft.require_exists(owner);
-        if draft.delete_after(pod, &background(), base::clock::now(), mutate)? {
-            draft.commit(&context.store).await?;
-            let message = format!("Deleted pod: {}", pod.key.name);
-            context.record_event(component, owner, false, "SuccessfulDelete", message);
-        }
+    }
+    let outcomes: Vec<Result<(), Error>> = stream::iter(deletions).buffer_unordered(DELETIONS_MAX).collect().await;
+    outcomes.into_iter().collect()
+}
+
+async fn delete_one(
+    context: &Context,
+    component: &'static str,
+    owner: &Stored,
+    pod: &Stored,
+    mutate: fn(&mut Value),
+) -> Result<(), Error> {
+    let mut draft = Draft::new();
+    draft.require_exists(owner);
+    if draft.delete_after(pod, &background(), base::clock::now(), mutate)? {
+        draft.commit(&context.store).await?;
+        context.record_event(component, owner, false, "SuccessfulDelete", format!("Deleted pod: {}", pod.key.name));
     }
     Ok(())
 }

@@ -15,6 +15,8 @@ const DELAY_MIN: Duration = Duration::from_millis(5);
 const DELAY_MAX: Duration = Duration::from_secs(30);
 /// A key that is retried within this time, as after a conflict, still counts as work in progress.
 const DELAY_SHORT: Duration = Duration::from_millis(500);
+/// While changed keys are ready, one in this many keys is taken from those of the initial listing.
+const INITIAL_SHARE: usize = 4;
 
 /// Keys that are ready, being worked on, or due later.
 #[derive(Debug, Default)]
@@ -28,15 +30,29 @@ pub(crate) struct Queue {
     /// When each key of `later` is due.
     due: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
-    /// Keys of `later` that have failed and are retried after a short delay.
-    retrying: HashSet<Key>,
+    /// Keys of `later` whose delay is short, so that they still count as work.
+    soon: HashSet<Key>,
+    /// Keys that do not become ready before a time.
+    paused: HashMap<Key, Instant>,
+    /// The keys of the initial listing, in order. Those that are not in `unsynced` any more are skipped.
+    initial: VecDeque<Key>,
+    unsynced: HashSet<Key>,
+    taken: usize,
 }
 
 impl Queue {
+    /// A queue with the keys of an initial listing. Few of them need work, so keys that are added later overtake them.
+    pub fn with_initial(keys: Vec<Key>) -> Self {
+        Self { unsynced: keys.iter().cloned().collect(), initial: keys.into(), ..Self::default() }
+    }
+
     /// Adds a key that is ready now.
     pub fn add(&mut self, key: Key) {
+        self.unsynced.remove(&key);
         if let Some(again) = self.active.get_mut(&key) {
             *again = true;
+        } else if let Some(until) = self.paused.get(&key).copied() {
+            self.add_soon(key, until);
         } else if self.waiting.insert(key.clone()) {
             self.ready.push_back(key);
         }
@@ -54,13 +70,41 @@ impl Queue {
         self.later.insert((at, key));
     }
 
+    /// As [`Queue::add_at`], for a key that counts as work until then.
+    pub fn add_soon(&mut self, key: Key, at: Instant) {
+        self.soon.insert(key.clone());
+        self.add_at(key, at);
+    }
+
+    /// Delays additions of a key that is being worked on until `pause` from now.
+    pub fn pause(&mut self, key: Key, now: Instant, pause: Duration) {
+        self.paused.retain(|_, until| *until > now);
+        self.paused.insert(key, now + pause);
+    }
+
     /// The next ready key; it counts as being worked on until [`Queue::done`] or [`Queue::failed`].
     pub fn take(&mut self) -> Option<Key> {
-        let key = self.ready.pop_front()?;
+        let prefers_initial = self.ready.is_empty() || self.taken % INITIAL_SHARE == INITIAL_SHARE - 1;
+        let key = prefers_initial.then(|| self.take_initial()).flatten().or_else(|| self.ready.pop_front())?;
+        self.taken = self.taken.wrapping_add(1);
         self.waiting.remove(&key);
-        self.retrying.remove(&key);
+        if self.soon.remove(&key)
+            && let Some(at) = self.due.remove(&key)
+        {
+            self.later.remove(&(at, key.clone()));
+        }
         self.active.insert(key.clone(), false);
         Some(key)
+    }
+
+    fn take_initial(&mut self) -> Option<Key> {
+        while let Some(key) = self.initial.pop_front() {
+            if self.unsynced.remove(&key) {
+                return Some(key);
+            }
+        }
+        (self.initial, self.unsynced) = Default::default();
+        None
     }
 
     /// The work on a key succeeded.
@@ -78,7 +122,7 @@ impl Queue {
         let delay = DELAY_MIN.saturating_mul(1 << (*failures).min(20)).min(DELAY_MAX);
         *failures += 1;
         if delay <= DELAY_SHORT {
-            self.retrying.insert(key.clone());
+            self.soon.insert(key.clone());
         }
         self.add_at(key, now + delay);
     }
@@ -91,13 +135,14 @@ impl Queue {
             }
             self.later.pop_first();
             self.due.remove(&key);
+            self.paused.remove(&key);
             self.add(key);
         }
     }
 
     /// Whether no key is ready, being worked on, or about to be retried.
     pub fn is_idle(&self) -> bool {
-        self.ready.is_empty() && self.active.is_empty() && self.retrying.is_empty()
+        self.ready.is_empty() && self.unsynced.is_empty() && self.active.is_empty() && self.soon.is_empty()
     }
 
     /// When the next delayed key is due.
@@ -169,6 +214,30 @@ mod tests {
             (failures, now) = (failures + 1, queue.next_due().unwrap());
         }
         assert_eq!(failures, 8);
+    }
+
+    #[test]
+    fn changed_keys_overtake_the_initial_listing_without_starving_it() {
+        let mut queue = Queue::with_initial(["a", "b", "c"].map(key).into());
+        assert!(!queue.is_idle());
+        ["w", "b", "x", "y", "z"].into_iter().for_each(|name| queue.add(key(name)));
+        let order: Vec<Key> = std::iter::from_fn(|| queue.take()).collect();
+        assert_eq!(order, ["w", "b", "x", "a", "y", "z", "c"].map(key));
+    }
+
+    #[test]
+    fn changes_of_a_paused_key_are_merged_into_one_sync() {
+        let (mut queue, now, pause) = (Queue::default(), Instant::now(), Duration::from_millis(20));
+        queue.add(key("a"));
+        queue.take();
+        queue.pause(key("a"), now, pause);
+        queue.done(key("a"));
+        assert!(queue.is_idle());
+        queue.add(key("a"));
+        queue.add(key("a"));
+        assert_eq!((queue.take(), queue.is_idle()), (None, false));
+        queue.advance(now + pause);
+        assert_eq!((queue.take(), queue.take(), queue.next_due()), (Some(key("a")), None, None));
     }
 
     #[test]

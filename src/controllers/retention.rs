@@ -8,14 +8,15 @@ use jiff::Timestamp;
 use objects::{Key, time};
 use serde::Deserialize;
 use state::{Change, Precondition, State, Stored};
-use tokio::time::Instant;
 
-use crate::{Context, Error};
+use crate::{Context, Error, reads};
 
 /// The interval of compactions: short compared with the age of history, long compared with the cost.
 const COMPACT_EVERY: Duration = Duration::from_secs(5);
 /// The interval at which old events are deleted; all events are read for it.
 const EVENTS_EVERY: Duration = Duration::from_secs(300);
+/// The delay of the first deletion of old events: a new leader has more urgent work.
+const EVENTS_DELAY: Duration = Duration::from_secs(30);
 /// Events deleted in one transaction.
 const BATCH: usize = 200;
 /// The timeout of a compaction.
@@ -39,20 +40,28 @@ pub(crate) async fn supervise(context: Context, tenure: Shutdown) {
 
 /// Returns only when the tenure is over.
 async fn run(context: &Context) {
-    let mut events_at = Instant::now();
-    loop {
-        if let Err(error) = compact(context).await {
-            tracing::debug!(%error, "compaction failed, retrying");
+    let compactions = async {
+        loop {
+            if let Err(error) = compact(context).await {
+                tracing::debug!(%error, "compaction failed, retrying");
+            }
+            tokio::time::sleep(COMPACT_EVERY).await;
         }
-        if Instant::now() >= events_at {
+    };
+    let deletions = async {
+        tokio::time::sleep(EVENTS_DELAY).await;
+        loop {
             match delete_old_events(context).await {
                 Err(error) if error.is_fenced() => return,
                 Err(error) => tracing::debug!(%error, "failed to delete old events, retrying"),
                 Ok(()) => {}
             }
-            events_at = Instant::now() + EVENTS_EVERY;
+            tokio::time::sleep(EVENTS_EVERY).await;
         }
-        tokio::time::sleep(COMPACT_EVERY).await;
+    };
+    tokio::select! {
+        () = compactions => {}
+        () = deletions => {}
     }
 }
 
@@ -70,8 +79,8 @@ async fn compact(context: &Context) -> Result<(), Error> {
 }
 
 async fn delete_old_events(context: &Context) -> Result<(), Error> {
-    let options = &context.options;
-    let old = old_events(&context.store.current(), base::clock::now(), options.event_ttl, options.events_max);
+    let (ttl, max) = (context.options.event_ttl, context.options.events_max);
+    let old = reads::scan(context.store.current(), move |state| old_events(state, base::clock::now(), ttl, max)).await;
     for batch in old.chunks(BATCH) {
         match context.store.transact(unchanged(batch), deletions(batch)).await.map_err(Error::from) {
             Ok(_) => {}

@@ -2,27 +2,32 @@
 //! retried with back-off.
 
 use std::any::Any;
-use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Ending, Shutdown, task};
-use futures::future::{BoxFuture, select_all};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use objects::{Key, Resource};
 use state::{Event, Revision, State, Stored};
-use store::Watch;
 use tokio::time::Instant;
 
 use crate::backlog::{Activity, Reporter};
+use crate::custom_resources::crds;
 use crate::queue::Queue;
-use crate::{Context, Error};
+use crate::watches::Watches;
+use crate::{Context, Error, reads};
 
-/// Keys of one controller that are reconciled at the same time: their writes then share log entries.
+/// The default of [`Controller::concurrency`].
 const CONCURRENCY: usize = 4;
+/// The CPU time after which a controller yields its thread, and from which a sync counts as expensive.
+const TIME_SLICE: Duration = Duration::from_millis(1);
+/// The pause after an expensive sync, as a multiple of its CPU time, and at most. See [`Controller::is_paced`].
+const PAUSE: (u32, Duration) = (4, Duration::from_secs(1));
 /// The longest delay of [`Requeue::After`], so that a wrong clock, or one that is set meanwhile, does no lasting harm.
 const DELAY_MAX: Duration = Duration::from_secs(3600);
 /// The shortest and the longest delay before a controller restarts after a panic or a lost watch.
@@ -37,6 +42,10 @@ pub(crate) enum Requeue {
     Now,
     /// After this time, for rules about time; after an hour at the latest.
     After(Duration),
+    /// After this short time, to write what was put off. Until then the key counts as backlog.
+    Soon(Duration),
+    /// As `After`, for an owner whose pods were refused: a change of a quota or a service account queues it earlier.
+    Refused(Duration),
 }
 
 /// A controller: reconciles objects, each named by a key.
@@ -48,24 +57,30 @@ pub(crate) trait Controller: Send + Sync + 'static {
     fn resources(&self) -> Vec<Resource>;
 
     /// Resources to watch besides, each from a revision on, as the state defines them; asked for again after every
-    /// change.
+    /// change of a CustomResourceDefinition, which the controller must watch.
     fn dynamic_resources(&self, _: &State) -> Vec<(Resource, Revision)> {
         Vec::new()
     }
 
-    /// How many keys it reconciles at the same time.
-    fn concurrency(&self) -> usize {
-        CONCURRENCY
-    }
-
     /// The keys to reconcile at the start, and after a watch has lost its place in history. By default those of all objects
-    /// of the first resource.
+    /// of the first resource. May scan the state, and runs on a blocking thread if that is large.
     fn all_keys(&self, state: &State) -> Vec<Key> {
         self.resources().first().map(|resource| keys_of(state.list(resource))).unwrap_or_default()
     }
 
     /// The keys to reconcile after a change of a watched object. Unnecessary ones do no harm.
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key>;
+
+    /// How many keys are reconciled at the same time. Their writes share log entries.
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
+    }
+
+    /// Whether a key pauses after an expensive sync, so that a burst of events for an object with thousands of pods is
+    /// merged into few syncs.
+    fn is_paced(&self) -> bool {
+        false
+    }
 
     /// Brings the object of a key at least one step nearer to its desired state. It is no error if the object is gone.
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>>;
@@ -101,9 +116,14 @@ pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context,
 
 async fn run(controller: Arc<dyn Controller>, context: Context, reporter: Reporter) {
     let mut backoff = Backoff::doubling(RESTART.0, RESTART.1);
-    while list_and_watch(&*controller, &context, &reporter).await == Ended::WatchLost {
+    let mut started = Instant::now();
+    while list_and_watch(&controller, &context, &reporter).await == Ended::WatchLost {
         reporter.report(Activity::Working);
+        if started.elapsed() > RESTART.1 {
+            backoff = Backoff::doubling(RESTART.0, RESTART.1);
+        }
         backoff.wait().await;
+        started = Instant::now();
     }
 }
 
@@ -116,65 +136,112 @@ enum Ended {
 }
 
 /// Reconciles all keys, and then those that change.
-async fn list_and_watch(controller: &dyn Controller, context: &Context, reporter: &Reporter) -> Ended {
-    let store = &context.store;
-    let state = store.current();
-    let mut watched: HashSet<Resource> = controller.resources().into_iter().collect();
-    watched.extend(controller.dynamic_resources(&state).into_iter().map(|(resource, _)| resource));
-    // In the order of their watches.
-    let mut resources: Vec<Resource> = watched.iter().cloned().collect();
-    let mut watches: Vec<Watch> = resources.iter().map(|one| store.watch(one.clone(), state.revision())).collect();
-    let mut queue = Queue::default();
-    controller.all_keys(&state).into_iter().for_each(|key| queue.add(key));
-    drop(state);
-    let mut running = FuturesUnordered::new();
+async fn list_and_watch(controller: &Arc<dyn Controller>, context: &Context, reporter: &Reporter) -> Ended {
+    let state = context.store.current();
+    let mut watches = Watches::default();
+    let dynamic = controller.dynamic_resources(&state).into_iter().map(|(resource, _)| resource);
+    for resource in controller.resources().into_iter().chain(dynamic) {
+        watches.add(&context.store, resource, state.revision());
+    }
+    let listing = Arc::clone(controller);
+    let queue = reads::scan(state, move |state| Queue::with_initial(listing.all_keys(state))).await;
+    let mut worker = Worker { controller: &**controller, context, watches, queue, running: FuturesUnordered::new() };
+    let mut spent = Duration::ZERO;
     loop {
-        queue.advance(Instant::now());
-        while running.len() < controller.concurrency()
-            && let Some(key) = queue.take()
-        {
-            running.push(sync(controller, key));
+        let (flow, busy) = timed(worker.step(reporter)).await;
+        if let ControlFlow::Break(ended) = flow {
+            return ended;
         }
-        let positions = || resources.iter().cloned().zip(watches.iter().map(Watch::position)).collect();
-        let activity = if queue.is_idle() { Activity::Waiting(positions()) } else { Activity::Working };
-        reporter.report(activity);
-        let due = queue.next_due();
+        // Syncs that write nothing never wait, and would keep the thread for a whole initial listing.
+        spent += busy;
+        if spent >= TIME_SLICE {
+            spent = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The state of a running controller.
+struct Worker<'a> {
+    controller: &'a dyn Controller,
+    context: &'a Context,
+    watches: Watches,
+    queue: Queue,
+    /// Each sync ends with its CPU time.
+    running: FuturesUnordered<BoxFuture<'a, ((Key, Outcome), Duration)>>,
+}
+
+impl Worker<'_> {
+    /// Starts at most one sync, and handles the next events or the next outcome.
+    async fn step(&mut self, reporter: &Reporter) -> ControlFlow<Ended> {
+        self.queue.advance(Instant::now());
+        let next = if self.running.len() < self.controller.concurrency() { self.queue.take() } else { None };
+        let has_started = next.is_some();
+        if let Some(key) = next {
+            self.running.push(timed(sync(self.controller, key)).boxed());
+        }
+        let waiting = self.queue.is_idle().then(|| Activity::Waiting(self.watches.positions().to_vec()));
+        reporter.report(waiting.unwrap_or(Activity::Working));
+        let due = self.queue.next_due();
         let timer = async move {
             match due {
+                _ if has_started => {}
                 Some(at) => tokio::time::sleep_until(at).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            Some((key, outcome)) = running.next(), if !running.is_empty() => {
-                if let Outcome::Failed(error) = &outcome {
-                    record_rejection(controller.name(), context, &key, error);
-                }
-                if requeue(controller.name(), &mut queue, key, outcome).is_break() {
-                    return Ended::TenureOver;
-                }
-            }
-            events = next_events(&mut watches) => match events {
-                Ok(events) => {
-                    let state = store.current();
-                    for (resource, since) in controller.dynamic_resources(&state) {
-                        if watched.insert(resource.clone()) {
-                            resources.push(resource.clone());
-                            watches.push(store.watch(resource, since));
-                        }
-                    }
-                    for event in events {
-                        controller.keys_for_event(&event, &state).into_iter().for_each(|key| queue.add(key));
-                    }
-                }
-                Err(error) => {
-                    tracing::info!(controller = controller.name(), %error, "watch lost, listing all objects again");
-                    return Ended::WatchLost;
-                }
-            },
-            () = timer => {}
+            // Events first: the more of them are read before a sync, the fewer syncs they cause.
+            biased;
+            events = self.watches.next() => self.queue_events(events),
+            Some(((key, outcome), busy)) = self.running.next() => self.finish(key, outcome, busy),
+            () = timer => ControlFlow::Continue(()),
         }
     }
+
+    fn queue_events(&mut self, events: Result<Vec<Arc<Event>>, store::Error>) -> ControlFlow<Ended> {
+        let events = match events {
+            Ok(events) => events,
+            Err(error) => {
+                tracing::info!(controller = self.controller.name(), %error, "watch lost, listing all objects again");
+                return ControlFlow::Break(Ended::WatchLost);
+            }
+        };
+        let state = self.context.store.current();
+        if events.first().is_some_and(|event| event.key().resource == crds()) {
+            for (resource, since) in self.controller.dynamic_resources(&state) {
+                self.watches.add(&self.context.store, resource, since);
+            }
+        }
+        for event in events {
+            self.controller.keys_for_event(&event, &state).into_iter().for_each(|key| self.queue.add(key));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn finish(&mut self, key: Key, outcome: Outcome, busy: Duration) -> ControlFlow<Ended> {
+        let name = self.controller.name();
+        match &outcome {
+            Outcome::Failed(error) => record_rejection(name, self.context, &key, error),
+            Outcome::Synced(next) if *next != Requeue::Now && busy >= TIME_SLICE && self.controller.is_paced() => {
+                self.queue.pause(key.clone(), Instant::now(), (busy * PAUSE.0).min(PAUSE.1));
+            }
+            Outcome::Synced(_) | Outcome::Panicked(_) => {}
+        }
+        requeue(name, &mut self.queue, key, outcome).map_break(|()| Ended::TenureOver)
+    }
+}
+
+/// Runs a future, and returns the time spent in polling it as well.
+async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
+    let (mut future, mut busy) = (pin!(future), Duration::ZERO);
+    std::future::poll_fn(|context| {
+        let start = Instant::now();
+        let poll = future.as_mut().poll(context);
+        busy += start.elapsed();
+        poll.map(|output| (output, busy))
+    })
+    .await
 }
 
 enum Outcome {
@@ -209,7 +276,11 @@ fn requeue(name: &str, queue: &mut Queue, key: Key, outcome: Outcome) -> Control
             queue.done(key.clone());
             queue.add(key);
         }
-        Outcome::Synced(Requeue::After(delay)) => {
+        Outcome::Synced(Requeue::Soon(delay)) => {
+            queue.done(key.clone());
+            queue.add_soon(key, now + delay);
+        }
+        Outcome::Synced(Requeue::After(delay) | Requeue::Refused(delay)) => {
             queue.done(key.clone());
             queue.add_at(key, now + delay.min(DELAY_MAX));
         }
@@ -232,13 +303,6 @@ fn requeue(name: &str, queue: &mut Queue, key: Key, outcome: Outcome) -> Control
         }
     }
     ControlFlow::Continue(())
-}
-
-async fn next_events(watches: &mut [Watch]) -> Result<Vec<Arc<Event>>, store::Error> {
-    if watches.is_empty() {
-        return std::future::pending().await;
-    }
-    select_all(watches.iter_mut().map(|watch| watch.next().boxed())).await.0
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {

@@ -16,7 +16,7 @@ use identity::{KeyRing, token};
 use jiff::Timestamp;
 use objects::{Key, Resource};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use crate::runner::{Controller, Requeue, keys_of};
 use crate::writes::{background, map_at};
@@ -107,6 +107,11 @@ fn issue(ring: &KeyRing, secret: &Stored, account: &Stored, now: Timestamp) -> R
     Ok(ring.sign(&Claims::new(bound, vec![ISSUER.to_owned()], now, TOKEN_LIFE_MAX), now)?)
 }
 
+/// The keys of the token Secrets of a namespace, or of all namespaces.
+fn token_secrets(state: &State, namespace: &str) -> Vec<Key> {
+    keys_of(state.find(&"secrets".into(), namespace, Term::Field("type", TYPE)))
+}
+
 fn is_token_secret(secret: &Stored) -> bool {
     secret.meta().field("type") == TYPE
 }
@@ -121,7 +126,7 @@ impl Controller for ServiceAccountTokens {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        keys_of(state.list(&"secrets".into()).filter(|secret| is_token_secret(secret)))
+        token_secrets(state, "")
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
@@ -136,7 +141,7 @@ impl Controller for ServiceAccountTokens {
         if event.kind == EventKind::Updated {
             return Vec::new();
         }
-        keys_of(state.list_in(&"secrets".into(), &key.namespace).filter(|secret| is_token_secret(secret)))
+        token_secrets(state, &key.namespace)
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -4,6 +4,7 @@ mod admission;
 mod api_services;
 mod backlog;
 mod certificates;
+mod cost;
 mod data_keys;
 mod jobs;
 mod namespaces;

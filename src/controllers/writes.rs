@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use objects::lifecycle::{DeleteOptions, Propagation};
-use objects::{Kind, kind};
+use objects::{Kind, canonical, kind};
 use registry::Draft;
 use serde_json::Value;
 use state::Stored;
@@ -13,7 +13,7 @@ use store::FencedStore;
 use crate::Error;
 
 /// Deletions under way at once; they share log entries.
-const DELETIONS_MAX: usize = 64;
+pub(crate) const DELETIONS_MAX: usize = 64;
 
 /// Deletes the objects that are not being deleted yet, each in a transaction of its own, and returns why some could not
 /// be deleted. Write conflicts are no failures: the next sync tries again.
@@ -44,6 +44,30 @@ pub(crate) fn has_undeleted(objects: &[Arc<Stored>]) -> bool {
     objects.iter().any(|object| !object.meta().deleting)
 }
 
+/// Whether an object of a built-in `v1` kind has this status already. Much cheaper than a [`Draft::edit`] that changes
+/// nothing.
+pub(crate) fn has_status(object: &Value, status: &Value) -> bool {
+    let group = object["apiVersion"].as_str().and_then(|text| text.split_once('/')).map_or("core", |(group, _)| group);
+    let message = format!("k8s.io.api.{group}.v1.{}Status", object["kind"].as_str().unwrap_or(""));
+    let mut status = status.clone();
+    canonical::canonicalize_message(&message, &mut status).is_ok() && status == object["status"]
+}
+
+/// Writes the status of an object, which `value` was decoded from, unless it has that status already.
+pub(crate) async fn update_status(
+    store: &FencedStore,
+    stored: &Stored,
+    value: &Value,
+    status: Value,
+) -> Result<(), Error> {
+    if !has_status(value, &status) {
+        let mut draft = Draft::new();
+        draft.edit(stored, |value| value["status"] = status)?;
+        draft.commit(store).await?;
+    }
+    Ok(())
+}
+
 /// A kind by `apiVersion` and `kind`.
 pub(crate) fn kind_named(api_version: &str, name: &'static str) -> Result<&'static Arc<Kind>, Error> {
     kind::by_kind(api_version, name).ok_or(Error::Unserved(name))
@@ -65,4 +89,22 @@ pub(crate) fn map_at<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
         value[key] = Value::Object(serde_json::Map::new());
     }
     &mut value[key]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_status_is_compared_in_canonical_form() {
+        for (version, kind) in [("apps/v1", "ReplicaSet"), ("apps/v1", "StatefulSet"), ("v1", "ReplicationController")]
+        {
+            let mut object = json!({"apiVersion": version, "kind": kind, "status": {"replicas": 2}});
+            canonical::canonicalize(kind_named(version, kind).unwrap(), &mut object).unwrap();
+            assert!(has_status(&object, &json!({"replicas": 2, "readyReplicas": 0, "conditions": []})), "{kind}");
+            assert!(!has_status(&object, &json!({"replicas": 2, "readyReplicas": 1})), "{kind}");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! As upstream's `k8s.io/apiserver/pkg/admission/plugin/resourcequota` and `pkg/quota/v1/evaluator/core`. The
 //! transaction that stores an object also charges it to `status.used` of the quota, on the condition that the quota has
 //! not changed since it was read. So writers on any number of masters never exceed `hard` together. The leader
-//! recalculates the usage when objects release resources, with [`recalculate`].
+//! recalculates the usage when objects release resources, with a [`Tally`].
 
 mod recalculation;
 mod usage;
@@ -19,7 +19,7 @@ use state::{Change, Precondition, Stored};
 use crate::pod::{Amounts, add, amounts, to_value};
 use crate::request::{Operation, Request};
 use crate::values::{list, text, value_of};
-pub use recalculation::{Recalculation, may_admit_more, needs_recalculation, recalculate};
+pub use recalculation::{Recalculation, Tally, may_admit_more, needs_recalculation};
 use usage::{fits_scopes, usage};
 
 /// Resources that every container has to specify if a quota limits them.

@@ -1,4 +1,4 @@
-//! Recalculation of a quota's usage from all objects of its namespace.
+//! Recalculation of a quota's usage: counted once from all objects of its namespace, then kept up to date from events.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use objects::quantity::Quantity;
 use objects::{Kind, Resource, kind};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
-use super::usage::{fits_scopes, overdue_at, resource_of, usage};
+use super::usage::{count_name, fits_scopes, overdue_at, resource_of, usage};
 use crate::pod::{Amounts, add, amounts, to_value};
 use crate::values::value_of;
 
@@ -21,38 +21,126 @@ pub struct Recalculation {
     pub again_at: Option<Timestamp>,
 }
 
-/// Recalculates the usage of a quota from this state. A write of the result must require that the quota has not changed
-/// since, so that no charge is lost.
-pub fn recalculate(state: &State, namespace: &str, quota: &Value, now: Timestamp) -> Recalculation {
-    let hard = amounts(&quota["spec"]["hard"]);
-    let mut used: Amounts = hard.keys().map(|name| (name.clone(), Quantity::ZERO)).collect();
-    let mut again_at: Option<Timestamp> = None;
-    let resources: BTreeSet<Resource> =
-        hard.keys().map(|name| resource_of(name)).filter(|resource| resource.as_str() != "events").collect();
-    for resource in resources {
-        let declared = kind::by_resource(&resource);
-        let scoped = !quota["spec"]["scopes"].is_null() || !quota["spec"]["scopeSelector"].is_null();
-        let names: Vec<&String> = hard.keys().filter(|name| resource_of(name) == resource).collect();
-        let count = format!("count/{resource}");
-        if names.iter().all(|name| **name == count) && !scoped {
-            let number = state.list_in(&resource, namespace).count();
-            used.insert(count, Quantity::from_units(i64::try_from(number).unwrap_or(i64::MAX)));
-            continue;
+/// The usage of one quota by the objects of its namespace.
+#[derive(Debug, Clone)]
+pub struct Tally {
+    namespace: String,
+    /// The quota, with its spec only.
+    quota: Value,
+    hard: Amounts,
+    resources: BTreeSet<Resource>,
+    /// The usage of built-in objects, except pods that are being deleted, whose usage depends on the time.
+    used: Amounts,
+    /// Whether something was subtracted from a sum that had reached the largest quantity.
+    is_inexact: bool,
+}
+
+impl Tally {
+    /// Counts the objects of a namespace in this state.
+    pub fn count(state: &State, namespace: &str, quota: &Value) -> Self {
+        let hard = amounts(&quota["spec"]["hard"]);
+        let mut tally = Self {
+            namespace: namespace.to_owned(),
+            quota: json!({"spec": quota["spec"]}),
+            resources: hard.keys().map(|name| resource_of(name)).filter(|one| one.as_str() != "events").collect(),
+            used: hard.keys().map(|name| (name.clone(), Quantity::ZERO)).collect(),
+            hard,
+            is_inexact: false,
+        };
+        for resource in tally.resources.clone() {
+            let Some(kind) = kind::by_resource(&resource) else { continue };
+            for stored in state.list_in(&resource, namespace) {
+                let more = tally.lasting_usage(kind, stored);
+                add(&mut tally.used, &more);
+            }
         }
-        let Some(kind) = declared else { continue };
-        for object in state.list_in(&resource, namespace).filter_map(|stored| value_of(stored)) {
-            if !fits_scopes(quota, kind, &object) {
-                continue;
-            }
-            let mut one = usage(kind, &object, now);
-            one.retain(|name, _| hard.contains_key(name));
-            add(&mut used, &one);
-            if let Some(at) = overdue_at(&object).filter(|at| *at >= now) {
-                again_at = Some(again_at.map_or(at, |known| known.min(at)));
-            }
+        tally
+    }
+
+    /// Whether the tally holds for this version of its quota; if not, it has to be counted again.
+    pub fn is_valid_for(&self, quota: &Value) -> bool {
+        !self.is_inexact && self.quota["spec"] == quota["spec"]
+    }
+
+    /// The built-in resources whose events [`Tally::apply`] needs.
+    pub fn resources(&self) -> impl Iterator<Item = &Resource> {
+        self.resources.iter().filter(|resource| kind::by_resource(resource).is_some())
+    }
+
+    /// Accounts for a change after the state that was counted. Each must be applied exactly once.
+    pub fn apply(&mut self, event: &Event) {
+        let key = event.key();
+        if *key.namespace != *self.namespace || !self.resources.contains(&key.resource) {
+            return;
+        }
+        let Some(kind) = kind::by_resource(&key.resource) else { return };
+        if event.kind == EventKind::Updated && !needs_recalculation(kind, event) {
+            return;
+        }
+        let less = event.previous.as_ref().map(|previous| self.lasting_usage(kind, previous)).unwrap_or_default();
+        for (name, amount) in less {
+            let sum = self.used.entry(name).or_insert(Quantity::ZERO);
+            self.is_inexact |= sum.to_bytes() == i64::MAX;
+            *sum = sum.minus(amount);
+        }
+        if event.kind != EventKind::Deleted {
+            let more = self.lasting_usage(kind, &event.current);
+            add(&mut self.used, &more);
         }
     }
-    Recalculation { status: json!({"hard": to_value(&hard), "used": to_value(&used)}), again_at }
+
+    /// The status in the state up to which events were applied. A write of it must require that the quota has not
+    /// changed since that state, so that no charge is lost.
+    pub fn status(&self, state: &State, now: Timestamp) -> Recalculation {
+        let (mut used, mut again_at) = (self.used.clone(), None);
+        for resource in &self.resources {
+            match kind::by_resource(resource) {
+                Some(kind) if is_pod(kind) => {
+                    for pod in state.find(resource, &self.namespace, Term::Deleting).filter_map(|pod| value_of(pod)) {
+                        let more = self.usage_at(kind, &pod, now);
+                        let end = overdue_at(&pod).filter(|at| *at >= now && !more.is_empty());
+                        again_at = [again_at, end].into_iter().flatten().min();
+                        add(&mut used, &more);
+                    }
+                }
+                // Custom resources are not watched.
+                None if !self.is_scoped() => {
+                    let number = i64::try_from(state.list_in(resource, &self.namespace).count()).unwrap_or(i64::MAX);
+                    used.insert(format!("count/{resource}"), Quantity::from_units(number));
+                }
+                _ => {}
+            }
+        }
+        Recalculation { status: json!({"hard": to_value(&self.hard), "used": to_value(&used)}), again_at }
+    }
+
+    fn is_scoped(&self) -> bool {
+        !self.quota["spec"]["scopes"].is_null() || !self.quota["spec"]["scopeSelector"].is_null()
+    }
+
+    /// What an object adds to `used`.
+    fn lasting_usage(&self, kind: &Kind, stored: &Stored) -> Amounts {
+        if is_pod(kind) && stored.meta().deleting {
+            return Amounts::new();
+        }
+        let count = count_name(kind);
+        if !self.is_scoped() && self.hard.keys().all(|name| *name == count || resource_of(name) != stored.key.resource)
+        {
+            return Amounts::from([(count, Quantity::from_units(1))]);
+        }
+        // The time matters only for pods that are being deleted.
+        value_of(stored).map(|object| self.usage_at(kind, &object, Timestamp::UNIX_EPOCH)).unwrap_or_default()
+    }
+
+    fn usage_at(&self, kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
+        let mut used = if fits_scopes(&self.quota, kind, object) { usage(kind, object, now) } else { Amounts::new() };
+        used.retain(|name, _| self.hard.contains_key(name));
+        used
+    }
+}
+
+fn is_pod(kind: &Kind) -> bool {
+    kind.group.is_empty() && kind.kind == "Pod"
 }
 
 /// Whether a change may have released resources. Additional usage was charged when it was written.
@@ -63,9 +151,10 @@ pub fn needs_recalculation(kind: &Kind, event: &Event) -> bool {
         EventKind::Updated => match (kind.group.as_str(), kind.kind.as_str()) {
             ("", "Pod") => event.previous.as_ref().is_some_and(|before| {
                 let (old, new) = (before.meta(), event.current.meta());
+                let has_ended = |phase: &str| matches!(phase, "Succeeded" | "Failed");
                 old.deleting != new.deleting
                     || old.generation != new.generation
-                    || old.field("status.phase") != new.field("status.phase")
+                    || has_ended(old.field("status.phase")) != has_ended(new.field("status.phase"))
             }),
             ("", "Service" | "PersistentVolumeClaim") => true,
             ("", "ResourceQuota") => !only_charged(event),

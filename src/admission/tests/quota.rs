@@ -148,7 +148,7 @@ fn what_is_used_is_counted_anew() {
         claim,
         quota.clone(),
     ]);
-    let counted = crate::quota::recalculate(&state, "d", &quota, now());
+    let counted = crate::quota::Tally::count(&state, "d", &quota).status(&state, now());
     let used = json!({"pods": "2", "requests.cpu": "1", "limits.memory": "2Gi", "count/pods": "4", "services.nodeports": "2",
         "services.loadbalancers": "1", "requests.storage": "1Gi", "fast.storageclass.storage.k8s.io/requests.storage": "1Gi",
         "count/secrets": "0", "requests.example.com/gpu": "0"});

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use state::{Event, State, Stored};
 
 use crate::controller_refs::{ControllerRefs, controller_ref};
-use crate::runner::{Controller, Requeue};
+use crate::runner::{Controller, Requeue, versions};
 use crate::writes::{background, kind_named};
 use crate::{Context, Error, EventText};
 use decide::{End, JobInfo, Plan};
@@ -29,7 +29,6 @@ const CRON_JOBS: ControllerRefs = ControllerRefs {
     managed: "jobs.batch",
     // A CronJob has no selector.
     can_adopt: |_, _| false,
-    awaits_quota: |_| false,
 };
 
 /// The controller.
@@ -131,8 +130,11 @@ impl Controller for CronJobs {
         vec![CRON_JOBS.resource(), CRON_JOBS.managed.into()]
     }
 
-    fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        CRON_JOBS.keys_for_event(event, state)
+    fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
+        if event.key().resource.as_str() == CRON_JOBS.owners {
+            return vec![event.key().clone()];
+        }
+        versions(event).filter_map(|job| CRON_JOBS.controller_key(job)).collect()
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -18,13 +18,12 @@ impl PodBackoff {
     /// The remaining delay before a terminated pod may be replaced; `None` when it may be now, which counts as a
     /// replacement.
     pub fn delay(&mut self, key: &str, now: Instant) -> Option<Duration> {
+        if let Some((last, delay)) = self.0.get(key).filter(|(last, delay)| now < *last + *delay) {
+            return Some(*last + *delay - now);
+        }
         // Entries expire after twice the longest delay.
         self.0.retain(|_, (last, _)| now.duration_since(*last) < DELAY.1 * 2);
-        let next = match self.0.get(key) {
-            Some((last, delay)) if now < *last + *delay => return Some(*last + *delay - now),
-            Some((_, delay)) => (*delay * 2).min(DELAY.1),
-            None => DELAY.0,
-        };
+        let next = self.0.get(key).map_or(DELAY.0, |(_, delay)| (*delay * 2).min(DELAY.1));
         self.0.insert(key.to_owned(), (now, next));
         None
     }

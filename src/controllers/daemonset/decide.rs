@@ -18,8 +18,25 @@ pub(super) struct Spec {
     pub min_ready_seconds: i64,
     /// `spec.updateStrategy`.
     pub strategy: Value,
-    /// Whether each node should run a pod.
+    /// Whether each node should run a pod. Settled nodes may be left out.
     pub nodes: BTreeMap<String, Placement>,
+    /// The number of [`Standing::Updated`] nodes that are left out.
+    pub updated: usize,
+    /// The number of [`Standing::Outdated`] nodes that are left out: any but the first [`Spec::updates_max`].
+    pub outdated: usize,
+}
+
+/// Whether a node needs a closer look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It should run a pod, and has exactly one, which is available and of the current template.
+    Updated,
+    /// The same, with a pod of another template.
+    Outdated,
+    /// It should not run a pod, and has none.
+    Unused,
+    /// Anything else.
+    Unsettled,
 }
 
 /// Whether a node should run a pod of the set (`NodeShouldRunDaemonPod`).
@@ -55,6 +72,32 @@ pub(super) struct Step {
 }
 
 impl Spec {
+    /// The standing of a node with these pods. A node that does not exist has no placement.
+    pub fn standing(&self, placement: Option<Placement>, pods: &[&DaemonPod], now: Timestamp) -> Standing {
+        match (placement == Some(Placement::Run), pods) {
+            (false, []) => Standing::Unused,
+            (true, [pod]) if pod.info.is_active() && self.is_available(pod, now) => {
+                if pod.hash == self.hash {
+                    Standing::Updated
+                } else {
+                    Standing::Outdated
+                }
+            }
+            _ => Standing::Unsettled,
+        }
+    }
+
+    /// The most outdated nodes that one step can update.
+    pub fn updates_max(&self) -> usize {
+        let bound = |field: &str| self.bound(field, self.desired());
+        if self.is_rolling() { bound("maxSurge").max(bound("maxUnavailable")).max(1) } else { 0 }
+    }
+
+    /// The number of nodes that are left out and run an available pod.
+    fn settled(&self) -> i64 {
+        count(self.updated + self.outdated)
+    }
+
     fn placement(&self, node: &str) -> Placement {
         self.nodes.get(node).copied().unwrap_or(Placement::Never)
     }
@@ -80,8 +123,12 @@ impl Spec {
     }
 
     fn desired(&self) -> i64 {
-        i64::try_from(self.nodes.values().filter(|placement| **placement == Placement::Run).count()).unwrap_or(i64::MAX)
+        count(self.nodes.values().filter(|placement| **placement == Placement::Run).count()) + self.settled()
     }
+}
+
+fn count(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 /// The pods of each node, bound ones first, then by age. Contains every node that should run a pod.
@@ -174,7 +221,7 @@ fn replace(spec: &Spec, nodes: &BTreeMap<&str, Vec<&DaemonPod>>, now: Timestamp,
 
 /// Rolling update with surge: creates new pods beside old ones, which are deleted once the new ones are available.
 fn surge(spec: &Spec, nodes: &BTreeMap<&str, Vec<&DaemonPod>>, most: usize, now: Timestamp, step: &mut Step) {
-    let (mut surging, mut available) = (0, 0_i64);
+    let (mut surging, mut available) = (0, spec.settled());
     let (mut candidates, mut misplaced) = (Vec::new(), Vec::new());
     for (node, there) in nodes {
         let Some((new, old)) = pair(spec, there) else {
@@ -209,7 +256,8 @@ pub(super) fn status(
     pods: &[DaemonPod],
     now: Timestamp,
 ) -> (Value, Option<i64>) {
-    let (mut current, mut ready, mut available, mut updated, mut misplaced) = (0, 0, 0, 0, 0);
+    let (mut current, mut ready, mut available) = (spec.settled(), spec.settled(), spec.settled());
+    let (mut updated, mut misplaced) = (count(spec.updated), 0);
     for (node, there) in by_node(spec, pods) {
         let Some(pod) = there.first() else { continue };
         if spec.placement(node) != Placement::Run {
@@ -299,6 +347,7 @@ mod tests {
             min_ready_seconds: 0,
             strategy: json!({"type": "RollingUpdate", "rollingUpdate": rolling}),
             nodes: nodes.chars().enumerate().map(one).collect(),
+            ..Spec::default()
         }
     }
 

@@ -2,58 +2,55 @@
 
 mod backoff;
 mod decide;
+mod nodes;
 mod template;
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
+use k8s_openapi::api::core::v1::PodSpec;
 use objects::{Key, Resource};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{Event, State, Stored, Term};
 use tokio::time::Instant;
 
-use crate::controller_refs::ControllerRefs;
-use crate::pods::{self, BURST_REPLICAS, Phase, PodInfo, from_template};
+use crate::controller_refs::{ControllerRefs, Owner};
+use crate::owner_index::OwnerIndex;
+use crate::pods::{self, BURST_REPLICAS, Phase, from_template};
 use crate::revisions::{self, HASH_LABEL, RevisionHistory};
-use crate::runner::{Controller, Requeue};
-use crate::writes::map_at;
+use crate::runner::{Controller, Requeue, keys_of};
+use crate::writes::{map_at, update_status};
 use crate::{Context, Error};
 use backoff::PodBackoff;
 use decide::{DaemonPod, Spec, Step};
-use registry::Draft;
+use nodes::{NODES, NodeTracker, SetPod};
 
 const COMPONENT: &str = "daemonset-controller";
 
-const DAEMON_SETS: ControllerRefs = ControllerRefs {
-    owners: "daemonsets.apps",
-    kind: "DaemonSet",
-    managed: "pods",
-    can_adopt: |_, _| true,
-    awaits_quota: |set| {
-        set["status"]["currentNumberScheduled"].as_i64() < set["status"]["desiredNumberScheduled"].as_i64()
-    },
-};
+const DAEMON_SETS: ControllerRefs =
+    ControllerRefs { owners: "daemonsets.apps", kind: "DaemonSet", managed: "pods", can_adopt: |_, _| true };
 
 const REVISIONS: ControllerRefs = ControllerRefs { managed: revisions::RESOURCE, ..DAEMON_SETS };
 
 /// The controller.
 pub(crate) struct DaemonSets {
     context: Context,
+    owners: OwnerIndex,
+    nodes: Mutex<NodeTracker>,
     backoff: Mutex<PodBackoff>,
 }
 
 impl DaemonSets {
     pub fn new(context: Context) -> Self {
-        Self { context, backoff: Mutex::default() }
+        Self { context, owners: OwnerIndex::new(&DAEMON_SETS), nodes: Mutex::default(), backoff: Mutex::default() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let (store, state) = (&self.context.store, self.context.store.current());
         let Some(owner) = DAEMON_SETS.read(&state, key)? else {
+            self.nodes().forget(key);
             return Ok(Requeue::Never);
         };
         let (stored, set) = (&owner.stored, &*owner.value);
@@ -62,7 +59,10 @@ impl DaemonSets {
             self.context.record_event(COMPONENT, stored, true, "SelectingAll", message.into());
             return Ok(Requeue::Never);
         }
-        if DAEMON_SETS.claim(store, &state, &owner).await? || REVISIONS.claim(store, &state, &owner).await? {
+        let unsettled = self.nodes().unsettled_pods(&state, stored);
+        if DAEMON_SETS.claim_with(store, &state, &owner, &unsettled).await?
+            || REVISIONS.claim(store, &state, &owner).await?
+        {
             return Ok(Requeue::Now);
         }
         if stored.meta().deleting {
@@ -76,8 +76,7 @@ impl DaemonSets {
             return Ok(Requeue::Never);
         };
         let pod_spec = template::with_tolerations(&set["spec"]["template"]["spec"]);
-        let spec = read_spec(&state, set, &pod_spec, &latest.hash)?;
-        let owned: Vec<(Arc<Stored>, DaemonPod)> = read_pods(&state, stored)?;
+        let (spec, owned) = self.read_nodes(&owner, &pod_spec, &latest.hash)?;
         let infos: Vec<DaemonPod> = owned.iter().map(|(_, pod)| pod.clone()).collect();
         let step = decide::step(&spec, &infos, base::clock::now());
         let mut refused = None;
@@ -90,17 +89,29 @@ impl DaemonSets {
         }
         let generation = stored.meta().generation;
         let (status, wait) = decide::status(&spec, &set["status"], generation, &infos, base::clock::now());
-        let mut draft = Draft::new();
-        draft.edit(stored, |value| value["status"] = status)?;
-        draft.commit(store).await?;
-        let hashes: HashSet<&str> = infos.iter().map(|pod| pod.hash.as_str()).collect();
-        let live = history.all.iter().filter(|one| hashes.contains(&*one.hash) || one.name == latest.name);
-        history.truncate(&self.context, &state, &owner, &live.map(|one| one.name.as_str()).collect()).await?;
+        update_status(store, stored, set, status).await?;
+        let live = history.all.iter().filter(|one| one.name == latest.name || has_pod(&state, &owner, &one.hash));
+        let live = live.map(|one| one.name.as_str()).collect();
+        history.truncate(&self.context, &state, &owner, &live).await?;
         if let Some(error) = refused {
             return Err(error);
         }
         let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
         Ok(wait.into_iter().chain(delay).min().map_or(Requeue::Never, Requeue::After))
+    }
+
+    /// Reads a set whose pods have this spec and this hash, with the nodes and pods that its next step can depend on.
+    fn read_nodes(&self, owner: &Owner, pod_spec: &Value, hash: &str) -> Result<(Spec, Vec<SetPod>), Error> {
+        let pod_spec: PodSpec =
+            serde_json::from_value(pod_spec.clone()).map_err(|error| objects::Error::Malformed(error.to_string()))?;
+        let mut spec = Spec {
+            hash: hash.to_owned(),
+            min_ready_seconds: owner.value["spec"]["minReadySeconds"].as_i64().unwrap_or(0),
+            strategy: owner.value["spec"]["updateStrategy"].clone(),
+            ..Spec::default()
+        };
+        let pods = self.nodes().read(&self.context.store.current(), owner, &pod_spec, &mut spec, base::clock::now())?;
+        Ok((spec, pods))
     }
 
     /// Creates and deletes pods as a step says.
@@ -110,7 +121,7 @@ impl DaemonSets {
         set: &Value,
         pod_spec: Value,
         hash: &str,
-        owned: &[(Arc<Stored>, DaemonPod)],
+        owned: &[SetPod],
         step: Step,
     ) -> Result<Applied, Error> {
         let Step { create, mut delete, ended } = step;
@@ -150,7 +161,11 @@ impl DaemonSets {
         Ok(Applied::Changed)
     }
 
-    fn backoff(&self) -> std::sync::MutexGuard<'_, PodBackoff> {
+    fn nodes(&self) -> MutexGuard<'_, NodeTracker> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, PodBackoff> {
         // It is consistent after each of its methods.
         self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,34 +179,12 @@ enum Applied {
     Unchanged(Option<Duration>),
 }
 
-/// Reads a set whose pods have this spec and this hash, and how each node fits.
-fn read_spec(state: &State, set: &Value, pod_spec: &Value, hash: &str) -> Result<Spec, Error> {
-    let pod_spec: PodSpec =
-        serde_json::from_value(pod_spec.clone()).map_err(|error| objects::Error::Malformed(error.to_string()))?;
-    let nodes = state.list(&"nodes".into()).filter(|node| !node.meta().deleting);
-    let one =
-        |node: &Arc<Stored>| Ok((node.key.name.to_string(), template::placement(&pod_spec, &*node.typed::<Node>()?)));
-    Ok(Spec {
-        hash: hash.to_owned(),
-        min_ready_seconds: set["spec"]["minReadySeconds"].as_i64().unwrap_or(0),
-        strategy: set["spec"]["updateStrategy"].clone(),
-        nodes: nodes.map(one).collect::<Result<_, Error>>()?,
-    })
-}
-
-/// The pods of a set that are bound or pinned to a node.
-fn read_pods(state: &State, set: &Stored) -> Result<Vec<(Arc<Stored>, DaemonPod)>, Error> {
-    let mut pods = Vec::new();
-    for stored in DAEMON_SETS.owned(state, set) {
-        let (info, pod) = (PodInfo::of(stored)?, stored.typed::<Pod>()?);
-        let pinned = pod.spec.as_ref().and_then(template::pinned_node);
-        let Some(node) = Some(info.node.as_str()).filter(|node| !node.is_empty()).or(pinned).map(str::to_owned) else {
-            continue;
-        };
-        let hash = stored.meta().label(HASH_LABEL).unwrap_or("").to_owned();
-        pods.push((Arc::clone(stored), DaemonPod { node, info, hash }));
-    }
-    Ok(pods)
+/// Whether a set has a pod of the template with this hash.
+fn has_pod(state: &State, owner: &Owner, hash: &str) -> bool {
+    let (set, uid) = (&owner.stored.key, &*owner.stored.meta().uid);
+    let terms = [vec![Term::Owner(uid)], vec![Term::Label(HASH_LABEL, hash)]];
+    let found = state.candidates(Key::new(pods::pods(), &set.namespace, ""), &terms);
+    found.take_while(|pod| pod.key.namespace == set.namespace).any(|pod| pod.meta().label(HASH_LABEL) == Some(hash))
 }
 
 impl Controller for DaemonSets {
@@ -200,34 +193,33 @@ impl Controller for DaemonSets {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        let mut resources = DAEMON_SETS.watched_with_pods();
-        resources.extend(["nodes", revisions::RESOURCE].map(Resource::from));
+        let mut resources = self.owners.watched_with_pods();
+        resources.extend([NODES, revisions::RESOURCE].map(Resource::from));
         resources
     }
 
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        *self.nodes() = NodeTracker::at(state);
+        self.owners.all_keys(state)
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        match event.key().resource.as_str() {
-            revisions::RESOURCE => REVISIONS.keys_for_event(event, state),
-            "nodes" if takes_the_same_pods(event) => Vec::new(),
-            "nodes" => self.all_keys(state),
-            _ => DAEMON_SETS.keys_for_event(event, state),
+        let resource = event.key().resource.as_str();
+        if resource == NODES || resource == DAEMON_SETS.managed {
+            self.nodes().observe(event);
         }
+        if resource != NODES {
+            return self.owners.keys_for_event(event);
+        }
+        let mut sets = state.list(&DAEMON_SETS.resource()).peekable();
+        if sets.peek().is_some() && nodes::changes_placement(event) { keys_of(sets) } else { Vec::new() }
+    }
+
+    fn is_paced(&self) -> bool {
+        true
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
-        self.reconcile(key).boxed()
+        self.owners.track(key, self.reconcile(key).boxed()).boxed()
     }
-}
-
-/// Whether a node takes the same pods as before the event.
-fn takes_the_same_pods(event: &Event) -> bool {
-    let Some(previous) = event.previous.as_ref().filter(|_| event.kind == EventKind::Updated) else {
-        return false;
-    };
-    let (Ok(before), Ok(after)) = (previous.typed::<Node>(), event.current.typed::<Node>()) else {
-        return false;
-    };
-    let taints = |node: &Node| node.spec.as_ref().and_then(|spec| spec.taints.clone());
-    let (old, new) = (previous.meta(), event.current.meta());
-    old.labels == new.labels && old.deleting == new.deleting && taints(&before) == taints(&after)
 }

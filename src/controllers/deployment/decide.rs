@@ -2,7 +2,7 @@
 //!
 //! Follows upstream's `controller/deployment/deployment_controller.go` (`syncDeployment`) and `sync.go`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -32,13 +32,12 @@ pub(super) struct Step {
 }
 
 /// The state that a step is decided by.
-#[derive(Debug, Clone)]
 pub(super) struct Observed<'a> {
     pub wanted: &'a Deployment,
     /// The Deployment's own sets.
     pub sets: &'a [ReplicaSet],
-    /// The names of all ReplicaSets of the namespace.
-    pub taken: &'a HashSet<String>,
+    /// Whether the namespace has a ReplicaSet of a name.
+    pub is_taken: &'a dyn Fn(&str) -> bool,
     /// Whether an old set still has a pod that has not terminated; `Recreate` waits for it.
     pub old_pods: bool,
     pub now: Timestamp,
@@ -121,7 +120,7 @@ fn create(observed: &Observed<'_>, old: &[&ReplicaSet], step: &mut Step) {
     let collisions = wanted.status["collisionCount"].as_i64();
     let hash = revisions::template_hash(&wanted.template, collisions);
     let name = format!("{}-{hash}", wanted.name);
-    if observed.taken.contains(&name) {
+    if (observed.is_taken)(&name) {
         // Another set has the name: the next sync uses another hash.
         step.status["collisionCount"] = Value::from(collisions.unwrap_or(0) + 1);
         step.sync_in = Some(0);

@@ -11,7 +11,7 @@ mod scaling;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,11 +21,12 @@ use objects::{Key, Resource};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
 
-use crate::controller_refs::{ControllerRefs, controller_ref};
-use crate::pods::{PodInfo, in_namespace, pods};
+use crate::controller_refs::{ControllerRefs, Owner, controller_ref};
+use crate::owner_index::OwnerIndex;
+use crate::pods::{PodInfo, pods};
 use crate::replicaset::REPLICA_SETS;
 use crate::runner::{Controller, Requeue};
-use crate::writes::{background, kind_named, map_at};
+use crate::writes::{background, has_status, kind_named, map_at};
 use crate::{Context, Error};
 use decide::{Observed, Step};
 use model::{Deployment, ReplicaSet};
@@ -38,17 +39,17 @@ const DEPLOYMENTS: ControllerRefs = ControllerRefs {
     kind: "Deployment",
     managed: REPLICA_SETS.owners,
     can_adopt: |_, _| true,
-    awaits_quota: |_| false,
 };
 
 /// The controller.
 pub(crate) struct Deployments {
     context: Context,
+    owners: OwnerIndex,
 }
 
 impl Deployments {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, owners: OwnerIndex::new(&DEPLOYMENTS) }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -62,26 +63,25 @@ impl Deployments {
             self.context.record_event(COMPONENT, stored, true, "SelectingAll", message.into());
             return Ok(Requeue::Never);
         }
-        if DEPLOYMENTS.claim(store, &state, &owner).await? {
+        let owned: Vec<Arc<Stored>> = DEPLOYMENTS.owned(&state, stored).cloned().collect();
+        if DEPLOYMENTS.claim_with(store, &state, &owner, &owned).await? {
             return Ok(Requeue::Now);
         }
         let wanted = Deployment::of(&owner.value);
         let now = base::clock::now();
-        let owned: Vec<Arc<Stored>> = DEPLOYMENTS.owned(&state, stored).cloned().collect();
         let (sets, old_pods) = observe(&state, &wanted, &owned)?;
-        let taken =
-            state.list_in(&REPLICA_SETS.resource(), &key.namespace).map(|set| set.key.name.to_string()).collect();
-        let step = decide::step(&Observed { wanted: &wanted, sets: &sets, taken: &taken, old_pods, now });
+        let is_taken = |name: &str| state.get(&Key::new(REPLICA_SETS.resource(), &key.namespace, name)).is_some();
+        let step = decide::step(&Observed { wanted: &wanted, sets: &sets, is_taken: &is_taken, old_pods, now });
         let sync_in = step.sync_in;
-        self.write(&wanted, stored, &owned, step).await?;
+        self.write(&wanted, &owner, &owned, step).await?;
         Ok(match sync_in {
             Some(seconds) => Requeue::After(Duration::from_secs(seconds.unsigned_abs())),
             None => Requeue::Never,
         })
     }
 
-    async fn write(&self, wanted: &Deployment, stored: &Stored, sets: &[Arc<Stored>], step: Step) -> Result<(), Error> {
-        let mut draft = Draft::new();
+    async fn write(&self, wanted: &Deployment, owner: &Owner, sets: &[Arc<Stored>], step: Step) -> Result<(), Error> {
+        let (stored, mut draft) = (&owner.stored, Draft::new());
         let mut messages = Vec::new();
         let sizes: BTreeMap<&str, i64> = step.resizes.iter().map(|resize| (&*resize.name, resize.to)).collect();
         for set in sets {
@@ -119,12 +119,14 @@ impl Deployments {
             sets.iter().for_each(|set| draft.require_unchanged(set));
             draft.require_unchanged(stored);
         }
-        draft.edit(stored, |value| {
-            value["status"] = step.status;
-            if let Some(number) = step.revision {
-                map_at(&mut value["metadata"], "annotations")[revision::REVISION] = json!(number);
-            }
-        })?;
+        if step.revision.is_some() || !has_status(&owner.value, &step.status) {
+            draft.edit(stored, |value| {
+                value["status"] = step.status;
+                if let Some(number) = step.revision {
+                    map_at(&mut value["metadata"], "annotations")[revision::REVISION] = json!(number);
+                }
+            })?;
+        }
         draft.commit(&self.context.store).await?;
         for message in messages {
             self.context.record_event(COMPONENT, stored, false, "ScalingReplicaSet", message);
@@ -162,9 +164,13 @@ impl Controller for Deployments {
         vec![DEPLOYMENTS.resource(), REPLICA_SETS.resource(), pods()]
     }
 
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        self.owners.all_keys(state)
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        if event.key().resource != pods() {
-            return DEPLOYMENTS.keys_for_event(event, state);
+        if event.key().resource.as_str() != REPLICA_SETS.managed {
+            return self.owners.keys_for_event(event);
         }
         // `Recreate` waits for the deletion of the last old pod; all other changes of pods are in the status of the
         // sets.
@@ -175,6 +181,14 @@ impl Controller for Deployments {
         set.and_then(|set| DEPLOYMENTS.controller_key(state.get(&set)?)).into_iter().collect()
     }
 
+    fn concurrency(&self) -> usize {
+        8
+    }
+
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
         self.reconcile(key).boxed()
     }
@@ -182,15 +196,10 @@ impl Controller for Deployments {
 
 /// Reads the sets with the numbers of their pods, and whether an old one still has a pod that has not terminated.
 fn observe(state: &State, wanted: &Deployment, owned: &[Arc<Stored>]) -> Result<(Vec<ReplicaSet>, bool), Error> {
-    let uids: HashSet<&str> = owned.iter().map(|set| &*set.meta().uid).collect();
     let mut pods: BTreeMap<&str, Vec<PodInfo>> = BTreeMap::new();
-    let Some(namespace) = owned.first().map(|set| Arc::clone(&set.key.namespace)) else {
-        return Ok((Vec::new(), false));
-    };
-    for pod in in_namespace(state, &namespace) {
-        if let Some(owner) = pod.meta().controller().filter(|owner| uids.contains(&*owner.uid)) {
-            pods.entry(&owner.uid).or_default().push(PodInfo::of(pod)?);
-        }
+    for set in owned {
+        let infos = REPLICA_SETS.owned(state, set).map(|pod| PodInfo::of(pod));
+        pods.insert(&set.meta().uid, infos.collect::<Result<_, _>>()?);
     }
     let now = base::clock::now();
     let none = Vec::new();

@@ -81,7 +81,13 @@ impl World {
         let taken: HashSet<String> = sets.iter().map(|set| set.name.clone()).collect();
         let new = revision::find_new(&wanted, &sets).map(|set| set.name.clone());
         let old_pods = self.sets.iter().any(|(set, pods)| Some(&set.name) != new.as_ref() && !pods.is_empty());
-        let step = step(&Observed { wanted: &wanted, sets: &sets, taken: &taken, old_pods, now: at(self.clock) });
+        let step = step(&Observed {
+            wanted: &wanted,
+            sets: &sets,
+            is_taken: &|name| taken.contains(name),
+            old_pods,
+            now: at(self.clock),
+        });
         for resize in &step.resizes {
             let (set, _) = self.sets.iter_mut().find(|(set, _)| set.name == resize.name).unwrap();
             set.replicas = resize.to;
@@ -385,10 +391,22 @@ fn a_taken_name_leads_to_another_hash() {
     let wanted = Deployment::of(&deployment(1, json!({}), "a"));
     let name = format!("web-{}", crate::revisions::template_hash(&wanted.template, None));
     let taken = HashSet::from([name]);
-    let first = step(&Observed { wanted: &wanted, sets: &[], taken: &taken, old_pods: false, now: at(0) });
+    let first = step(&Observed {
+        wanted: &wanted,
+        sets: &[],
+        is_taken: &|name| taken.contains(name),
+        old_pods: false,
+        now: at(0),
+    });
     assert_eq!((first.create, &first.status["collisionCount"], first.sync_in), (None, &json!(1), Some(0)));
     let wanted = Deployment { status: first.status, ..wanted };
-    let second = step(&Observed { wanted: &wanted, sets: &[], taken: &taken, old_pods: false, now: at(0) });
+    let second = step(&Observed {
+        wanted: &wanted,
+        sets: &[],
+        is_taken: &|name| taken.contains(name),
+        old_pods: false,
+        now: at(0),
+    });
     assert!(second.create.is_some());
 }
 

@@ -2,30 +2,38 @@
 
 mod decide;
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::selector::Labels;
 use objects::{Key, Owner, Resource, kind};
 use serde_json::Value;
-use state::{Event, State, Stored};
+use state::{Event, State, Stored, Term};
 
-use crate::pods::{PodInfo, in_namespace, pods};
+use crate::controller_refs::selector_of;
+use crate::owner_index::changes_spec;
+use crate::pods::{PodInfo, changes_replica, pods};
 use crate::runner::{Controller, Requeue, keys_of, versions};
+use crate::selector_index::SelectorIndex;
+use crate::writes::update_status;
 use crate::{Context, Error};
 use decide::{BudgetPod, PodController};
-use registry::Draft;
 
+const BUDGETS: &str = "poddisruptionbudgets.policy";
 /// Controllers of pods with the scale subresource.
 const SCALED: [&str; 4] = ["deployments.apps", "replicasets.apps", "statefulsets.apps", "replicationcontrollers"];
 
 /// The controller.
 pub(crate) struct DisruptionBudgets {
     context: Context,
+    selectors: SelectorIndex,
 }
 
 impl DisruptionBudgets {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, selectors: SelectorIndex::new(selector_of) }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -34,29 +42,40 @@ impl DisruptionBudgets {
             return Ok(Requeue::Never);
         };
         let budget = stored.typed::<Value>()?;
-        let mut selected = Vec::new();
-        if let Some(selector) = selector(&budget) {
-            for pod in in_namespace(&state, &key.namespace).filter(|pod| selector.matches(&pod.meta().labels)) {
-                let info = PodInfo::of(pod)?;
-                let healthy = info.ready_since.is_some() && !info.terminating;
-                let name = (*pod.key.name).into();
-                let controller = pod_controller(&state, pod)?;
-                selected.push(BudgetPod { name, terminating: info.terminating, healthy, controller });
-            }
-        }
-        let (mut draft, now) = (Draft::new(), base::clock::now());
+        // A budget selects no pods without a selector, and all with an empty one.
+        let selector = Labels::from_value(&budget["spec"]["selector"]).unwrap_or_else(|_| Labels::nothing());
+        let (selected, now) = (read_pods(&state, &key.namespace, &selector)?, base::clock::now());
         let status = decide::status(&budget["status"], &budget["spec"], stored.meta().generation, &selected, now);
         let next = decide::next(&status, now);
-        draft.edit(stored, |value| value["status"] = status)?;
-        draft.commit(&self.context.store).await?;
+        update_status(&self.context.store, stored, &budget, status).await?;
         Ok(next.map_or(Requeue::Never, Requeue::After))
+    }
+
+    /// The budgets that select a pod of a controller, or of one of its ReplicaSets.
+    fn budgets_of(&self, state: &State, controller: &Stored) -> Vec<Key> {
+        let namespace = &controller.key.namespace;
+        let sets = state.find(&"replicasets.apps".into(), namespace, Term::Owner(&controller.meta().uid));
+        let owners = sets.map(|set| &set.meta().uid).chain([&controller.meta().uid]);
+        let owned = owners.flat_map(|uid| state.find(&pods(), namespace, Term::Owner(uid)));
+        owned.flat_map(|pod| self.selectors.selecting(pod)).collect()
     }
 }
 
-/// The pods of a budget: none without a selector, all with an empty one.
-fn selector(budget: &Value) -> Option<Labels> {
-    let selector = &budget["spec"]["selector"];
-    if selector.is_null() { None } else { Labels::from_value(selector).ok() }
+/// Reads the pods that a budget selects.
+fn read_pods(state: &State, namespace: &str, selector: &Labels) -> Result<Vec<BudgetPod>, Error> {
+    let mut controllers: HashMap<Option<&str>, PodController> = HashMap::new();
+    let mut selected = Vec::new();
+    for pod in state.select(&pods(), namespace, selector) {
+        let (info, owner) = (PodInfo::of(pod)?, pod.meta().controller().map(|owner| &*owner.uid));
+        let controller = match controllers.get(&owner) {
+            Some(known) => known.clone(),
+            None => pod_controller(state, pod)?,
+        };
+        controllers.entry(owner).or_insert_with(|| controller.clone());
+        let healthy = info.ready_since.is_some() && !info.terminating;
+        selected.push(BudgetPod { name: info.name.into(), terminating: info.terminating, healthy, controller });
+    }
+    Ok(selected)
 }
 
 /// The controller of a pod; of one that belongs to a Deployment the Deployment, not its ReplicaSet.
@@ -91,29 +110,41 @@ impl Controller for DisruptionBudgets {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        [resource(), pods()].into_iter().chain(SCALED.map(Resource::from)).collect()
+        [BUDGETS, "pods"].into_iter().chain(SCALED).map(Resource::from).collect()
+    }
+
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        let budgets: Vec<&Arc<Stored>> = state.list(&BUDGETS.into()).collect();
+        self.selectors.reset(budgets.iter().copied());
+        keys_of(budgets)
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
-        if key.resource == resource() {
-            return vec![key.clone()];
+        match key.resource.as_str() {
+            BUDGETS => {
+                self.selectors.update(event);
+                vec![key.clone()]
+            }
+            "pods" => {
+                let keys: Vec<Key> = versions(event).flat_map(|pod| self.selectors.selecting(pod)).collect();
+                if keys.is_empty() || changes_replica(event) { keys } else { Vec::new() }
+            }
+            // Budgets read the replicas and the owner of a controller, not its status.
+            _ => {
+                let changes_owner = versions(event).any(|one| one.meta().owners != event.current.meta().owners);
+                let is_relevant = (changes_spec(event) || changes_owner)
+                    && state.list_in(&BUDGETS.into(), &key.namespace).next().is_some();
+                if is_relevant { self.budgets_of(state, &event.current) } else { Vec::new() }
+            }
         }
-        let near = state.list_in(&resource(), &key.namespace);
-        if key.resource != pods() {
-            return keys_of(near);
-        }
-        let metas: Vec<_> = versions(event).map(|pod| pod.meta()).collect();
-        let selects =
-            |budget: &Value| selector(budget).is_some_and(|of| metas.iter().any(|meta| of.matches(&meta.labels)));
-        keys_of(near.filter(|budget| budget.typed::<Value>().is_ok_and(|value| selects(&value))))
+    }
+
+    fn is_paced(&self) -> bool {
+        true
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
         self.reconcile(key).boxed()
     }
-}
-
-fn resource() -> Resource {
-    "poddisruptionbudgets.policy".into()
 }

@@ -5,8 +5,8 @@
 //! API server.
 
 mod decide;
-mod graph;
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt;
@@ -14,29 +14,31 @@ use futures::future::BoxFuture;
 use objects::lifecycle::DeleteOptions;
 use objects::{IndexedMeta, Key, Owner, Resource, kind};
 use serde_json::{Value, json};
-use state::{Event, EventKind, Revision, State, Stored};
+use state::{Event, EventKind, Revision, State, Stored, Term};
 
 use crate::controller_refs::remove_owner_refs;
 use crate::custom_resources::{CustomResource, CustomResources};
 use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::{Context, Error, finalizers};
 use decide::{Action, Dependent, FOREGROUND, ORPHAN, OwnerState};
-use graph::Graph;
 use registry::Draft;
 
 /// The component in events, as upstream's.
 const REPORTER: &str = "garbage-collector-controller";
+/// How many deleted owners are remembered.
+const DELETED_MAX: usize = 1024;
 
 /// The controller.
 pub(crate) struct GarbageCollector {
     context: Context,
     custom_resources: CustomResources,
-    graph: Mutex<Graph>,
+    /// The uids of the owners that were deleted last, newest first. They need not be looked for in other namespaces.
+    deleted: Mutex<VecDeque<Box<str>>>,
 }
 
 impl GarbageCollector {
     pub fn new(context: Context) -> Self {
-        Self { context, custom_resources: CustomResources::default(), graph: Mutex::default() }
+        Self { context, custom_resources: CustomResources::default(), deleted: Mutex::default() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -47,18 +49,18 @@ impl GarbageCollector {
         let meta = stored.meta();
         let custom_resources = self.custom_resources.of(&state);
         let owner_state = |owner: &Owner| owner_state(&state, &custom_resources, &key.namespace, owner);
-        let decide = |dependents: &[&Arc<Stored>]| {
-            let dependents: Vec<Dependent> = dependents.iter().map(|one| dependent(one.meta(), &meta.uid)).collect();
-            decide::action(meta, owner_state, &dependents)
+        let dependents: Vec<&Arc<Stored>> = {
+            let near = |one: &&Arc<Stored>| key.namespace.is_empty() || one.key.namespace == key.namespace;
+            let mut all = state.find_all(Term::Owner(&meta.uid)).filter(near);
+            if meta.deleting && !has_finalizer(meta, ORPHAN) {
+                // It is synced again for each dependent that is deleted, and one that blocks it decides.
+                all.find(|one| dependent(one.meta(), &meta.uid).blocks).into_iter().collect()
+            } else {
+                all.collect()
+            }
         };
-        let mut dependents = graph::dependents(&self.graph(), &state, &meta.uid);
-        let mut action = decide(&dependents);
-        // The index follows events, and may be behind this state. That there are no dependents has to be certain.
-        if matches!(action, Action::RemoveFinalizer(_) | Action::Orphan) {
-            let resources = self.resources().into_iter().chain(custom_resources.iter().map(|one| one.resource.clone()));
-            dependents = graph::scan_dependents(resources, &state, &key.namespace, &meta.uid);
-            action = decide(&dependents);
-        }
+        let infos: Vec<Dependent> = dependents.iter().map(|one| dependent(one.meta(), &meta.uid)).collect();
+        let action = decide::action(meta, owner_state, &infos);
         if matches!(action, Action::RemoveRefs(_) | Action::Delete { .. }) {
             self.report_foreign_owners(&state, &custom_resources, stored);
         }
@@ -104,6 +106,7 @@ impl GarbageCollector {
         let namespace = &stored.key.namespace;
         for owner in &stored.meta().owners {
             if owner_state(state, custom_resources, namespace, owner) == OwnerState::Dangling
+                && !self.deleted().contains(&owner.uid)
                 && owner_key(custom_resources, namespace, owner).is_some_and(|key| is_elsewhere(state, &key, owner))
             {
                 let Owner { api_version, kind, name, uid, .. } = owner;
@@ -116,9 +119,8 @@ impl GarbageCollector {
         }
     }
 
-    fn graph(&self) -> MutexGuard<'_, Graph> {
-        // The graph is consistent after each of its methods.
-        self.graph.lock().unwrap_or_else(PoisonError::into_inner)
+    fn deleted(&self) -> MutexGuard<'_, VecDeque<Box<str>>> {
+        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -139,37 +141,46 @@ impl Controller for GarbageCollector {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        let mut resources = self.resources();
-        resources.extend(self.custom_resources.of(state).iter().map(|one| one.resource.clone()));
-        let objects = || resources.iter().flat_map(|resource| state.list(resource));
-        self.graph().rebuild(objects().map(|stored| (&stored.key, stored.meta())));
-        keys_of(objects().filter(|stored| concerns_gc(stored.meta())))
+        let (mut resources, custom_resources) = (self.resources(), self.custom_resources.of(state));
+        resources.extend(custom_resources.iter().map(|one| one.resource.clone()));
+        let objects = resources.iter().flat_map(|resource| state.list(resource));
+        keys_of(objects.filter(|stored| needs_sync(state, &custom_resources, stored)))
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        let mut graph = self.graph();
-        graph.update(event);
-        let meta = event.current.meta();
+        let (meta, is_deleted) = (event.current.meta(), event.kind == EventKind::Deleted);
+        let waits = |meta: &IndexedMeta| meta.deleting && has_finalizer(meta, FOREGROUND);
         let mut keys = Vec::new();
-        if event.kind == EventKind::Deleted {
-            keys.extend(graph.dependents(&meta.uid));
-        } else if concerns_gc(meta) {
-            keys.push(event.key().clone());
-            let waits = |meta: &IndexedMeta| meta.deleting && has_finalizer(meta, FOREGROUND);
-            if waits(meta) && !event.previous.as_ref().is_some_and(|previous| waits(previous.meta())) {
-                keys.extend(graph.dependents(&meta.uid));
-            }
+        if is_deleted || (waits(meta) && !event.previous.as_ref().is_some_and(|previous| waits(previous.meta()))) {
+            keys = keys_of(state.find_all(Term::Owner(&meta.uid)));
+        }
+        if is_deleted && !keys.is_empty() {
+            let mut deleted = self.deleted();
+            deleted.truncate(DELETED_MAX - 1);
+            deleted.push_front(meta.uid.clone());
+        }
+        if !meta.deleting && versions(event).all(|object| object.meta().owners.is_empty()) {
+            return keys;
         }
         let custom_resources = self.custom_resources.of(state);
+        if !is_deleted && needs_sync(state, &custom_resources, &event.current) {
+            keys.push(event.key().clone());
+        }
         // An owner may wait for this object to be deleted, or not to block it any more.
-        for owner in versions(event).flat_map(|object| &object.meta().owners) {
-            if let Some(key) = owner_key(&custom_resources, &event.key().namespace, owner)
-                && state.get(&key).is_some_and(|owner| owner.meta().deleting)
-            {
-                keys.push(key);
+        if is_deleted || versions(event).any(|object| object.meta().owners != meta.owners) {
+            for owner in versions(event).flat_map(|object| &object.meta().owners) {
+                if let Some(key) = owner_key(&custom_resources, &event.key().namespace, owner)
+                    && state.get(&key).is_some_and(|owner| owner.meta().deleting)
+                {
+                    keys.push(key);
+                }
             }
         }
         keys
+    }
+
+    fn concurrency(&self) -> usize {
+        32
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
@@ -177,9 +188,13 @@ impl Controller for GarbageCollector {
     }
 }
 
-/// Whether an object has owners, or waits for its dependents.
-fn concerns_gc(meta: &IndexedMeta) -> bool {
-    !meta.owners.is_empty() || meta.deleting && (has_finalizer(meta, FOREGROUND) || has_finalizer(meta, ORPHAN))
+/// Whether an object waits for its dependents, or has an owner that is gone or waits for it.
+fn needs_sync(state: &State, custom_resources: &[Arc<CustomResource>], stored: &Stored) -> bool {
+    let (meta, namespace) = (stored.meta(), &stored.key.namespace);
+    if meta.deleting {
+        return has_finalizer(meta, FOREGROUND) || has_finalizer(meta, ORPHAN);
+    }
+    meta.owners.iter().any(|owner| owner_state(state, custom_resources, namespace, owner) != OwnerState::Solid)
 }
 
 fn has_finalizer(meta: &IndexedMeta, finalizer: &str) -> bool {
@@ -223,8 +238,7 @@ fn owner_state(state: &State, custom_resources: &[Arc<CustomResource>], namespac
     }
 }
 
-/// Whether an owner that does not exist under `key` exists in another namespace. Looks it up by name in each, because
-/// this is called for every dependent of a deleted owner.
+/// Whether an owner that does not exist under `key` exists in another namespace. Looks it up by name in each.
 fn is_elsewhere(state: &State, key: &Key, owner: &Owner) -> bool {
     let is_in = |namespace: &str| {
         let found = state.get(&Key::new(key.resource.clone(), namespace, &key.name));
@@ -257,9 +271,9 @@ mod tests {
     use super::*;
     use crate::Options;
 
-    /// A dependent that is in the state, but not in the index yet, must block the deletion of its owner.
+    /// A dependent that is in the state, but whose event was not read yet, must block the deletion of its owner.
     #[tokio::test]
-    async fn an_owner_waits_for_dependents_that_the_index_does_not_know_yet() {
+    async fn an_owner_waits_for_dependents_whose_events_are_unread() {
         let (store, direct) = DirectProposer::start();
         let fenced = FencedStore::new(store.clone(), direct.lead(1));
         let recorder = events::recorder(fenced.clone(), Stopping::never());

@@ -20,14 +20,16 @@ use objects::lifecycle::{DeleteOptions, Propagation};
 use objects::validation::names;
 use objects::{Key, Resource};
 use serde_json::{Value, json};
-use state::{Event, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use crate::controller_refs::{ControllerRefs, is_unfinished};
-use crate::pods::{self, PodInfo, from_template, pods};
+use crate::owner_index::OwnerIndex;
+use crate::pods::{self, Phase, PodInfo, from_template, pods};
 use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::map_at;
-use crate::{Context, Error, finalizers};
+use crate::writes::{has_status, map_at};
+use crate::{Context, Error, finalizers, reads};
 use decide::{Failures, JobPod, NewPod, Plan};
+use policies::FailureAction;
 use registry::Draft;
 
 const COMPONENT: &str = "job-controller";
@@ -44,28 +46,21 @@ const FAILURES: [&str; 2] =
 /// Pods counted in one transaction.
 const BATCH: usize = 50;
 
-const JOBS: ControllerRefs = ControllerRefs {
-    owners: "jobs.batch",
-    kind: "Job",
-    managed: "pods",
-    can_adopt: is_unfinished,
-    awaits_quota: |job| decide::finished(&job["status"]).is_none(),
-};
+const JOBS: ControllerRefs =
+    ControllerRefs { owners: "jobs.batch", kind: "Job", managed: "pods", can_adopt: is_unfinished };
 
 /// The controller.
 pub(crate) struct Jobs {
     context: Context,
+    owners: OwnerIndex,
 }
 
 impl Jobs {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, owners: OwnerIndex::new(&JOBS) }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
-        if key.resource == pods() {
-            return self.release_orphan(key).await;
-        }
         let (store, state, now) = (&self.context.store, self.context.store.current(), base::clock::now());
         let Some(owner) = JOBS.read(&state, key)? else {
             return Ok(Requeue::Never);
@@ -95,7 +90,7 @@ impl Jobs {
         let Plan { status, create, delete, wait, event } = decide::plan(spec, &job["status"], &infos, now);
         let is_ending = decide::outcome(&status).is_some();
         let mut draft = Draft::new();
-        let changed = draft.edit(stored, |value| value["status"] = status)?;
+        let changed = !has_status(job, &status) && draft.edit(stored, |value| value["status"] = status)?;
         draft.commit(store).await?;
         if let Some(event) = event.filter(|_| changed) {
             self.context.record(COMPONENT, stored, event);
@@ -258,29 +253,52 @@ fn remove_finalizer(pod: &mut Value) {
     finalizers::remove(pod, TRACKING_FINALIZER);
 }
 
+/// What a Job reads of a pod besides [`PodInfo`]; kept with each revision of the pod.
+#[derive(Clone, Copy)]
+struct Attempt {
+    /// When the last of its containers terminated.
+    finished: Option<Timestamp>,
+    restarts: i64,
+    before: Failures,
+}
+
+impl Attempt {
+    fn of(pod: &Pod) -> Self {
+        let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+        let containers = lists.flatten().flatten();
+        let ended = containers.clone().filter_map(|one| one.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref());
+        let annotations = pod.metadata.annotations.as_ref();
+        // Anything but a number counts as zero.
+        let failures = |name: &str| annotations.and_then(|all| all.get(name)?.parse::<u32>().ok()).map_or(0, i64::from);
+        Self {
+            finished: ended.map(|time| time.0).max(),
+            restarts: containers.map(|one| i64::from(one.restart_count)).sum(),
+            before: Failures { counted: failures(FAILURES[0]), ignored: failures(FAILURES[1]) },
+        }
+    }
+}
+
 /// Reads a pod of a Job that has this spec.
 fn read_pod(stored: &Stored, spec: &Value) -> Result<JobPod, Error> {
-    let (info, pod) = (PodInfo::of(stored)?, stored.typed::<Pod>()?);
-    let status = pod.status.as_ref();
-    let of = |list: Option<&Vec<k8s_openapi::api::core::v1::ContainerStatus>>| list.cloned().unwrap_or_default();
-    let containers = of(status.and_then(|status| status.container_statuses.as_ref()));
-    let inits = of(status.and_then(|status| status.init_container_statuses.as_ref()));
-    let annotations = pod.metadata.annotations.as_ref();
-    // Anything but a number counts as zero.
-    let failures = |name: &str| annotations.and_then(|all| all.get(name)?.parse::<u32>().ok()).map_or(0, i64::from);
-    let ended =
-        containers.iter().chain(&inits).filter_map(|one| one.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref());
+    let (info, policy) = (PodInfo::of(stored)?, &spec["podFailurePolicy"]);
+    let Attempt { finished, restarts, before } = reads::summary(stored, |pod| Ok(Attempt::of(&pod.decode()?)))?;
+    let may_have_failed = info.phase == Phase::Failed || info.terminating;
+    let action = if may_have_failed && !policy.is_null() {
+        policies::failure_action(policy, &*stored.typed::<Pod>()?)
+    } else {
+        FailureAction::Count
+    };
     Ok(JobPod {
-        at: ended.map(|time| time.0).max().unwrap_or(info.created),
-        restarts: containers.iter().chain(&inits).map(|one| i64::from(one.restart_count)).sum(),
+        at: finished.unwrap_or(info.created),
+        restarts,
         name: info.name,
         phase: info.phase,
         deleting: info.terminating,
         tracked: is_tracked(stored),
         ready: info.ready_since.is_some(),
         index: stored.meta().label(INDEX).and_then(|index| index.parse().ok()),
-        before: Failures { counted: failures(FAILURES[0]), ignored: failures(FAILURES[1]) },
-        action: policies::failure_action(&spec["podFailurePolicy"], &pod),
+        before,
+        action,
     })
 }
 
@@ -290,28 +308,40 @@ impl Controller for Jobs {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        JOBS.watched_with_pods()
+        self.owners.watched_with_pods()
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        let orphans = state.list(&pods()).filter(|pod| is_tracked(pod) && is_orphan(state, pod));
-        keys_of(state.list(&JOBS.resource()).chain(orphans))
+        let mut keys = self.owners.all_keys(state);
+        keys.extend(keys_of(state.list(&pods()).filter(|pod| is_tracked(pod) && is_orphan(state, pod))));
+        keys
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        let mut keys = JOBS.keys_for_event(event, state);
-        if event.key().resource == pods() {
+        let (key, mut keys) = (event.key(), self.owners.keys_for_event(event));
+        if key.resource.as_str() == JOBS.managed {
             if is_tracked(&event.current) && is_orphan(state, &event.current) {
-                keys.push(event.key().clone());
+                keys.push(key.clone());
             }
-        } else if event.kind == state::EventKind::Deleted && event.key().resource == JOBS.resource() {
-            let orphans = state.list_in(&pods(), &event.key().namespace);
-            keys.extend(keys_of(orphans.filter(|pod| is_tracked(pod) && is_orphan(state, pod))));
+        } else if event.kind == EventKind::Deleted && key.resource.as_str() == JOBS.owners {
+            let orphans = state.find(&pods(), &key.namespace, Term::Owner(&event.current.meta().uid));
+            keys.extend(keys_of(orphans.filter(|pod| is_tracked(pod))));
         }
         keys
     }
 
+    fn concurrency(&self) -> usize {
+        8
+    }
+
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
-        self.reconcile(key).boxed()
+        if key.resource.as_str() == JOBS.managed {
+            return self.release_orphan(key).boxed();
+        }
+        self.owners.track(key, self.reconcile(key).boxed()).boxed()
     }
 }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use objects::conditions;
+use objects::{IndexedMeta, conditions};
 use serde_json::{Value, json};
 
 use crate::pods::{BURST_REPLICAS, Phase, PodInfo};
@@ -23,9 +23,9 @@ pub(super) enum Scale {
     Delete(Vec<String>),
 }
 
-/// Brings the number of active pods to `desired`. `related` is the number of active pods by node, of this set and of
+/// Brings the number of active pods to `desired`. `related` returns the number of active pods by node, of this set and of
 /// those with the same owner: pods that share their node with many are deleted first.
-pub(super) fn scale(desired: i64, pods: &[PodInfo], related: &HashMap<String, usize>) -> Scale {
+pub(super) fn scale(desired: i64, pods: &[PodInfo], related: impl FnOnce() -> HashMap<String, usize>) -> Scale {
     let mut active: Vec<&PodInfo> = pods.iter().filter(|pod| pod.is_active()).collect();
     let desired = usize::try_from(desired).unwrap_or(0);
     if active.len() < desired {
@@ -35,7 +35,8 @@ pub(super) fn scale(desired: i64, pods: &[PodInfo], related: &HashMap<String, us
     if surplus == 0 {
         return Scale::Keep;
     }
-    active.sort_by_cached_key(|pod| rank(pod, related));
+    let related = related();
+    active.sort_by_cached_key(|pod| rank(pod, &related));
     Scale::Delete(active[..surplus].iter().map(|pod| pod.name.clone()).collect())
 }
 
@@ -70,17 +71,22 @@ pub(super) struct Spec<'a> {
 }
 
 /// The new status, and the seconds until the next ready pod becomes available, if there is one.
-pub(super) fn status(old: &Value, spec: Spec<'_>, pods: &[(PodInfo, Value)], now: Timestamp) -> (Value, Option<i64>) {
+pub(super) fn status(
+    old: &Value,
+    spec: Spec<'_>,
+    pods: &[(PodInfo, &IndexedMeta)],
+    now: Timestamp,
+) -> (Value, Option<i64>) {
     let active = || pods.iter().filter(|(pod, _)| pod.is_active());
     let waits = || active().filter_map(|(pod, _)| pod.available_in(spec.min_ready_seconds, now));
     let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
     let terminating = pods.iter().filter(|(pod, _)| pod.terminating && !pod.is_terminal()).count();
-    let labelled = |labels: &Value| {
-        spec.template_labels.as_object().into_iter().flatten().all(|(key, value)| labels.get(key) == Some(value))
+    let labelled = |meta: &IndexedMeta| {
+        spec.template_labels.as_object().into_iter().flatten().all(|(key, value)| meta.label(key) == value.as_str())
     };
     let mut status = json!({
         "replicas": active().count(),
-        "fullyLabeledReplicas": active().filter(|(_, labels)| labelled(labels)).count(),
+        "fullyLabeledReplicas": active().filter(|(_, meta)| labelled(meta)).count(),
         "readyReplicas": waits().count(),
         "availableReplicas": waits().filter(|wait| *wait == 0).count(),
         "terminatingReplicas": count(terminating),
@@ -101,6 +107,24 @@ pub(super) fn status(old: &Value, spec: Spec<'_>, pods: &[(PodInfo, Value)], now
         None => conditions::remove(&mut status, "ReplicaFailure"),
     }
     (status, waits().filter(|wait| *wait > 0).min())
+}
+
+/// Whether a new status differs from the old one only in that some, but not the last, pods have become ready or
+/// available, or have finished terminating.
+pub(super) fn is_partial_progress(old: &Value, new: &Value) -> bool {
+    let count = |status: &Value, field: &str| status[field].as_i64().unwrap_or(0);
+    let approaches = |field: &str, goal: i64| {
+        let (before, now) = (count(old, field), count(new, field));
+        before == now || (before.min(goal) < now && now < before.max(goal))
+    };
+    let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
+    ["observedGeneration", "replicas", "fullyLabeledReplicas"]
+        .iter()
+        .all(|field| count(old, field) == count(new, field))
+        && conditions(old) == conditions(new)
+        && approaches("readyReplicas", count(new, "replicas"))
+        && approaches("availableReplicas", count(new, "replicas"))
+        && approaches("terminatingReplicas", 0)
 }
 
 #[cfg(test)]
@@ -142,7 +166,7 @@ mod tests {
             (0, Scale::Delete(vec!["e".into(), "a".into()])),
             (-1, Scale::Delete(vec!["e".into(), "a".into()])),
         ] {
-            assert_eq!(scale(desired, &pods, &HashMap::new()), expected, "{desired}");
+            assert_eq!(scale(desired, &pods, HashMap::new), expected, "{desired}");
         }
     }
 
@@ -164,17 +188,43 @@ mod tests {
         let names: Vec<String> = order.iter().map(|pod| pod.name.clone()).collect();
         let mut shuffled = order.to_vec();
         shuffled.reverse();
-        assert_eq!(scale(0, &shuffled, &related), Scale::Delete(names));
+        assert_eq!(scale(0, &shuffled, || related), Scale::Delete(names));
+    }
+
+    #[test]
+    fn only_partial_progress_may_be_reported_late() {
+        let old = json!({"observedGeneration": 1, "replicas": 5, "readyReplicas": 2, "terminatingReplicas": 2});
+        for (field, value, expected) in [
+            ("readyReplicas", json!(4), true),
+            ("readyReplicas", json!(5), false),
+            ("readyReplicas", json!(1), false),
+            ("availableReplicas", json!(1), true),
+            ("terminatingReplicas", json!(1), true),
+            ("terminatingReplicas", json!(0), false),
+            ("terminatingReplicas", json!(3), false),
+            ("replicas", json!(6), false),
+            ("observedGeneration", json!(2), false),
+            ("conditions", json!([{"type": "ReplicaFailure"}]), false),
+        ] {
+            let mut new = old.clone();
+            new[field] = value;
+            assert_eq!(is_partial_progress(&old, &new), expected, "{new}");
+        }
     }
 
     #[test]
     fn the_status_counts_pods_and_the_next_is_available_in_time() {
         let labels = json!({"app": "web"});
+        let meta = |labels: &[(&str, &str)]| IndexedMeta {
+            labels: labels.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),
+            ..IndexedMeta::default()
+        };
+        let (same, more, none) = (meta(&[("app", "web")]), meta(&[("app", "web"), ("more", "x")]), meta(&[]));
         let pods = [
-            (pod("a"), labels.clone()),
-            (PodInfo { ready_since: Some(at(95)), ..pod("b") }, json!({"app": "web", "more": "x"})),
-            (PodInfo { ready_since: None, ..pod("c") }, json!({})),
-            (PodInfo { terminating: true, ..pod("d") }, labels.clone()),
+            (pod("a"), &same),
+            (PodInfo { ready_since: Some(at(95)), ..pod("b") }, &more),
+            (PodInfo { ready_since: None, ..pod("c") }, &none),
+            (PodInfo { terminating: true, ..pod("d") }, &same),
         ];
         let spec = Spec { generation: 3, min_ready_seconds: 10, template_labels: &labels, failure: None };
         let (found, wait) = status(&json!({}), spec, &pods, at(100));

@@ -2,33 +2,33 @@
 
 mod decide;
 
-use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use objects::{IndexedMeta, Key, Resource, conditions};
-use serde_json::{Value, json};
-use state::{Event, State, Stored};
+use objects::{IndexedMeta, Key, Resource};
+use serde_json::Value;
+use state::{Event, State, Stored, Term};
+use tokio::time::Instant;
 
-use crate::controller_refs::{ControllerRefs, is_unfinished};
-use crate::pods::{self, PodInfo, from_template, in_namespace, is_terminal};
+use crate::controller_refs::{ControllerRefs, Owner, is_unfinished};
+use crate::owner_index::OwnerIndex;
+use crate::pods::{self, PodInfo, from_template, is_terminal};
 use crate::runner::{Controller, Requeue};
+use crate::writes::{has_status, update_status};
 use crate::{Context, Error};
 use decide::{Scale, Spec};
-use registry::Draft;
 
 /// Delay before refused pods are tried again, unless a quota or a service account changes before.
 const RETRY: Duration = Duration::from_secs(30);
+/// The least time from one write of a set's status to the next that shows only partial progress. Each such write causes
+/// one of the Deployment.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) const REPLICA_SETS: ControllerRefs = ControllerRefs {
-    owners: "replicasets.apps",
-    kind: "ReplicaSet",
-    managed: "pods",
-    can_adopt: is_unfinished,
-    awaits_quota: has_failure,
-};
+pub(crate) const REPLICA_SETS: ControllerRefs =
+    ControllerRefs { owners: "replicasets.apps", kind: "ReplicaSet", managed: "pods", can_adopt: is_unfinished };
 
 const REPLICATION_CONTROLLERS: ControllerRefs =
     ControllerRefs { owners: "replicationcontrollers", kind: "ReplicationController", ..REPLICA_SETS };
@@ -37,18 +37,25 @@ const REPLICATION_CONTROLLERS: ControllerRefs =
 pub(crate) struct ReplicaSets {
     context: Context,
     sets: &'static ControllerRefs,
+    owners: OwnerIndex,
     component: &'static str,
+    /// When the status of a set was last written, if that was recently.
+    status_writes: Mutex<HashMap<Key, Instant>>,
 }
 
 impl ReplicaSets {
     /// The controller of ReplicaSets.
     pub fn new(context: Context) -> Self {
-        Self { context, sets: &REPLICA_SETS, component: "replicaset-controller" }
+        Self::of(context, &REPLICA_SETS, "replicaset-controller")
     }
 
     /// The controller of ReplicationControllers, which differ in name only.
     pub fn replication_controllers(context: Context) -> Self {
-        Self { context, sets: &REPLICATION_CONTROLLERS, component: "replication-controller" }
+        Self::of(context, &REPLICATION_CONTROLLERS, "replication-controller")
+    }
+
+    fn of(context: Context, sets: &'static ControllerRefs, component: &'static str) -> Self {
+        Self { context, sets, owners: OwnerIndex::new(sets), component, status_writes: Mutex::default() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -56,16 +63,17 @@ impl ReplicaSets {
         let Some(owner) = self.sets.read(&state, key)? else {
             return Ok(Requeue::Never);
         };
-        if self.sets.claim(store, &state, &owner).await? {
+        let (stored, set) = (&owner.stored, &*owner.value);
+        let owned: Vec<Arc<Stored>> = self.sets.owned(&state, stored).cloned().collect();
+        if self.sets.claim_with(store, &state, &owner, &owned).await? {
             return Ok(Requeue::Now);
         }
-        let (stored, set) = (&owner.stored, &*owner.value);
-        let owned = self.owned(&state, stored)?;
-        let infos: Vec<PodInfo> = owned.iter().map(|(_, info)| info.clone()).collect();
+        let infos: Vec<PodInfo> = owned.iter().map(|pod| PodInfo::of(pod)).collect::<Result<_, _>>()?;
         let desired = set["spec"]["replicas"].as_i64().unwrap_or(1);
         let mut failure = None;
         if !stored.meta().deleting {
-            match decide::scale(desired, &infos, &related_pods(&state, stored)) {
+            let scale = decide::scale(desired, &infos, || related_pods(&state, self.sets, stored));
+            match scale {
                 Scale::Keep => {}
                 Scale::Create(number) => {
                     let pod = from_template(stored, &set["spec"]["template"])?;
@@ -77,6 +85,7 @@ impl ReplicaSets {
                     }
                 }
                 Scale::Delete(names) => {
+                    let owned: Vec<(Arc<Stored>, PodInfo)> = owned.into_iter().zip(infos).collect();
                     pods::delete(&self.context, self.component, stored, &owned, &names, |_| {}).await?;
                     return Ok(Requeue::Now);
                 }
@@ -88,22 +97,36 @@ impl ReplicaSets {
             template_labels: &set["spec"]["template"]["metadata"]["labels"],
             failure: failure.as_deref(),
         };
-        let labelled: Vec<(PodInfo, Value)> =
-            owned.into_iter().map(|(pod, info)| (info, labels_of(pod.meta()))).collect();
+        let labelled: Vec<(PodInfo, &IndexedMeta)> =
+            infos.into_iter().zip(owned.iter().map(|pod| pod.meta())).collect();
         let (status, wait) = decide::status(&set["status"], spec, &labelled, base::clock::now());
-        let mut draft = Draft::new();
-        draft.edit(stored, |value| value["status"] = status)?;
-        draft.commit(store).await?;
-        Ok(match wait {
-            Some(seconds) => Requeue::After(Duration::from_secs(seconds.unsigned_abs())),
-            None if failure.is_some() => Requeue::After(RETRY),
-            None => Requeue::Never,
+        let postponed = self.write_status(&owner, status).await?;
+        let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
+        Ok(match (postponed, wait) {
+            _ if failure.is_some() => Requeue::Refused(postponed.or(wait).unwrap_or(RETRY)),
+            (Some(delay), _) => Requeue::Soon(delay),
+            (None, Some(wait)) => Requeue::After(wait),
+            (None, None) => Requeue::Never,
         })
     }
 
-    /// The pods that a set manages.
-    fn owned(&self, state: &State, set: &Stored) -> Result<Vec<(Arc<Stored>, PodInfo)>, Error> {
-        self.sets.owned(state, set).map(|pod| Ok((Arc::clone(pod), PodInfo::of(pod)?))).collect()
+    /// Writes the status of a set if it has changed, or returns the time for which that is postponed.
+    async fn write_status(&self, owner: &Owner, status: Value) -> Result<Option<Duration>, Error> {
+        if has_status(&owner.value, &status) {
+            return Ok(None);
+        }
+        {
+            let (mut writes, now) = (self.status_writes.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+            writes.retain(|_, at| *at + PROGRESS_INTERVAL > now);
+            if let Some(at) = writes.get(&owner.stored.key)
+                && decide::is_partial_progress(&owner.value["status"], &status)
+            {
+                return Ok(Some(*at + PROGRESS_INTERVAL - now));
+            }
+            writes.insert(owner.stored.key.clone(), now);
+        }
+        update_status(&self.context.store, &owner.stored, &owner.value, status).await?;
+        Ok(None)
     }
 }
 
@@ -113,46 +136,49 @@ impl Controller for ReplicaSets {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        self.sets.watched_with_pods()
+        self.owners.watched_with_pods()
     }
 
-    fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
-        self.sets.keys_for_event(event, state)
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        self.owners.all_keys(state)
+    }
+
+    fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
+        let mut keys = self.owners.keys_for_event(event);
+        if !keys.is_empty() && event.key().resource.as_str() == self.sets.managed && !pods::changes_replica(event) {
+            keys.clear();
+        }
+        keys
+    }
+
+    fn concurrency(&self) -> usize {
+        8
+    }
+
+    fn is_paced(&self) -> bool {
+        true
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
-        self.reconcile(key).boxed()
+        self.owners.track(key, self.reconcile(key).boxed()).boxed()
     }
-}
-
-/// Whether pods of a set were refused at the last attempt.
-fn has_failure(set: &Value) -> bool {
-    conditions::is_true(&set["status"], "ReplicaFailure")
 }
 
 /// The number of active pods by node, of this set and of all sets with the same owner (`replica_set.go`,
 /// `getIndirectlyRelatedPods`).
-fn related_pods(state: &State, set: &Stored) -> HashMap<String, usize> {
-    let mut uids: HashSet<&str> = HashSet::from([&*set.meta().uid]);
-    let siblings: Vec<&Arc<Stored>> = match set.meta().controller() {
+fn related_pods(state: &State, sets: &ControllerRefs, set: &Arc<Stored>) -> HashMap<String, usize> {
+    let related: Vec<&Arc<Stored>> = match set.meta().controller() {
         Some(owner) => state
-            .list_in(&set.key.resource, &set.key.namespace)
+            .find(&set.key.resource, &set.key.namespace, Term::Owner(&owner.uid))
             .filter(|other| other.meta().controller().is_some_and(|known| known.uid == owner.uid))
             .collect(),
-        None => Vec::new(),
+        None => vec![set],
     };
-    uids.extend(siblings.iter().map(|set| &*set.meta().uid));
     let mut numbers = HashMap::new();
-    for pod in in_namespace(state, &set.key.namespace) {
-        let meta = pod.meta();
-        let ours = meta.controller().is_some_and(|owner| uids.contains(&*owner.uid));
-        if ours && !meta.deleting && !is_terminal(pod) {
-            *numbers.entry(meta.field("spec.nodeName").to_owned()).or_default() += 1;
+    for pod in related.into_iter().flat_map(|set| sets.owned(state, set)) {
+        if !pod.meta().deleting && !is_terminal(pod) {
+            *numbers.entry(pod.meta().field("spec.nodeName").to_owned()).or_default() += 1;
         }
     }
     numbers
-}
-
-fn labels_of(meta: &IndexedMeta) -> Value {
-    Value::Object(meta.labels.iter().map(|(key, value)| (key.to_string(), json!(value))).collect())
 }

@@ -14,10 +14,11 @@ use serde_json::Value;
 use state::{Event, EventKind, State, Stored};
 
 use crate::controller_refs::{ControllerRefs, Owner, controller_ref};
+use crate::owner_index::OwnerIndex;
 use crate::pods::{self, PodInfo, from_template};
 use crate::revisions::{self, HASH_LABEL, Revision, RevisionHistory};
 use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::{background, kind_named};
+use crate::writes::{background, kind_named, update_status};
 use crate::{Context, Error};
 use decide::{Replica, Spec, Step};
 use registry::{Draft, Registry, value_of};
@@ -32,7 +33,6 @@ const STATEFUL_SETS: ControllerRefs = ControllerRefs {
     kind: "StatefulSet",
     managed: "pods",
     can_adopt: |set, pod| identity::ordinal(&set.key.name, &pod.key.name).is_some(),
-    awaits_quota: |set| set["status"]["replicas"].as_i64() < set["spec"]["replicas"].as_i64(),
 };
 
 const REVISIONS: ControllerRefs =
@@ -41,6 +41,7 @@ const REVISIONS: ControllerRefs =
 /// The controller.
 pub(crate) struct StatefulSets {
     context: Context,
+    owners: OwnerIndex,
 }
 
 /// A pod of a set, as stored and as decisions read it.
@@ -48,7 +49,7 @@ type SetPod = (Arc<Stored>, Replica);
 
 impl StatefulSets {
     pub fn new(context: Context) -> Self {
-        Self { context }
+        Self { context, owners: OwnerIndex::new(&STATEFUL_SETS) }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -86,9 +87,7 @@ impl StatefulSets {
         }
         let generation = stored.meta().generation;
         let (status, wait) = decide::status(&wanted, &set["status"], generation, &replicas, base::clock::now());
-        let mut draft = Draft::new();
-        draft.edit(stored, |value| value["status"] = status)?;
-        draft.commit(store).await?;
+        update_status(store, stored, set, status).await?;
         let mut live: HashSet<&str> = replicas.iter().map(|replica| replica.revision.as_str()).collect();
         live.extend([current.name.as_str(), update.name.as_str()]);
         history.truncate(&self.context, &state, &owner, &live).await?;
@@ -246,24 +245,36 @@ impl Controller for StatefulSets {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        let mut resources = STATEFUL_SETS.watched_with_pods();
+        let mut resources = self.owners.watched_with_pods();
         resources.extend([revisions::RESOURCE, CLAIMS].map(Resource::from));
         resources
     }
 
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        self.owners.all_keys(state)
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         match event.key().resource.as_str() {
-            revisions::RESOURCE => REVISIONS.keys_for_event(event, state),
             // A new pod may wait for the deletion of a claim, and an existing one may need the claim again.
-            CLAIMS if event.kind == EventKind::Deleted => {
-                keys_of(state.list_in(&STATEFUL_SETS.resource(), &event.key().namespace))
-            }
+            CLAIMS if event.kind == EventKind::Deleted => sets_of_claim(state, event.key()),
             CLAIMS => Vec::new(),
-            _ => STATEFUL_SETS.keys_for_event(event, state),
+            _ => self.owners.keys_for_event(event),
         }
     }
 
-    fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
-        self.reconcile(key).boxed()
+    fn is_paced(&self) -> bool {
+        true
     }
+
+    fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
+        self.owners.track(key, self.reconcile(key).boxed()).boxed()
+    }
+}
+
+/// The sets that a claim may belong to by its name, which is `TEMPLATE-SET-ORDINAL`.
+fn sets_of_claim(state: &State, claim: &Key) -> Vec<Key> {
+    let Some((prefix, _)) = claim.name.rsplit_once('-') else { return Vec::new() };
+    let names = prefix.match_indices('-').map(|(at, _)| &prefix[at + 1..]);
+    keys_of(names.filter_map(|name| state.get(&Key::new(STATEFUL_SETS.resource(), &claim.namespace, name))))
 }

@@ -1,0 +1,219 @@
+//! Tests that a change costs the controllers about as much in a cluster ten times as large, counted in objects visited.
+
+use state::Term;
+
+use super::*;
+use crate::ControllerStatus;
+
+/// The sizes of the two clusters that are compared.
+const SIZES: [usize; 2] = [8, 80];
+
+/// A named change.
+pub(super) type Case = (&'static str, fn(&Cluster));
+
+/// A settled cluster with everything in the namespace `default`. For each index below its size it has a node `n{index}`,
+/// and a Deployment of two pods, a Service and a PodDisruptionBudget named `app-{index}` with that label `app`. It also
+/// has the DaemonSet `daemon` and a quota. Nodes stay ready without heartbeats for the length of a test.
+pub(super) struct Cluster {
+    pub world: World,
+    status: Arc<ControllerStatus>,
+}
+
+impl Cluster {
+    async fn start(size: usize) -> Self {
+        let (store, direct) = DirectProposer::start();
+        let (liveness, shutdown) = (Arc::clone(&direct.liveness), Shutdown::new());
+        let mut options = Options::new("PEM", seal(), Arc::new(|_| Box::pin(async { Ok(()) })));
+        options.node_grace = Duration::from_secs(3600);
+        let status = Arc::clone(&options.status);
+        let fenced = FencedStore::new(store.clone(), direct.lead(1));
+        let running = tokio::spawn(run(fenced, registry(&store), Arc::clone(&liveness), options, shutdown.stopping()));
+        let cluster = Self { world: World { store, direct, liveness, shutdown, running }, status };
+        cluster.settle().await;
+        for index in 0..size {
+            let name = format!("app-{index}");
+            let metadata = json!({"name": name, "namespace": "default"});
+            cluster.add_node(&format!("n{index}"));
+            cluster.add_workload("Deployment", &name, json!({"replicas": 2}));
+            cluster.world.create(json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata,
+                "spec": {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 80}]}}));
+            cluster
+                .world
+                .create(json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata,
+                "spec": {"maxUnavailable": 1, "selector": {"matchLabels": {"app": name}}}}));
+        }
+        cluster.add_workload("DaemonSet", "daemon", json!({}));
+        cluster.settle().await;
+        cluster.world.create(json!({"apiVersion": "v1", "kind": "ResourceQuota",
+            "metadata": {"name": "all", "namespace": "default"}, "spec": {"hard": {"pods": "1000"}}}));
+        cluster.settle().await;
+        assert_eq!(cluster.world.live_pods().len(), 3 * size);
+        cluster
+    }
+
+    /// Creates a ready node.
+    pub fn add_node(&self, name: &str) {
+        self.world.create(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
+    }
+
+    /// Creates a workload whose pods have its name as the label `app`.
+    pub fn add_workload(&self, kind: &str, name: &str, mut spec: Value) {
+        let (version, restart) = if kind == "Job" { ("batch/v1", "Never") } else { ("apps/v1", "Always") };
+        spec["template"] = json!({"metadata": {"labels": {"app": name}},
+            "spec": {"restartPolicy": restart, "containers": [{"name": "c", "image": "i"}]}});
+        if kind != "Job" {
+            spec["selector"] = json!({"matchLabels": {"app": name}});
+        }
+        self.world.create(
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": "default"}, "spec": spec}),
+        );
+    }
+
+    /// The key of a pod with this label `app`.
+    pub fn pod_of(&self, app: &str) -> Key {
+        let state = self.world.store.current();
+        state.find(&"pods".into(), "default", Term::Label("app", app)).next().expect("a pod").key.clone()
+    }
+
+    /// Changes any part of an object, also its status.
+    pub fn overwrite(&self, key: &Key, mutate: impl FnOnce(&mut Value)) {
+        let mut value = self.world.value(key).unwrap();
+        mutate(&mut value);
+        let object = Arc::new(Object::new(kind::by_resource(&key.resource).unwrap(), &value).unwrap());
+        self.world.put(vec![Change::Put { key: key.clone(), object }]);
+    }
+
+    /// Acts as the scheduler and the agents until the controllers are idle. Pods that are not pinned run on `n0`.
+    async fn settle(&self) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            let before = self.world.store.current().revision();
+            // The paused clock advances only when every task waits.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            self.run_pods();
+            let backlog = self.status.backlog();
+            if backlog.as_ref().is_some_and(|backlog| backlog.busy.is_empty() && backlog.revision == before) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "the controllers do not settle: {backlog:?}");
+        }
+    }
+
+    fn run_pods(&self) {
+        let (state, pods) = (self.world.store.current(), "pods".into());
+        for pod in state.find(&pods, "", Term::node("")) {
+            self.overwrite(&pod.key, |value| {
+                value["spec"]["nodeName"] = value.pointer(TIE).cloned().unwrap_or_else(|| json!("n0"));
+            });
+            self.overwrite(&pod.key, |value| {
+                let ip = format!("10.244.{}.{}", pod.created.0 / 250 % 250, 1 + pod.created.0 % 250);
+                value["status"] = json!({"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
+                    "conditions": [{"type": "Ready", "status": "True"}]});
+            });
+        }
+        for pod in state.find(&pods, "", Term::Deleting) {
+            self.world.put(vec![Change::Delete { key: pod.key.clone() }]);
+        }
+    }
+}
+
+/// Makes the changes one after the other in a small and in a large cluster, and compares the objects visited for each.
+/// The test must run on a paused clock.
+pub(super) async fn assert_constant_cost(cases: &[Case]) {
+    let mut costs = Vec::new();
+    for size in SIZES {
+        let cluster = Cluster::start(size).await;
+        let visits = || cluster.world.store.current().visits();
+        let mut cost = Vec::new();
+        for (_, change) in cases {
+            let before = visits();
+            change(&cluster);
+            cluster.settle().await;
+            cost.push(visits() - before);
+        }
+        costs.push(cost);
+        cluster.world.stop().await;
+    }
+    let rows = cases.iter().zip(&costs[0]).zip(&costs[1]).map(|(((name, _), small), large)| (*name, *small, *large));
+    let rows: Vec<(&str, u64, u64)> = rows.collect();
+    println!("visits in the small and the large cluster: {rows:?}");
+    // One scan of any kind adds at least the difference of the sizes.
+    let slack = (SIZES[1] - SIZES[0]) as u64 / 2;
+    let growing: Vec<_> = rows.iter().filter(|(_, small, large)| *large > small + slack).collect();
+    assert!(growing.is_empty(), "these changes cost more in a larger cluster: {growing:?}");
+}
+
+fn deployment_key(name: &str) -> Key {
+    Key::new("deployments.apps", "default", name)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_a_workload_costs_the_same_in_a_larger_cluster() {
+    assert_constant_cost(&[
+        ("new Deployment", |cluster| cluster.add_workload("Deployment", "new", json!({"replicas": 3}))),
+        ("rollout", |cluster| {
+            cluster.world.edit(&deployment_key("app-1"), |value| {
+                value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("newer");
+            });
+        }),
+        ("scale down", |cluster| {
+            cluster.world.edit(&deployment_key("app-2"), |value| value["spec"]["replicas"] = json!(1));
+        }),
+        ("pod status update", |cluster| {
+            cluster
+                .overwrite(&cluster.pod_of("app-3"), |pod| pod["status"]["conditions"][0]["status"] = json!("False"));
+        }),
+        ("pod deletion", |cluster| cluster.world.delete(&cluster.pod_of("app-4"), Propagation::Background)),
+        ("orphaned pod", |cluster| {
+            cluster.world.edit(&cluster.pod_of("app-5"), |pod| pod["metadata"]["ownerReferences"] = json!([]));
+        }),
+        ("background deletion", |cluster| cluster.world.delete(&deployment_key("app-6"), Propagation::Background)),
+        ("foreground deletion", |cluster| cluster.world.delete(&deployment_key("app-7"), Propagation::Foreground)),
+        ("new StatefulSet", |cluster| cluster.add_workload("StatefulSet", "db", json!({"replicas": 2}))),
+        ("new Job", |cluster| cluster.add_workload("Job", "job", json!({}))),
+        ("completed Job", |cluster| {
+            cluster.overwrite(&cluster.pod_of("job"), |pod| pod["status"] = json!({"phase": "Succeeded"}));
+        }),
+        ("deleted Job", |cluster| {
+            cluster.world.delete(&Key::new("jobs.batch", "default", "job"), Propagation::Background);
+        }),
+        ("new ServiceAccount", |cluster| {
+            let metadata = json!({"name": "new", "namespace": "default"});
+            cluster.world.create(json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}));
+        }),
+        ("new Node", |cluster| cluster.add_node("new")),
+        ("node status update", |cluster| {
+            cluster
+                .overwrite(&Key::new("nodes", "", "n1"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
+        }),
+        ("daemon pod deletion", |cluster| cluster.world.delete(&cluster.pod_of("daemon"), Propagation::Background)),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_that_become_ready_in_a_burst_cause_few_status_writes() {
+    let cluster = Cluster::start(1).await;
+    cluster.add_workload("Deployment", "web", json!({"replicas": 20}));
+    cluster.settle().await;
+    let state = cluster.world.store.current();
+    let pods: Vec<Key> = crate::runner::keys_of(state.find(&"pods".into(), "default", Term::Label("app", "web")));
+    let set_ready = |pod: &Key, ready: &str| {
+        cluster.overwrite(pod, |value| value["status"]["conditions"][0]["status"] = json!(ready));
+    };
+    pods.iter().for_each(|pod| set_ready(pod, "False"));
+    cluster.settle().await;
+    let before = cluster.world.store.current().revision();
+    for pod in &pods {
+        set_ready(pod, "True");
+        // Lets the controllers read each change by itself.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(cluster.world.value(&deployment_key("web")).unwrap()["status"]["availableReplicas"], 20);
+    for resource in ["replicasets.apps", "deployments.apps"] {
+        let writes = cluster.world.store.current().events_after(&resource.into(), before).unwrap().count();
+        assert!(writes <= 2, "{writes} writes of {resource}");
+    }
+    cluster.world.stop().await;
+}
