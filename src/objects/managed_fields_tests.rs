@@ -254,10 +254,10 @@ fn changes_are_the_same_without_a_copy_of_the_old_object() {
 /// A copy that lacks some fields.
 fn thinned(random: &mut StdRng, value: &Value) -> Value {
     match value {
-        Value::Object(map) => map
-            .iter()
-            .filter_map(|(key, below)| random.random_ratio(5, 6).then(|| (key.clone(), thinned(random, below))))
-            .collect(),
+        Value::Object(map) => {
+            let kept: Vec<_> = map.iter().filter(|_| random.random_ratio(5, 6)).collect();
+            kept.into_iter().map(|(key, below)| (key.clone(), thinned(random, below))).collect()
+        }
         Value::Array(items) => items.iter().map(|item| thinned(random, item)).collect(),
         other => other.clone(),
     }

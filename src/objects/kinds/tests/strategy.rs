@@ -198,3 +198,20 @@ fn schemas_may_be_flags_and_lists() {
         assert_eq!(schema(bad.clone()).unwrap_err().code, 400, "{bad}");
     }
 }
+
+#[test]
+fn an_update_that_keeps_the_spec_is_still_validated() {
+    let profile = json!({"container.apparmor.security.beta.kubernetes.io/c": "unconfined"});
+    for (name, patch, field) in [
+        ("ReplicaSet", json!({"status": {"replicas": 1, "readyReplicas": 2}}), "status.readyReplicas"),
+        ("Deployment", json!({"status": {"updatedReplicas": -1}}), "status.updatedReplicas"),
+        ("Pod", json!({"metadata": {"annotations": profile}}), "metadata.annotations[container.apparmor"),
+        ("Pod", json!({"metadata": {"labels": {"a": "-"}}}), "metadata.labels"),
+    ] {
+        let old = created(name, json!({}));
+        let new = updated(name, &old, patch, Some("status"));
+        assert_eq!(old["spec"], new["spec"]);
+        let causes = validation::update(of(name), &old, &new);
+        assert!(matches!(&causes[..], [cause] if cause.field.starts_with(field)), "{name}: {causes:?}");
+    }
+}
