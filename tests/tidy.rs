@@ -104,6 +104,8 @@ fn crates_use_only_lower_levels() {
         ("agent", 5),
         ("master", 5),
         ("hollow", 6),
+        ("configuration", 6),
+        ("node", 7),
     ]
     .into();
     let only_in = [("openraft", "consensus"), ("rocksdb", "storage"), ("bollard", "runtime")];

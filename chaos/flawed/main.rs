@@ -35,7 +35,7 @@ struct Cli {
 /// The keys that the campaign writes.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-// TODO: this is a partial copy of `src/barque/config.rs`; a shared crate could serve both.
+// TODO: this is a partial copy of `configuration::MasterFile`, which could serve here too.
 struct File {
     name: String,
     dir: PathBuf,

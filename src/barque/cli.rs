@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use configuration::RuntimeChoice;
 
 use crate::doctor::args::DoctorArgs;
 use crate::flags;
@@ -121,30 +122,6 @@ pub struct UpArgs {
     pub detach: bool,
     #[command(flatten)]
     pub log: LogArgs,
-}
-
-/// The container runtime.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum RuntimeChoice {
-    /// Docker if it is reachable, otherwise simulated
-    Auto,
-    /// Docker
-    Docker,
-    /// Simulated: no containers are run
-    Sim,
-}
-
-impl RuntimeChoice {
-    /// The choice as the runtime crate names it.
-    pub fn backend(self) -> runtime::Backend {
-        match self {
-            Self::Auto => runtime::Backend::Auto,
-            Self::Docker => runtime::Backend::Docker,
-            Self::Sim => runtime::Backend::Sim,
-        }
-    }
 }
 
 /// `barque down`.

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::{DownArgs, RuntimeChoice};
+use configuration::RuntimeChoice;
+
+use crate::cli::DownArgs;
 use crate::layout::{self, Layout};
 use crate::location::{self, Origin};
 use crate::progress::Progress;
@@ -28,7 +30,7 @@ pub async fn run(args: DownArgs) -> Result<(), Error> {
         }
         progress.begin("data");
         for node in &layout.nodes {
-            let folder = crate::node::agent_folder(&layout::process_dir(&dir, &node.name));
+            let folder = node::agent_folder(&layout::process_dir(&dir, &node.name));
             volumes::unmount_subpaths(&folder)?;
             volumes::unmount_volumes(&folder)?;
         }
@@ -54,8 +56,7 @@ pub async fn stop(dir: &Path, layout: &Layout, progress: &mut Progress) -> Resul
     if let Some(cluster) = &cluster {
         progress.begin("containers");
         // Docker's containers are swept once; simulated ones lie with each node.
-        let mut folders =
-            layout.nodes.iter().map(|node| crate::node::sim_folder(&layout::process_dir(dir, &node.name)));
+        let mut folders = layout.nodes.iter().map(|node| node::sim_folder(&layout::process_dir(dir, &node.name)));
         let folders: Vec<_> = match layout.runtime {
             RuntimeChoice::Sim => folders.collect(),
             _ => folders.by_ref().take(1).collect(),

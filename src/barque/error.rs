@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use base::files::DiskError;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -71,20 +73,6 @@ pub enum Error {
         /// What to do.
         remedy: &'static str,
     },
-    /// Another machine is alive under this node's name.
-    #[error(
-        "node {name:?} is already running on another machine, at {other}: to add this machine as a new node, empty {} \
-         and join with a token and a different --name",
-        dir.display()
-    )]
-    NameTaken {
-        /// The name.
-        name: String,
-        /// The other machine's address.
-        other: String,
-        /// This node's data folder.
-        dir: PathBuf,
-    },
     /// A phase of `up` did not end in time.
     #[error("timed out after {seconds} s waiting for {phase}; {hint}")]
     Slow {
@@ -105,21 +93,6 @@ pub enum Error {
         /// Its log.
         log: PathBuf,
     },
-    /// The folder of a master or a node is of one cluster, and the join token of another.
-    #[error(
-        "{} belongs to cluster {cluster}, but the join token is for another cluster: empty the directory to join that \
-         cluster, or remove the token from the configuration to stay",
-        dir.display()
-    )]
-    OtherCluster {
-        /// The folder.
-        dir: PathBuf,
-        /// The cluster that it belongs to.
-        cluster: String,
-    },
-    /// A join answer without what a node needs.
-    #[error("the join response is missing {0}: check that the cluster runs the same release")]
-    JoinAnswer(&'static str),
     /// Faults in the network of pods, which were shown already.
     #[error("{0}")]
     Network(String),
@@ -159,9 +132,41 @@ pub enum Error {
     /// A node agent.
     #[error(transparent)]
     Agent(#[from] ::agent::Error),
-    /// The volumes of a node.
+    /// A configuration.
     #[error(transparent)]
-    Disk(#[from] base::files::DiskError),
+    Configuration(configuration::Error),
+    /// The start of a node.
+    #[error(transparent)]
+    Node(::node::Error),
+}
+
+impl From<DiskError> for Error {
+    fn from(DiskError { action, path, source }: DiskError) -> Self {
+        Self::File { action, path, source }
+    }
+}
+
+/// Unwraps the errors that decide the exit code, or that commands tell apart.
+impl From<configuration::Error> for Error {
+    fn from(error: configuration::Error) -> Self {
+        match error {
+            configuration::Error::Invalid(message) => Self::Usage(message),
+            configuration::Error::Disk(error) => error.into(),
+            configuration::Error::Master(error) => Self::Master(error),
+            other => Self::Configuration(other),
+        }
+    }
+}
+
+/// As for the errors of a configuration.
+impl From<::node::Error> for Error {
+    fn from(error: ::node::Error) -> Self {
+        match error {
+            ::node::Error::Configuration(error) => error.into(),
+            ::node::Error::Client(error) => Self::Client(error),
+            other => Self::Node(other),
+        }
+    }
 }
 
 impl Error {

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use configuration::RuntimeChoice;
 use objects::allocation::{AddressRange, Ipv6Ranges, Network};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::RuntimeChoice;
-use crate::{Error, config};
+use crate::Error;
 
 /// Local nodes have addresses 127.0.0.11 and up, so that host ports of one do not collide with another's.
 const NODE_ADDRESS_FIRST: u8 = 11;
@@ -124,12 +124,12 @@ impl Layout {
     /// Reads the folder's plan; `None` when there is no cluster.
     pub fn load(dir: &Path) -> Result<Option<Self>, Error> {
         let path = dir.join("cluster.json");
-        if path.exists() { config::read(&path).map(Some) } else { Ok(None) }
+        if path.exists() { Ok(Some(configuration::read(&path)?)) } else { Ok(None) }
     }
 
     /// Keeps the plan.
     pub fn save(&self, dir: &Path) -> Result<(), Error> {
-        config::write(&dir.join("cluster.json"), self)
+        Ok(configuration::write(&dir.join("cluster.json"), self)?)
     }
 
     /// The ports of all processes.

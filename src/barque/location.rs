@@ -4,9 +4,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use configuration::MasterFile;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{self, MasterFile};
 use crate::layout::{self, Layout};
 use crate::{Error, process};
 
@@ -56,7 +56,7 @@ pub fn is_same_folder(one: &Path, other: &Path) -> bool {
 pub fn origin(dir: &Path, layout: &Layout) -> Result<Origin, Error> {
     let file = dir.join(FILE);
     if file.exists() {
-        let known: Location = config::read(&file)?;
+        let known: Location = configuration::read(&file)?;
         return Ok(match Location::of(dir) {
             _ if is_same_folder(&known.path, dir) => Origin::Here,
             Some(now) if now.is_same_folder(&known) => Origin::Moved(known.path),
@@ -66,7 +66,7 @@ pub fn origin(dir: &Path, layout: &Layout) -> Result<Origin, Error> {
     // Older releases wrote no such file, but where the founder has its data.
     let founder = layout.masters.first().map(|founder| layout::process_dir(dir, &founder.name).join("config.json"));
     let Some(founder) = founder.filter(|founder| founder.exists()) else { return Ok(Origin::Here) };
-    let known = config::read::<MasterFile>(&founder)?.dir;
+    let known = configuration::read::<MasterFile>(&founder)?.dir;
     let Some(known) = known.parent().map(Path::to_owned) else { return Ok(Origin::Here) };
     // They did not write its inode either; only processes that still run in the folder show that it was moved.
     let mut names = layout.masters.iter().map(|it| &*it.name).chain(layout.nodes.iter().map(|it| &*it.name));
@@ -93,7 +93,7 @@ pub fn record_origin(dir: &Path, origin: &Origin) -> Result<(), Error> {
         Origin::Copied(from) => Some(Location { path: from.clone(), device: 0, inode: 0 }),
     };
     match known {
-        Some(known) if !file.exists() => config::write(&file, &known),
+        Some(known) if !file.exists() => Ok(configuration::write(&file, &known)?),
         _ => Ok(()),
     }
 }
@@ -105,16 +105,16 @@ pub fn record_origin(dir: &Path, origin: &Origin) -> Result<(), Error> {
 pub fn record_location(dir: &Path) -> Result<(), Error> {
     let here = Location::of(dir).ok_or_else(|| Error::file("find", dir)(std::io::ErrorKind::NotFound.into()))?;
     let file = dir.join(FILE);
-    if config::read::<Location>(&file).is_ok_and(|known| known == here) {
+    if configuration::read::<Location>(&file).is_ok_and(|known| known == here) {
         return Ok(());
     }
-    config::write(&file, &here)
+    Ok(configuration::write(&file, &here)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::RuntimeChoice;
+    use configuration::RuntimeChoice;
 
     fn layout() -> Layout {
         let (runtime, ranges) = (RuntimeChoice::Sim, layout::Ranges::default());

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use base::telemetry::{self, Format};
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use configuration::LogFile;
 use serde_json::json;
 use tracing::Level;
 
@@ -16,12 +16,12 @@ const FORMAT_VARIABLE: &str = "BARQUE_LOG_FORMAT";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The crates that `debug` and `trace` apply to. Libraries stay at `info` unless they are named: below that they log
 /// request bodies, which contain Secrets.
-const OWN_CRATES: &str = "admission agent apiserver audit barque base claims client consensus controllers events \
-    expressions fit hollow identity master network objects pod_network pods rbac registry runtime scheduler schemas spdy \
-    state storage store volumes";
+const OWN_CRATES: &str = "admission agent apiserver audit barque base claims client configuration consensus controllers \
+    events expressions fit hollow identity master network node objects pod_network pods rbac registry runtime scheduler \
+    schemas spdy state storage store volumes";
 /// Modules of a component that are in another crate: their names as part of the component, and their targets. So a level
 /// for `agent` applies to all of the agent.
-const ALIASES: [(&str, &str); 7] = [
+const ALIASES: [(&str, &str); 9] = [
     ("agent::config", "pods::config"),
     ("agent::events", "pods::events"),
     ("agent::pod_network", "pod_network"),
@@ -29,6 +29,8 @@ const ALIASES: [(&str, &str); 7] = [
     ("agent::csi", "volumes::csi"),
     ("agent::local_volumes", "volumes::local"),
     ("agent::mounts", "volumes::mounts"),
+    ("barque::config", "configuration"),
+    ("barque::node", "node"),
 ];
 
 /// The format of this process's log, once it has one.
@@ -44,17 +46,6 @@ pub struct LogArgs {
     /// Log format [default: BARQUE_LOG_FORMAT, else log.format in the configuration, else text]
     #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
     pub log_format: Option<String>,
-}
-
-/// The section `log` of a configuration file.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct LogFile {
-    /// Log level; see the section on logging for the values. Defaults to `info`.
-    pub level: Option<String>,
-    /// Log format: `text` or `json`. Defaults to `text`.
-    pub format: Option<String>,
 }
 
 impl LogArgs {

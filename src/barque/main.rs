@@ -2,16 +2,13 @@
 
 mod backup;
 mod cli;
-mod config;
 mod doctor;
 mod down;
 mod error;
-mod first_start;
 mod flags;
 mod gateway;
 mod gateway_epoch;
 mod hollow;
-mod join_token;
 mod key_replacement;
 mod keys;
 mod kubeconfig;
@@ -32,9 +29,6 @@ mod master;
 mod member;
 mod net;
 mod node;
-mod node_join;
-mod node_name;
-mod node_rejoin;
 mod node_stop;
 mod notify;
 mod process;

@@ -1,17 +1,17 @@
 //! `barque master`: runs one master until a signal comes.
 
+use configuration::MasterFile;
 use tokio::sync::oneshot;
 use tracing::info;
 
 use crate::cli::MasterArgs;
-use crate::config::MasterFile;
-use crate::{Error, config, logging, notify, process};
+use crate::{Error, logging, notify, process};
 
 /// Runs the master.
 pub async fn run(args: MasterArgs) -> Result<(), Error> {
     // The parser has seen to it.
     let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
-    let file: MasterFile = config::read(&path)?;
+    let file: MasterFile = configuration::read(&path)?;
     logging::init(&args.log, file.log.as_ref())?;
     let options = file.options()?;
     let shutdown = base::Shutdown::new();

@@ -4,12 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use client::Address;
+use configuration::{MasterFile, NodeFile, RuntimeChoice};
 use identity::{CaBundle, Credential};
+use node::agent_folder;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::RuntimeChoice;
-use crate::config::{self, MasterFile, NodeFile};
-use crate::node_join::{self, agent_folder};
 use crate::{Error, machine};
 
 /// Where storage drivers mount their volumes, unless the configuration names another directory.
@@ -43,7 +42,7 @@ pub struct Master {
 pub struct Node {
     pub dir: PathBuf,
     /// Present once it has joined.
-    pub record: Option<node_join::Record>,
+    pub record: Option<node::join::Record>,
     /// The masters that it knows.
     pub masters: Vec<String>,
     /// The address at which this machine reaches its gateway.
@@ -129,7 +128,7 @@ impl Node {
 
     fn of(file: NodeFile) -> Result<Self, Error> {
         let dir = file.dir.as_deref().map_or_else(|| machine::NODE_DIR.into(), as_service);
-        let record = node_join::known(&dir)?;
+        let record = node::join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
         if masters.is_empty() {
@@ -180,5 +179,5 @@ fn reachable(listen: SocketAddr) -> SocketAddr {
 
 /// Reads a YAML or JSON file that need not exist.
 pub fn read_if_present<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
-    if path.try_exists().map_err(Error::file("read", path))? { config::read(path).map(Some) } else { Ok(None) }
+    if path.try_exists().map_err(Error::file("read", path))? { Ok(Some(configuration::read(path)?)) } else { Ok(None) }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::{log_path, process_dir};
 use crate::location::is_same_folder;
-use crate::{Error, config, notify, session};
+use crate::{Error, notify, session};
 
 /// The file in a process's folder that names it.
 const FILE: &str = "process.json";
@@ -52,7 +52,7 @@ impl Process {
 /// The running process of this name, be it ending; `None` when it does not run.
 pub fn running(dir: &Path, name: &str) -> Option<Process> {
     let folder = process_dir(dir, name);
-    let process: Process = config::read(&folder.join(FILE)).ok()?;
+    let process: Process = configuration::read(&folder.join(FILE)).ok()?;
     (alive(&process) && !is_of_another(&process, &folder)).then_some(process)
 }
 
@@ -60,7 +60,7 @@ pub fn running(dir: &Path, name: &str) -> Option<Process> {
 fn is_of_another(process: &Process, folder: &Path) -> bool {
     let log = std::fs::read_link(format!("/proc/{}/fd/1", process.pid)).unwrap_or_default();
     let Some(own) = log.parent() else { return false };
-    config::read(&own.join(FILE)).is_ok_and(|known: Process| known == *process) && !is_same_folder(own, folder)
+    configuration::read(&own.join(FILE)).is_ok_and(|known: Process| known == *process) && !is_same_folder(own, folder)
 }
 
 /// How the process of this name stands.
@@ -99,7 +99,7 @@ pub fn start(dir: &Path, name: &str, arguments: &[&str]) -> Result<Process, Erro
         .spawn()
         .map_err(Error::file("start", &program))?;
     let process = Process::of(i32::try_from(child.id()).unwrap_or(i32::MAX));
-    config::write(&folder.join(FILE), &process)?;
+    configuration::write(&folder.join(FILE), &process)?;
     Ok(process)
 }
 
@@ -187,7 +187,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(standing(folder.path(), "m"), Standing::Gone);
         let own = Process::of(i32::try_from(std::process::id()).unwrap());
-        config::write(&process_dir(folder.path(), "m").join("process.json"), &own).unwrap();
+        configuration::write(&process_dir(folder.path(), "m").join("process.json"), &own).unwrap();
         assert_eq!(standing(folder.path(), "m"), Standing::Running);
         let name = std::fs::read_to_string("/proc/self/comm").unwrap();
         announce_ending();
@@ -205,7 +205,7 @@ mod tests {
         let mut child = Command::new("sleep").arg("1000").stdout(log).spawn().unwrap();
         let process = Process::of(i32::try_from(child.id()).unwrap());
         for dir in [&one, &two] {
-            config::write(&process_dir(dir, "m").join(FILE), &process).unwrap();
+            configuration::write(&process_dir(dir, "m").join(FILE), &process).unwrap();
         }
         let seen = [&one, &two].map(|dir| running(dir, "m"));
         std::fs::rename(&one, &moved).unwrap();

@@ -1,16 +1,16 @@
 //! `barque master rebuild`: goes on with one master after the quorum is lost for good.
 
+use configuration::MasterFile;
 use master::{RebuildRequest, Rebuilt};
 use serde_json::json;
 
 use crate::Error;
 use crate::cli::{MasterRebuildArgs, Output};
-use crate::config::{self, MasterFile};
 use crate::progress::Progress;
 
 /// Rebuilds the cluster, or says what it would go on with.
 pub async fn run(args: MasterRebuildArgs) -> Result<(), Error> {
-    let mut file: MasterFile = config::read(&args.config)?;
+    let mut file: MasterFile = configuration::read(&args.config)?;
     // It joins nobody, also when its record is lost.
     file.join = None;
     let options = file.options()?;

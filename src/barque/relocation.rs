@@ -4,13 +4,13 @@
 
 use std::path::{Path, PathBuf};
 
+use configuration::{MasterFile, PortFile};
 use master::Member;
 
-use crate::config::{self, MasterFile, PortFile};
 use crate::layout::{self, GATEWAY, Layout, LocalMaster, remove_if_present};
 use crate::location::{self, Origin};
 use crate::progress::Progress;
-use crate::{Error, down, kubeconfig, node};
+use crate::{Error, down, kubeconfig};
 
 /// Updates the files of a cluster that was moved or copied, before anything is started from them, and returns its
 /// layout.
@@ -120,7 +120,7 @@ fn edit(dir: &Path, master: &LocalMaster, change: impl FnOnce(&mut MasterFile, &
     if !path.exists() {
         return Ok(());
     }
-    let mut file: MasterFile = config::read(&path)?;
+    let mut file: MasterFile = configuration::read(&path)?;
     change(&mut file, &folder);
-    config::write(&path, &file)
+    Ok(configuration::write(&path, &file)?)
 }

@@ -1,16 +1,16 @@
 //! `barque master restore`: goes on from a backup after all masters are lost.
 
+use configuration::MasterFile;
 use master::consensus_backup::Head;
 use serde_json::json;
 
 use crate::Error;
 use crate::cli::{MasterRestoreArgs, Output};
-use crate::config::{self, MasterFile};
 use crate::progress::Progress;
 
 /// Restores the cluster, or says whether that is possible.
 pub async fn run(args: MasterRestoreArgs) -> Result<(), Error> {
-    let mut file: MasterFile = config::read(&args.config)?;
+    let mut file: MasterFile = configuration::read(&args.config)?;
     // It joins nobody: its token is not needed.
     file.join = None;
     let options = file.options()?;

@@ -80,7 +80,7 @@ mod tests {
     fn sleeper(dir: &std::path::Path, name: &str) -> std::process::Child {
         let child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         let process = Process::of(i32::try_from(child.id()).unwrap());
-        crate::config::write(&layout::process_dir(dir, name).join("process.json"), &process).unwrap();
+        configuration::write(&layout::process_dir(dir, name).join("process.json"), &process).unwrap();
         child
     }
 

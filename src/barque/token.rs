@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use client::{Call, Client};
+use configuration::Invitation;
 use http::Method;
 use identity::{CaBundle, JoinRole, JoinToken, JoinTokenRecord};
 use master::health::Facts;
 use serde::Deserialize;
 
 use crate::cli::{TokenArgs, TokenCommand};
-use crate::join_token::Invitation;
 use crate::quorum::{self, DEADLINE};
 use crate::{Error, kubeconfig};
 

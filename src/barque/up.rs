@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints};
+use configuration::{JoinFile, MasterFile, NodeFile, PortFile, RuntimeChoice, TimersFile};
 use identity::{Authority, JoinRole, JoinToken, ReloadableCert, tls};
 use objects::conditions;
 use serde_json::Value;
 
-use crate::cli::{RuntimeChoice, UpArgs};
-use crate::config::{JoinFile, MasterFile, NodeFile, PortFile, TimersFile};
+use crate::cli::UpArgs;
 use crate::layout::{self, GATEWAY, Layout, LocalMaster};
 use crate::process::{self, Standing};
 use crate::progress::Progress;
 use crate::supervisor::Supervisor;
-use crate::{Error, config, kubeconfig, location, purge, relocation, status, token};
+use crate::{Error, kubeconfig, location, purge, relocation, status, token};
 
 /// How long a phase may take before `up` gives up; a cold disk may be slow, a cluster that needs longer is broken.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -195,7 +195,7 @@ impl Up {
         let path = folder.join("config.json");
         // A file that was edited since stays as it is.
         if !path.exists() {
-            config::write(&path, &file)?;
+            configuration::write(&path, &file)?;
         }
         self.supervisor.ensure_started(&master.name, &["master", "--config", &path.display().to_string()])
     }
@@ -269,12 +269,12 @@ impl Up {
                 runtime: Some(self.layout.runtime),
                 kubelet_dir: Some(folder.join("kubelet")),
                 share: u32::try_from(self.layout.nodes.len()).ok(),
-                log: config::read::<NodeFile>(&path).ok().and_then(|edited| edited.log),
+                log: configuration::read::<NodeFile>(&path).ok().and_then(|edited| edited.log),
                 seccomp_default: self.layout.seccomp_default,
-                ..config::NodeFile::default()
+                ..configuration::NodeFile::default()
             };
             if !self.supervisor.is_running(&node.name) {
-                config::write(&path, &file)?;
+                configuration::write(&path, &file)?;
             }
             self.supervisor.ensure_started(&node.name, &["node", "--config", &path.display().to_string()])?;
         }

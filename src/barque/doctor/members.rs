@@ -16,7 +16,7 @@ use super::check::Status::{Failure, Warning};
 use super::probe;
 use super::target::Target;
 use crate::status::{self, Severity};
-use crate::{Error, kubeconfig, machine, net, node_join};
+use crate::{Error, kubeconfig, machine, net};
 
 /// Deadline of a TCP connection; it allows for one lost SYN.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -69,7 +69,7 @@ fn configured_masters(target: &Target) -> Vec<Address> {
         texts.push(master.api.advertise.clone().unwrap_or_else(|| master.api.listen.to_string()));
         texts.extend(master.join.iter().flat_map(|join| join.masters.clone()));
     }
-    let learned = target.data_dir(Role::Node).map(|dir| agent::read_masters(&node_join::agent_folder(dir)));
+    let learned = target.data_dir(Role::Node).map(|dir| agent::read_masters(&node::agent_folder(dir)));
     let mut all: Vec<Address> =
         texts.iter().filter_map(|text| text.parse().ok()).chain(learned.into_iter().flatten()).collect();
     all.sort();
@@ -87,9 +87,9 @@ fn connect(target: &Target, kubeconfig: Option<&Path>) -> Result<Option<Client>,
         let (authority, credential) = master::administrator(dir)?;
         (authority.serving()?, Some(credential))
     } else if let Some(dir) = dir(Role::Node)
-        && let Some(record) = node_join::known(dir)?
+        && let Some(record) = node::join::known(dir)?
     {
-        let newer = agent::read_authorities(&node_join::agent_folder(dir));
+        let newer = agent::read_authorities(&node::agent_folder(dir));
         let trust = CaBundle::from_pem(newer.map_or(record.serving_authority, |newer| newer.serving))?;
         (trust, Credential::load(&dir.join("client.json"))?)
     } else {

@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use configuration::{MasterFile, NodeFile, PodNetwork, RuntimeChoice};
+
 use super::args::Role;
 use super::check::{Check, Status};
-use crate::cli::RuntimeChoice;
-use crate::config::{self, MasterFile, NodeFile, PodNetwork};
 use crate::{Error, machine};
 
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -103,8 +103,10 @@ impl Target {
             target.roles.push(role);
             target.configured.push(role);
             let outcome = match role {
-                Role::Master => config::read(&path).and_then(|file| target.add_master(file)),
-                Role::Node => config::read(&path).and_then(|file| target.add_node(file)),
+                Role::Master => {
+                    configuration::read(&path).map_err(Error::from).and_then(|file| target.add_master(file))
+                }
+                Role::Node => configuration::read(&path).map_err(Error::from).and_then(|file| target.add_node(file)),
             };
             checks.push(judge_config(role, &path, outcome));
         }
@@ -156,7 +158,7 @@ impl Target {
         let is_readable = !std::fs::read_dir(&file.dir).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
         let outcome = if is_readable { file.options().map(drop) } else { Ok(()) };
         self.master = Some(file);
-        outcome
+        Ok(outcome?)
     }
 
     fn add_node(&mut self, file: NodeFile) -> Result<(), Error> {

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use node::join::Record;
+use node::{agent_folder, sim_folder};
 use tokio::task::JoinSet;
 
 use super::data;
 use crate::Error;
 use crate::machine::{program, systemd};
 use crate::member::Node;
-use crate::node::{agent_folder, sim_folder};
-use crate::node_join::Record;
 use crate::progress::Progress;
 
 /// How long a container that was not evicted has between SIGTERM and SIGKILL; Docker's default.

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use crate::layout::remove_if_present;
 use crate::member::{self, Member, Node};
-use crate::{Error, config, machine};
+use crate::{Error, machine};
 
 const ARCHIVE_PREFIX: &str = "left-";
 /// In the archive of the configuration: the paths of the data's archives.
@@ -96,7 +96,7 @@ pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) 
     let tokens = member.master.iter().map(|own| &own.token_file).chain(member.node.iter().map(|node| &node.token_file));
     tokens.flatten().filter(|file| file.parent() == Some(config_dir)).try_for_each(|file| remove_if_present(file))?;
     archive(config_dir, OF_CONFIG, name, &mut notes)?;
-    config::write(&config_dir.join(name).join(INDEX), &archives)?;
+    configuration::write(&config_dir.join(name).join(INDEX), &archives)?;
     archives.push(config_dir.join(name));
     if should_delete {
         for dir in &archives {

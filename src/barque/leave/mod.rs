@@ -16,7 +16,7 @@ use crate::cli::LeaveArgs;
 use crate::machine::{self, systemd};
 use crate::member::{self, Member};
 use crate::progress::Progress;
-use crate::{Error, config, kubeconfig_member};
+use crate::{Error, kubeconfig_member};
 use departure::{Departure, Obstacle};
 
 /// Exists while a `leave` is unfinished. `init` and `join` refuse to run then.
@@ -46,7 +46,7 @@ impl Journal {
     }
 
     fn save(&self) -> Result<(), Error> {
-        config::write(Path::new(JOURNAL), self)
+        Ok(configuration::write(Path::new(JOURNAL), self)?)
     }
 }
 

@@ -76,6 +76,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_units_start_what_there_is() {
+        for unit in
+            [include_str!("../../../config/barque-master.service"), include_str!("../../../config/barque-node.service")]
+        {
+            let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
+            let parsed = <crate::cli::Cli as clap::Parser>::try_parse_from(start.split(' '));
+            assert!(parsed.is_ok(), "{start}");
+            // systemd never gives up on them, and scripts can wait until they are ready.
+            for setting in ["StartLimitIntervalSec=0", "Type=notify", "Restart=always"] {
+                assert!(unit.lines().any(|line| line == setting), "{setting} is missing in:\n{unit}");
+            }
+            // It would lock pods that are not root out of their volumes.
+            assert!(start.contains(" master ") || !unit.contains("UMask="), "{unit}");
+        }
+    }
+
+    #[test]
     fn unit_states_are_parsed() {
         let running =
             UnitState::parse("MainPID=7\nNRestarts=2\nLoadState=loaded\nActiveState=active\nUnitFileState=enabled\n");

@@ -1,5 +1,6 @@
 //! `docs/configuration.md`, from the types of the configuration files: their doc comments and defaults.
 
+use configuration::{MasterFile, NodeFile};
 use master::backups::Retention;
 use objects::allocation::Network;
 use schemars::JsonSchema;
@@ -7,12 +8,11 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 use super::{code_list, inline};
-use crate::config::{MasterFile, NodeFile};
 
 const HEAD: &str = "\
 # Configuration reference
 
-<!-- Generated from the types in src/barque/config.rs by `make reference`. Do not edit. -->
+<!-- Generated from the types in src/configuration/ by `make reference`. Do not edit. -->
 
 A master reads `/etc/barque/master.yaml` and a node agent reads `/etc/barque/node.yaml`, once at startup: restart the service after a
 change. `barque init` and `barque join` write both files, and you can also [write them yourself](deployment.md). Unknown keys are errors.

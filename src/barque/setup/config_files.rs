@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use client::Address;
+use configuration::MasterFile;
 use master::Network;
 use serde_json::json;
 
 use super::address::wildcard;
 use crate::Error;
-use crate::config::MasterFile;
 use crate::doctor::Ports;
 use crate::machine::{CONFIG_DIR, MASTER_DIR, NODE_DIR};
 
@@ -114,7 +114,7 @@ pub fn create(path: &str, text: &str) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::NodeFile;
+    use configuration::NodeFile;
 
     #[test]
     fn generated_files_parse_to_their_settings() {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use configuration::Invitation;
 use identity::{JoinRole, files};
 use jiff::SignedDuration;
 use master::Network;
@@ -13,7 +14,6 @@ use super::installation::{Installation, unchanged};
 use super::steps::{Admin, Setup};
 use super::summary::{self, HIGHLY_AVAILABLE};
 use super::{address, name, ranges, refused};
-use crate::join_token::Invitation;
 use crate::progress::Progress;
 use crate::{Error, machine, token};
 

@@ -4,16 +4,16 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use client::Address;
+use configuration::{MasterFile, NodeFile};
 use identity::JoinToken;
+use node::join::Issuer;
 use serde::de::DeserializeOwned;
 
 use super::args::{MachineArgs, Roles};
 use super::{config_files, name, refused};
 use crate::Error;
-use crate::config::{self, MasterFile, NodeFile};
 use crate::doctor::Ports;
 use crate::machine::{CONFIG_DIR, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
-use crate::node_join::{self, Issuer};
 
 /// The origin of a configuration file.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Installation {
         let (node_origin, node_file) = read_config::<NodeFile>(NODE_CONFIG)?;
         let file = node_file.clone().unwrap_or_default();
         let dir = file.dir.unwrap_or_else(|| NODE_DIR.into());
-        let (cluster, name) = node_join::known(&dir)?.map(|record| (record.cluster, record.name)).unzip();
+        let (cluster, name) = node::join::known(&dir)?.map(|record| (record.cluster, record.name)).unzip();
         let name = name.or(file.name);
         let node =
             RoleState { config_path: NODE_CONFIG, config: node_origin, dir, cluster, name, address: file.address };
@@ -131,7 +131,7 @@ impl Installation {
     /// Refuses the token of another cluster than the one that this machine is a member of.
     pub fn check_token(&self, token: &JoinToken) -> Result<(), Error> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
-        let is_own = match node_join::known(&self.node.dir)? {
+        let is_own = match node::join::known(&self.node.dir)? {
             Some(record) if self.master.cluster.is_none() => {
                 record.issuer_of(token, &self.node.dir)? != Issuer::Unknown
             }
@@ -201,7 +201,7 @@ fn read_config<T: DeserializeOwned>(path: &str) -> Result<(Origin, Option<T>), E
     }
     let text = std::fs::read_to_string(path).map_err(Error::file("read", path))?;
     let origin = config_files::generated_for(&text).map_or(Origin::HandWritten, Origin::Generated);
-    Ok((origin, Some(config::read(path)?)))
+    Ok((origin, Some(configuration::read(path)?)))
 }
 
 #[cfg(test)]

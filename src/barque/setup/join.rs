@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::Endpoints;
+use configuration::Invitation;
 use identity::{JoinRole, files};
 use jiff::Timestamp;
 use master::{JoinOptions, Network, Precheck, PrecheckRequest};
@@ -16,11 +17,10 @@ use super::config_files::Settings;
 use super::installation::Installation;
 use super::steps::{self, DEADLINE, Setup};
 use super::{address, init, name, ranges, refused, summary};
-use crate::join_token::Invitation;
+use crate::Error;
 use crate::layout::remove_if_present;
 use crate::machine::{self, systemd};
 use crate::progress::Progress;
-use crate::{Error, node_join};
 
 /// Covers an election, and is short enough for a wrong address to be reported soon.
 const CHECK_DEADLINE: Duration = Duration::from_secs(8);
@@ -233,7 +233,7 @@ async fn ask(
 ) -> Result<Option<Precheck>, Error> {
     let resumed = found.master.cluster.is_some()
         || master::is_joining(&found.master.dir)
-        || node_join::is_joining(&found.node.dir)
+        || node::join::is_joining(&found.node.dir)
         || (found.node.cluster.is_some() && !found.node.is_complete())
         || secret_path(found).exists();
     let request = PrecheckRequest { name: name.to_owned(), resumed, reserve_for: reserve_for.map(|ip| ip.to_string()) };

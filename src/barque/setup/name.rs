@@ -70,7 +70,7 @@ mod tests {
             let name = derive(host, ADDRESS);
             assert_eq!(name, expected);
             for name in [with_address(&name, "2001:db8::".parse().unwrap()), with_address(&name, ADDRESS), name] {
-                crate::first_start::check_node(&name, ADDRESS, 1, &Default::default()).unwrap();
+                configuration::first_start::check_node(&name, ADDRESS, 1, &Default::default()).unwrap();
             }
         }
     }

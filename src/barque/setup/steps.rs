@@ -6,8 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Call, Client, Endpoints};
+use configuration::{MasterFile, first_start};
 use identity::{CaBundle, JoinRole, JoinToken, ReloadableCert, tls};
 use master::health::Facts;
+use node::join::Joining;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -15,11 +17,9 @@ use super::args::Roles;
 use super::config_files::{self, Settings};
 use super::installation::{Installation, api_address};
 use super::{refused, summary};
-use crate::config::{self, MasterFile};
 use crate::machine::{self, MASTER_CONFIG, NODE_CONFIG, systemd};
-use crate::node_join::{self, Joining};
 use crate::progress::Progress;
-use crate::{Error, doctor, first_start, kubeconfig, kubeconfig_member, token};
+use crate::{Error, doctor, kubeconfig, kubeconfig_member, token};
 
 /// The limit of each wait: for a join, a unit, or readiness.
 pub const DEADLINE: Duration = Duration::from_secs(90);
@@ -83,7 +83,7 @@ impl Setup {
         let (authority, credential) = master::administrator(dir)?;
         config_files::create(MASTER_CONFIG, &settings.master(&master::cluster_id(dir).unwrap_or_default()))?;
         start(systemd::MASTER).await?;
-        let (trust, address) = (authority.serving()?, api_address(&config::read(Path::new(MASTER_CONFIG))?)?);
+        let (trust, address) = (authority.serving()?, api_address(&configuration::read(Path::new(MASTER_CONFIG))?)?);
         let tls = tls::api_client(&trust, Some(ReloadableCert::new(credential)?))?;
         let client = Client::new(Endpoints::new([address.clone()])?, tls);
         let began = Instant::now();
@@ -126,13 +126,14 @@ impl Setup {
         stop(systemd::NODE).await?;
         let masters = Endpoints::in_order(settings.masters.clone())?;
         let joining = Joining { dir: &self.found.node.dir, name: &settings.name, cluster: None, masters };
-        joining.join_as_machine(token, secret, DEADLINE).await.map(drop)
+        joining.join_as_machine(token, secret, DEADLINE).await?;
+        Ok(())
     }
 
     /// Writes the configuration of a node that has joined, and starts its agent.
     pub async fn start_node(&mut self, settings: &Settings) -> Result<(), Error> {
         self.progress.begin(&format!("Starting the node ({NODE_CONFIG})"));
-        let cluster = node_join::known(&self.found.node.dir)?.map(|record| record.cluster).unwrap_or_default();
+        let cluster = node::join::known(&self.found.node.dir)?.map(|record| record.cluster).unwrap_or_default();
         config_files::create(NODE_CONFIG, &settings.node(&cluster))?;
         start(systemd::NODE).await
     }

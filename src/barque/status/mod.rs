@@ -17,10 +17,11 @@ use std::time::Duration;
 use client::{Address, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, tls};
 
-use crate::cli::{CheckLevel, Output, RuntimeChoice, StatusArgs};
+use crate::cli::{CheckLevel, Output, StatusArgs};
 use crate::layout::{self, Layout};
 use crate::location::{self, Origin};
 use crate::{Error, kubeconfig, process};
+use configuration::RuntimeChoice;
 pub use finding::{Finding, Severity};
 use observation::{Local, Observation};
 use report::Report;

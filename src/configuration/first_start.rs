@@ -15,11 +15,11 @@ use crate::Error;
 const NAME_BYTES_MAX: usize = 253;
 
 fn invalid(key: &str, value: &str, remedy: impl std::fmt::Display) -> Error {
-    Error::Usage(format!("{key}: {value:?} is not valid: {remedy}"))
+    Error::Invalid(format!("{key}: {value:?} is not valid: {remedy}"))
 }
 
 /// Checks the name, addresses and timers of a master.
-pub fn check_master(options: &master::Options) -> Result<(), Error> {
+pub(crate) fn check_master(options: &master::Options) -> Result<(), Error> {
     let name = &options.name;
     if name.trim().is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         return Err(invalid("name", name, format!("use 1 to {NAME_BYTES_MAX} bytes without control characters")));
@@ -40,7 +40,7 @@ pub fn check_master(options: &master::Options) -> Result<(), Error> {
     let own = names::host_server_name(name).is_ok().then_some(("name", name.as_str()));
     let further = options.names.iter().map(|name| ("names", name.as_str()));
     for (key, name) in further.chain(own).chain([("api.advertise", api.host())]) {
-        trial.api_serving(1, &[name.to_owned()]).map_err(|error| Error::Usage(format!("{key}: {error}")))?;
+        trial.api_serving(1, &[name.to_owned()]).map_err(|error| Error::Invalid(format!("{key}: {error}")))?;
     }
     if options.timers.heartbeat.is_zero() {
         return Err(invalid("timers.heartbeatMs", "0", "use at least 1"));
@@ -66,7 +66,7 @@ fn is_no_machine(address: IpAddr) -> bool {
 
 /// Checks the name, address, share and labels of a node.
 pub fn check_node(name: &str, address: IpAddr, share: u32, labels: &BTreeMap<String, String>) -> Result<(), Error> {
-    names::check_node_name(name).map_err(|error| Error::Usage(format!("name: {error}")))?;
+    names::check_node_name(name).map_err(|error| Error::Invalid(format!("name: {error}")))?;
     if let Some(problem) = label_value(name).first() {
         return Err(invalid(
             "name",
@@ -105,7 +105,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::config::MasterFile;
+    use crate::MasterFile;
 
     fn master(dir: &Path, pointer: &str, value: Value) -> Result<(), String> {
         let port = |port: u16| json!({"listen": format!("0.0.0.0:{port}"), "advertise": format!("10.0.0.1:{port}")});

@@ -24,7 +24,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// [`Error::NameTaken`].
-pub async fn claim(client: &Client, name: &str, address: IpAddr, dir: &Path, patience: Duration) -> Result<(), Error> {
+pub(crate) async fn claim(
+    client: &Client,
+    name: &str,
+    address: IpAddr,
+    dir: &Path,
+    patience: Duration,
+) -> Result<(), Error> {
     // Without a boot id machines cannot be told apart.
     let Ok(boot) = std::fs::read_to_string("/proc/sys/kernel/random/boot_id") else { return Ok(()) };
     let (boot, file, began) = (boot.trim(), dir.join(FILE), Instant::now());

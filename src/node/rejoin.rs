@@ -11,8 +11,9 @@ use identity::{JoinToken, ReloadableCert, tls};
 use tokio::time::Instant;
 use tracing::error;
 
-use crate::node_join::{Issuer, Joining, Record, record_path};
-use crate::{Error, config};
+use crate::Error;
+use crate::folder::record_path;
+use crate::join::{Issuer, Joining, Record};
 
 /// The pause between two checks. They send nothing while any master answers the agent.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,7 +25,7 @@ const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a node needs to join again.
-pub struct Rejoin<'a> {
+pub(crate) struct Rejoin<'a> {
     pub dir: &'a Path,
     pub record: &'a Record,
     /// The token at the start of the process.
@@ -111,7 +112,7 @@ impl Rejoin<'_> {
     /// The newest token, or why there is none to try.
     fn usable_token(&self) -> Result<JoinToken, String> {
         let token = match self.token_file {
-            Some(path) => config::read_token(path).map_err(|error| error.to_string())?,
+            Some(path) => configuration::read_token(path).map_err(|error| error.to_string())?,
             None => self.token.cloned().ok_or("no join token is configured")?,
         };
         match self.record.issuer_of(&token, self.dir).map_err(|error| error.to_string())? {

@@ -1,7 +1,6 @@
-//! Configuration files, parsed into the options of the crates that they configure. Every error names its key.
+//! The configuration file of a master, and the options that it stands for.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,16 +9,13 @@ use master::backups::{self, FileKind};
 use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::RuntimeChoice;
-use crate::logging::LogFile;
-use crate::{Error, first_start};
+use crate::{Error, LogFile, first_start, read, read_token};
 
 /// The minimum `stateMibMax`, in MiB: well above the size of an empty cluster.
 const STATE_MIB_MIN: u64 = 16;
 
 /// A master's configuration file. `config/master.yaml` is a commented example.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MasterFile {
     /// Name of the master; must be unique in the cluster.
@@ -69,8 +65,7 @@ pub struct MasterFile {
 }
 
 /// The `backups` section.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BackupsFile {
     /// Interval between backups on each master, in minutes; 0 disables scheduled backups.
@@ -110,11 +105,11 @@ impl Default for BackupsFile {
 impl BackupsFile {
     fn options(self) -> Result<backups::Options, Error> {
         if self.kept == 0 {
-            return Err(Error::Usage("backups.kept must be at least 1".into()));
+            return Err(Error::Invalid("backups.kept must be at least 1".into()));
         }
         for (key, path) in [("copyTo", &self.copy_to), ("hook", &self.hook)] {
             if let Some(path) = path.as_ref().filter(|path| !path.is_absolute()) {
-                return Err(Error::Usage(format!("backups.{key}: {} must be an absolute path", path.display())));
+                return Err(Error::Invalid(format!("backups.{key}: {} must be an absolute path", path.display())));
             }
         }
         let default = backups::Retention::default();
@@ -132,8 +127,7 @@ impl BackupsFile {
 }
 
 /// The `api` and `peers` sections.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PortFile {
     /// Address to listen on.
@@ -144,8 +138,7 @@ pub struct PortFile {
 }
 
 /// The `join` section.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JoinFile {
     /// API addresses of the masters.
@@ -155,8 +148,7 @@ pub struct JoinFile {
 }
 
 /// The `timers` section.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TimersFile {
     /// Interval between the leader's heartbeats, in milliseconds.
@@ -176,15 +168,15 @@ pub struct TimersFile {
 impl TimersFile {
     /// Reads the value of `barque up --timers`.
     pub fn from_flag(text: &str) -> Result<Self, Error> {
-        let timers: Self =
-            serde_saphyr::from_str(text).map_err(|error| Error::Usage(format!("failed to parse --timers: {error}")))?;
+        let timers: Self = serde_saphyr::from_str(text)
+            .map_err(|error| Error::Invalid(format!("failed to parse --timers: {error}")))?;
         timers.check()?;
         Ok(timers)
     }
 
     fn check(&self) -> Result<(), Error> {
         if self.election_ms_min >= self.election_ms_max || self.election_ms_min / 2 < self.heartbeat_ms {
-            return Err(Error::Usage(format!(
+            return Err(Error::Invalid(format!(
                 "timers must satisfy heartbeatMs {} × 2 ≤ electionMsMin {} < electionMsMax {}",
                 self.heartbeat_ms, self.election_ms_min, self.election_ms_max
             )));
@@ -207,8 +199,7 @@ impl Default for TimersFile {
 }
 
 /// The `audit` section.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AuditFile {
     /// File with an `audit.k8s.io/v1` Policy. Defaults to the built-in policy, shown in `config/audit-policy.yaml`.
@@ -224,8 +215,7 @@ pub struct AuditFile {
 }
 
 /// What happens when the audit log cannot be written.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuditMode {
     /// Audit events are dropped and counted in the metrics.
@@ -240,101 +230,12 @@ impl Default for AuditFile {
     }
 }
 
-/// A node's configuration file. `config/node.yaml` is a commented example.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct NodeFile {
-    /// Name of the node. Defaults to the host name.
-    pub name: Option<String>,
-    /// Data directory.
-    pub dir: Option<PathBuf>,
-    /// API addresses of the masters.
-    pub masters: Vec<String>,
-    /// File that contains the join token.
-    pub token_file: Option<PathBuf>,
-    /// Address advertised to masters and other nodes. Defaults to the address of the default route.
-    pub address: Option<IpAddr>,
-    /// Public address of a node behind NAT; shown in the status of LoadBalancer Services.
-    pub external_address: Option<IpAddr>,
-    /// Port on which the agent listens (mutual TLS).
-    pub port: Option<u16>,
-    /// Address on which host ports are bound.
-    pub host_port_address: Option<IpAddr>,
-    /// Listen address of the local API proxy, which forwards connections to a healthy master.
-    pub gateway: Option<SocketAddr>,
-    /// Container runtime.
-    pub runtime: Option<RuntimeChoice>,
-    /// Pod network mode.
-    pub pod_network: Option<PodNetwork>,
-    /// UDP port for pod traffic between machines (VXLAN); must be the same on all nodes.
-    pub vxlan_port: Option<u16>,
-    /// Whether this node routes traffic for the `externalIPs` of Services.
-    #[serde(rename = "externalIPs")]
-    pub external_ips: bool,
-    /// Directory for local persistent volumes, for example on a separate disk. Defaults to a subdirectory of `dir`.
-    pub volumes_dir: Option<PathBuf>,
-    /// Total capacity for local persistent volumes, such as `200Gi`. Defaults to half of the disk.
-    pub volumes_size: Option<String>,
-    /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine.
-    pub kubelet_dir: Option<PathBuf>,
-    /// Number of agents on this machine; each reports its share of the CPU and memory.
-    pub share: Option<u32>,
-    /// Log level and format.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<LogFile>,
-    /// Labels to set on the Node object.
-    pub labels: BTreeMap<String, String>,
-    /// Unsafe sysctls that pods may set, as names or patterns that end in `*`.
-    pub allowed_unsafe_sysctls: Vec<String>,
-    /// Whether the runtime's default seccomp profile applies to containers that specify none. Defaults to true.
-    // Left out of files that `barque up` writes: older releases refuse unknown keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub seccomp_default: Option<bool>,
-}
-
-/// The pod network mode of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-pub enum PodNetwork {
-    /// The cluster network, with Services and DNS, if the machine supports it.
-    #[default]
-    Router,
-    /// The container runtime's bridge: pods can only reach pods on the same machine.
-    Bridge,
-}
-
-/// Reads a YAML file.
-pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {
-    let text = std::fs::read_to_string(path).map_err(Error::file("read", path))?;
-    serde_saphyr::from_str(&text).map_err(|error| {
-        // Without the quoted lines around the mistake: an error is one line, and it names the place.
-        let reason = error.without_snippet().to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ");
-        Error::Parse { path: path.to_owned(), reason }
-    })
-}
-
-/// Writes a configuration file as JSON, which the YAML reader accepts.
-pub fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), Error> {
-    let text = serde_json::to_vec_pretty(value)
-        .map_err(|error| Error::Parse { path: path.to_owned(), reason: error.to_string() })?;
-    identity::files::write_private(path, &text)?;
-    Ok(())
-}
-
-/// Reads a join token from its file.
-pub fn read_token(path: &Path) -> Result<identity::JoinToken, Error> {
-    let text = std::fs::read_to_string(path).map_err(Error::file("read the join token from", path))?;
-    Ok(text.parse::<crate::join_token::Invitation>()?.token)
-}
-
 impl PortFile {
     fn options(&self, key: &str) -> Result<master::Port, Error> {
         let advertise = match &self.advertise {
             Some(text) => text.clone(),
             None if self.listen.ip().is_unspecified() => {
-                return Err(Error::Usage(format!(
+                return Err(Error::Invalid(format!(
                     "{key}.listen is the wildcard address {}: set {key}.advertise to the host:port that other machines use",
                     self.listen
                 )));
@@ -349,7 +250,7 @@ impl AuditFile {
     /// The audit options of a master with this data directory.
     fn options(&self, dir: &Path) -> Result<audit::Options, Error> {
         if self.file_mib_max == 0 {
-            return Err(Error::Usage("audit.fileMibMax must be at least 1".into()));
+            return Err(Error::Invalid("audit.fileMibMax must be at least 1".into()));
         }
         let mut options = audit::Options::in_folder(dir);
         if let Some(path) = &self.policy_file {
@@ -359,7 +260,7 @@ impl AuditFile {
         if let Some(path) = &self.path {
             if matches!(FileKind::of(path), Ok(FileKind::Backup(_) | FileKind::Keys(_))) {
                 let path = path.display();
-                return Err(Error::Usage(format!("audit.path: {path} is a backup or key file: choose another path")));
+                return Err(Error::Invalid(format!("audit.path: {path} is a backup or key file: choose another path")));
             }
             options.path.clone_from(path);
         }
@@ -390,7 +291,7 @@ impl MasterFile {
         match self.state_mib_max {
             None => Ok(master::STATE_BYTES_MAX),
             Some(mib) if mib < STATE_MIB_MIN => {
-                Err(Error::Usage(format!("stateMibMax is {mib}, but must be at least {STATE_MIB_MIN}")))
+                Err(Error::Invalid(format!("stateMibMax is {mib}, but must be at least {STATE_MIB_MIN}")))
             }
             Some(mib) => Ok(mib.saturating_mul(1024 * 1024)),
         }
@@ -401,7 +302,7 @@ impl MasterFile {
         let pods = text(&self.pod_range, Network::DEFAULT.pods);
         let network = Network::founding(&pods, &text(&self.service_range, Network::DEFAULT.services));
         let ipv6 = (self.pod_range_ipv6.as_deref(), self.service_range_ipv6.as_deref());
-        network.and_then(|network| network.with_ipv6(ipv6.0, ipv6.1)).map_err(Error::Usage)
+        network.and_then(|network| network.with_ipv6(ipv6.0, ipv6.1)).map_err(Error::Invalid)
     }
 
     /// The options of the master.
@@ -456,6 +357,7 @@ impl MasterFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{NodeFile, RuntimeChoice};
 
     fn master(yaml: &str) -> Result<master::Options, String> {
         let folder = tempfile::tempdir().unwrap();
@@ -518,8 +420,12 @@ mod tests {
         assert_eq!(options.audit, audit::Options::in_folder(&master.dir), "here too");
         // What the sample explains in comments is right too.
         let text = include_str!("../../config/master.yaml");
-        let named =
-            text.replace("  # policyFile: /etc/barque/", "  policyFile: config/").replace("  # path:", "  path:");
+        let named = text
+            .replace(
+                "  # policyFile: /etc/barque/",
+                concat!("  policyFile: ", env!("CARGO_MANIFEST_DIR"), "/../../config/"),
+            )
+            .replace("  # path:", "  path:");
         let audited = parsed::<MasterFile>(&named).options().expect("the commented keys are right").audit;
         assert_eq!(audited, audit::Options { path: "/var/log/barque/audit.log".into(), ..options.audit });
         let commented = text.lines().filter_map(|line| line.strip_prefix("# "));
@@ -530,23 +436,6 @@ mod tests {
         assert!(parsed::<MasterFile>(&both).options().expect("the ranges are right").network.ipv6.is_some());
         let node = parsed::<NodeFile>(include_str!("../../config/node.yaml"));
         assert_eq!((node.masters.len(), node.port, node.runtime), (3, Some(10_250), Some(RuntimeChoice::Docker)));
-    }
-
-    #[test]
-    fn the_units_start_what_there_is() {
-        for unit in
-            [include_str!("../../config/barque-master.service"), include_str!("../../config/barque-node.service")]
-        {
-            let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-            let parsed = <crate::cli::Cli as clap::Parser>::try_parse_from(start.split(' '));
-            assert!(parsed.is_ok(), "{start}");
-            // systemd never gives up on them, and scripts can wait until they are ready.
-            for setting in ["StartLimitIntervalSec=0", "Type=notify", "Restart=always"] {
-                assert!(unit.lines().any(|line| line == setting), "{setting} is missing in:\n{unit}");
-            }
-            // It would lock pods that are not root out of their volumes.
-            assert!(start.contains(" master ") || !unit.contains("UMask="), "{unit}");
-        }
     }
 
     fn parsed<T: serde::de::DeserializeOwned>(yaml: &str) -> T {

@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::Endpoints;
+use configuration::first_start;
 use identity::{CaBundle, JoinToken, KeyRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::{Error, config, first_start};
+use crate::Error;
+use crate::folder::{agent_folder, record_path};
 
 /// How often a node repeats its request when its name is taken.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -23,11 +25,17 @@ const PENDING_KEYS: [&str; 2] = ["joining-client.pem", "joining-serving.pem"];
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
+    /// The format of this record.
     pub version: u32,
+    /// The cluster's id.
     pub cluster: String,
+    /// The node's name.
     pub name: String,
+    /// The CA of clients at the time of the join, in PEM.
     pub clients_authority: String,
+    /// The CA of servers at the time of the join, in PEM.
     pub serving_authority: String,
+    /// The API addresses of the masters at that time.
     pub masters: Vec<String>,
 }
 
@@ -60,20 +68,10 @@ impl Record {
     }
 }
 
-/// Where the agent of a node with this data folder keeps its own.
-pub fn agent_folder(dir: &Path) -> PathBuf {
-    dir.join("agent")
-}
-
-/// The file of a node's record.
-pub fn record_path(dir: &Path) -> PathBuf {
-    dir.join("node.json")
-}
-
 /// The record in a node's folder; `None` before it has joined.
 pub fn known(dir: &Path) -> Result<Option<Record>, Error> {
     let path = record_path(dir);
-    if path.exists() { config::read(&path).map(Some) } else { Ok(None) }
+    if path.exists() { Ok(Some(configuration::read(&path)?)) } else { Ok(None) }
 }
 
 /// Whether a join request from this directory may have been counted without its answer being saved.
@@ -83,10 +81,13 @@ pub fn is_joining(dir: &Path) -> bool {
 
 /// A node that is about to join.
 pub struct Joining<'a> {
+    /// The node's data folder.
     pub dir: &'a Path,
+    /// The node's name.
     pub name: &'a str,
     /// The cluster that the folder belongs to, if the node has joined before.
     pub cluster: Option<&'a str>,
+    /// The masters to ask.
     pub masters: Endpoints,
 }
 
@@ -119,7 +120,9 @@ impl Joining<'_> {
         };
         if let Some(cluster) = self.cluster.filter(is_other) {
             remove_keys(&asked);
-            return Err(Error::OtherCluster { dir: self.dir.to_owned(), cluster: cluster.to_owned() });
+            return Err(
+                configuration::Error::OtherCluster { dir: self.dir.to_owned(), cluster: cluster.to_owned() }.into()
+            );
         }
         let answer = answer?;
         let text = |field: &'static str| answer[field].as_str().map(str::to_owned).ok_or(Error::JoinAnswer(field));
@@ -139,7 +142,7 @@ impl Joining<'_> {
         client.save(&self.dir.join("client.json"))?;
         // A node that joins again has those of before.
         agent::forget_authorities(&agent_folder(self.dir))?;
-        config::write(&record_path(self.dir), &record)?;
+        configuration::write(&record_path(self.dir), &record)?;
         remove_keys(&asked);
         info!(node = %record.name, cluster = %record.cluster, "joined");
         Ok(record)

@@ -1,0 +1,32 @@
+//! Reading and writing of configuration files and token files.
+
+use std::path::Path;
+
+use base::files::DiskError;
+use serde::Serialize;
+
+use crate::{Error, Invitation};
+
+/// Reads a YAML file.
+pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {
+    let text = std::fs::read_to_string(path).map_err(DiskError::of("read", path))?;
+    serde_saphyr::from_str(&text).map_err(|error| {
+        // Without the quoted lines around the mistake: an error is one line, and it names the place.
+        let reason = error.without_snippet().to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ");
+        Error::Parse { path: path.to_owned(), reason }
+    })
+}
+
+/// Writes a configuration file as JSON, which the YAML reader accepts.
+pub fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), Error> {
+    let text = serde_json::to_vec_pretty(value)
+        .map_err(|error| Error::Parse { path: path.to_owned(), reason: error.to_string() })?;
+    identity::files::write_private(path, &text)?;
+    Ok(())
+}
+
+/// Reads a join token from its file.
+pub fn read_token(path: &Path) -> Result<identity::JoinToken, Error> {
+    let text = std::fs::read_to_string(path).map_err(DiskError::of("read the join token from", path))?;
+    Ok(text.parse::<Invitation>()?.token)
+}

@@ -1,0 +1,96 @@
+//! The configuration file of a node.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::LogFile;
+
+/// A node's configuration file. `config/node.yaml` is a commented example.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct NodeFile {
+    /// Name of the node. Defaults to the host name.
+    pub name: Option<String>,
+    /// Data directory.
+    pub dir: Option<PathBuf>,
+    /// API addresses of the masters.
+    pub masters: Vec<String>,
+    /// File that contains the join token.
+    pub token_file: Option<PathBuf>,
+    /// Address advertised to masters and other nodes. Defaults to the address of the default route.
+    pub address: Option<IpAddr>,
+    /// Public address of a node behind NAT; shown in the status of LoadBalancer Services.
+    pub external_address: Option<IpAddr>,
+    /// Port on which the agent listens (mutual TLS).
+    pub port: Option<u16>,
+    /// Address on which host ports are bound.
+    pub host_port_address: Option<IpAddr>,
+    /// Listen address of the local API proxy, which forwards connections to a healthy master.
+    pub gateway: Option<SocketAddr>,
+    /// Container runtime.
+    pub runtime: Option<RuntimeChoice>,
+    /// Pod network mode.
+    pub pod_network: Option<PodNetwork>,
+    /// UDP port for pod traffic between machines (VXLAN); must be the same on all nodes.
+    pub vxlan_port: Option<u16>,
+    /// Whether this node routes traffic for the `externalIPs` of Services.
+    #[serde(rename = "externalIPs")]
+    pub external_ips: bool,
+    /// Directory for local persistent volumes, for example on a separate disk. Defaults to a subdirectory of `dir`.
+    pub volumes_dir: Option<PathBuf>,
+    /// Total capacity for local persistent volumes, such as `200Gi`. Defaults to half of the disk.
+    pub volumes_size: Option<String>,
+    /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine.
+    pub kubelet_dir: Option<PathBuf>,
+    /// Number of agents on this machine; each reports its share of the CPU and memory.
+    pub share: Option<u32>,
+    /// Log level and format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogFile>,
+    /// Labels to set on the Node object.
+    pub labels: BTreeMap<String, String>,
+    /// Unsafe sysctls that pods may set, as names or patterns that end in `*`.
+    pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether the runtime's default seccomp profile applies to containers that specify none. Defaults to true.
+    // Left out of files that `barque up` writes: older releases refuse unknown keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seccomp_default: Option<bool>,
+}
+
+/// The pod network mode of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum PodNetwork {
+    /// The cluster network, with Services and DNS, if the machine supports it.
+    #[default]
+    Router,
+    /// The container runtime's bridge: pods can only reach pods on the same machine.
+    Bridge,
+}
+
+/// The container runtime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RuntimeChoice {
+    /// Docker if it is reachable, otherwise simulated
+    Auto,
+    /// Docker
+    Docker,
+    /// Simulated: no containers are run
+    Sim,
+}
+
+impl RuntimeChoice {
+    /// The choice as the runtime crate names it.
+    pub fn backend(self) -> runtime::Backend {
+        match self {
+            Self::Auto => runtime::Backend::Auto,
+            Self::Docker => runtime::Backend::Docker,
+            Self::Sim => runtime::Backend::Sim,
+        }
+    }
+}

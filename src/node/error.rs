@@ -1,0 +1,50 @@
+//! Errors that keep a node from starting, or end it. Each message says what happened and what to do.
+
+use std::path::PathBuf;
+
+/// Why a node does not run.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Another machine is alive under this node's name.
+    #[error(
+        "node {name:?} is already running on another machine, at {other}: to add this machine as a new node, empty {} \
+         and join with a token and a different --name",
+        dir.display()
+    )]
+    NameTaken {
+        /// The name.
+        name: String,
+        /// The other machine's address.
+        other: String,
+        /// This node's data folder.
+        dir: PathBuf,
+    },
+    /// A join answer without what a node needs.
+    #[error("the join response is missing {0}: check that the cluster runs the same release")]
+    JoinAnswer(&'static str),
+    /// The node's configuration.
+    #[error(transparent)]
+    Configuration(#[from] configuration::Error),
+    /// A file or folder.
+    #[error(transparent)]
+    Disk(#[from] base::files::DiskError),
+    /// A call to the cluster.
+    #[error(transparent)]
+    Client(#[from] client::Error),
+    /// Certificates and tokens.
+    #[error(transparent)]
+    Identity(#[from] identity::Error),
+    /// The container runtime.
+    #[error(transparent)]
+    Runtime(#[from] runtime::Error),
+    /// The agent.
+    #[error(transparent)]
+    Agent(#[from] agent::Error),
+}
+
+impl Error {
+    /// An invalid or missing value in the configuration.
+    pub(crate) fn invalid(message: String) -> Self {
+        configuration::Error::Invalid(message).into()
+    }
+}

@@ -1,0 +1,19 @@
+//! Assembles a node: joins its cluster, loads its certificates, connects to the container runtime and runs the agent.
+//!
+//! Not here: the command line, the log and systemd (`barque`).
+
+mod assembly;
+mod error;
+mod folder;
+pub mod join;
+mod name;
+mod rejoin;
+mod relocation;
+mod run;
+mod settings;
+
+pub use error::Error;
+pub use folder::{agent_folder, sim_folder};
+pub use relocation::relocate;
+pub use run::{Hooks, run};
+pub use settings::Settings;

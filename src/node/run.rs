@@ -1,0 +1,128 @@
+//! The life of a node: it joins at its first start, runs its agent until a signal comes, and joins again when it is locked
+//! out.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use agent::StopCause;
+use base::shutdown::Signals;
+use client::Endpoints;
+use configuration::first_start;
+use futures::future::BoxFuture;
+use tracing::{info, warn};
+
+use crate::assembly::{Access, Node, open_runtime};
+use crate::join::{Issuer, Joining, Record, known};
+use crate::{Error, Settings, name};
+
+/// The calls from a node to the process that runs it.
+#[derive(Debug, Clone, Copy)]
+pub struct Hooks {
+    /// The node is registered.
+    pub ready: fn(),
+    /// The node has received a signal, and stops.
+    pub stopping: fn(),
+    /// Finds out why it stops, for the announcement to the cluster.
+    pub stop_cause: fn() -> BoxFuture<'static, StopCause>,
+}
+
+/// Runs a node until a signal comes. Its containers go on. A second signal skips the orderly stop.
+///
+/// # Errors
+/// When the node cannot join, another machine has its name, or its agent fails.
+pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Result<(), Error> {
+    let mut record = enrol(&settings).await?;
+    let runtime = open_runtime(&settings, &record).await?;
+    loop {
+        let node = Node::assemble(&settings, &record, Arc::clone(&runtime))?;
+        let claiming = name::claim(&node.client, &record.name, settings.address, &settings.dir, settings.join_deadline);
+        tokio::select! {
+            claimed = claiming => claimed?,
+            _ = signals.next() => return Ok(()),
+        }
+        let mut registered = node.options.registered.subscribe();
+        base::task::spawn("readiness", async move {
+            if registered.wait_for(|is| *is).await.is_ok() {
+                (hooks.ready)();
+            }
+        });
+        let (client, has_registered) = (Arc::clone(&node.client), node.options.registered.subscribe());
+        let shutdown = base::Shutdown::new();
+        let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
+        let rejoined = tokio::select! {
+            outcome = &mut running => return Ok(outcome?),
+            joined = Box::pin(node.access.rejoin(&settings, &record).when_locked_out()) => Some(joined),
+            signal = signals.next() => {
+                (hooks.stopping)();
+                info!(signal, "stopping agent, containers keep running");
+                None
+            }
+        };
+        shutdown.trigger();
+        tokio::select! {
+            outcome = running => outcome?,
+            _ = signals.next() => return Ok(()),
+        }
+        let Some(joined) = rejoined else {
+            // Until then the Node may be that of another machine, or have the announcement of the last agent.
+            if *has_registered.borrow() {
+                let announcing =
+                    async { agent::announce_stop(&client, &record.name, (hooks.stop_cause)().await).await };
+                tokio::select! {
+                    () = Box::pin(announcing) => {}
+                    _ = signals.next() => {}
+                }
+            }
+            return Ok(());
+        };
+        // The agent starts again with its new certificates, and adopts its containers.
+        record = joined;
+    }
+}
+
+/// Checks that the ports are free, before a use of the join token is counted; the agent binds them later.
+fn check_ports(settings: &Settings) -> Result<(), Error> {
+    let agent = ("the agent", SocketAddr::new(settings.address, settings.port));
+    let gateway = settings.gateway.map(|address| ("the gateway", address));
+    for (what, address) in std::iter::once(agent).chain(gateway) {
+        TcpListener::bind(address).map_err(|source| agent::Error::Listen { what, address, source })?;
+    }
+    Ok(())
+}
+
+/// Joins at the first start. Later, checks a token that is of other authorities than those known here: it is for another
+/// cluster, or this one has replaced its keys while the node was away.
+async fn enrol(settings: &Settings) -> Result<Record, Error> {
+    let configured = || Endpoints::parse(&settings.masters.join(","));
+    let Some(record) = known(&settings.dir)? else {
+        check_ports(settings)?;
+        let token = settings.token.as_ref().ok_or_else(|| {
+            let usage = "this node has not joined yet: pass --token TOKEN (see `barque token create --role node`)";
+            Error::invalid(usage.to_owned())
+        })?;
+        first_start::check_node(&settings.name, settings.address, settings.share, &settings.labels)?;
+        let joining = Joining { dir: &settings.dir, name: &settings.name, cluster: None, masters: configured()? };
+        return joining.join(token, settings.join_deadline).await;
+    };
+    let Some(token) = &settings.token else { return Ok(record) };
+    if record.issuer_of(token, &settings.dir)? != Issuer::Unknown {
+        return Ok(record);
+    }
+    let mut access = Access::load(settings, &record)?;
+    // The token is most likely for the configured masters.
+    access.masters = Endpoints::in_order(configured()?.addresses().into_iter().chain(access.masters.addresses()))?;
+    match access.rejoin(settings, &record).join_again(token).await {
+        Ok(joined) => Ok(joined),
+        Err(error @ Error::Configuration(configuration::Error::OtherCluster { .. })) => Err(error),
+        // No master has the token's authority, although the node's own cluster answers.
+        Err(Error::Client(client::Error::Unreachable { .. }))
+            if access.rejoin(settings, &record).is_accepted().await =>
+        {
+            Err(configuration::Error::OtherCluster { dir: settings.dir.clone(), cluster: record.cluster }.into())
+        }
+        Err(error) => {
+            warn!(%error, "failed to rejoin with the new token, starting with the existing certificates");
+            Ok(record)
+        }
+    }
+}

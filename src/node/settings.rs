@@ -1,0 +1,217 @@
+//! The settings of a node, from its configuration and its machine.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base::files::DiskError;
+use configuration::{Invitation, NodeFile, PodNetwork, RuntimeChoice};
+use identity::{JoinToken, node_labels};
+use objects::quantity::Quantity;
+use objects::sysctls;
+
+use crate::Error;
+
+/// The agent's port, as a kubelet's.
+const PORT: u16 = 10_250;
+/// The port that VXLAN has been given (RFC 7348).
+const VXLAN_PORT: u16 = 4789;
+/// Where the manifests of storage drivers look for a node's agent.
+pub(crate) const KUBELET_DIR: &str = "/var/lib/kubelet";
+
+/// The settings of a node: its configuration, checked and with all defaults.
+pub struct Settings {
+    pub(crate) name: String,
+    pub(crate) dir: PathBuf,
+    pub(crate) masters: Vec<String>,
+    pub(crate) token: Option<JoinToken>,
+    /// The file that the token is from; it is read again when the node has to join again.
+    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) address: IpAddr,
+    pub(crate) external_address: Option<IpAddr>,
+    pub(crate) port: u16,
+    pub(crate) host_port_address: Option<IpAddr>,
+    pub(crate) gateway: Option<SocketAddr>,
+    pub(crate) runtime: RuntimeChoice,
+    pub(crate) pod_network: PodNetwork,
+    pub(crate) vxlan_port: u16,
+    pub(crate) external_ips: bool,
+    pub(crate) volumes_dir: Option<PathBuf>,
+    pub(crate) kubelet_dir: Option<PathBuf>,
+    pub(crate) volumes_bytes: Option<u64>,
+    pub(crate) share: u32,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) allowed_unsafe_sysctls: Vec<String>,
+    pub(crate) seccomp_default: bool,
+    pub(crate) join_deadline: Duration,
+}
+
+impl Settings {
+    /// Checks a configuration. A `token` takes the place of the file's `tokenFile`; `join_deadline` limits the first join.
+    ///
+    /// # Errors
+    /// [`Error::Configuration`] for an invalid or missing value.
+    pub fn new(file: NodeFile, token: Option<&str>, join_deadline: Duration) -> Result<Self, Error> {
+        let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
+        let joined = dir.join("node.json").exists();
+        let token_file = file.token_file.clone().filter(|_| token.is_none());
+        let token = match (token, file.token_file) {
+            (Some(text), _) => Some(text.parse::<Invitation>()?.token),
+            // A node that is in already needs no token, and its file may be gone; if not, it tells the cluster.
+            (None, Some(path)) if joined => configuration::read_token(&path).ok(),
+            (None, Some(path)) => Some(configuration::read_token(&path)?),
+            (None, None) => None,
+        };
+        let masters = file.masters;
+        if masters.is_empty() {
+            return Err(Error::invalid(
+            "no masters configured: pass --masters HOST:PORT,HOST:PORT,HOST:PORT, or set `masters` in the configuration".into(),
+        ));
+        }
+        let name = match file.name {
+            Some(name) => name,
+            None => host_name()?,
+        };
+        let address = match file.address {
+            Some(address) => address,
+            None => default_address()?,
+        };
+        let external_address = file.external_address.filter(|external| *external != address);
+        check_external(external_address)?;
+        check_labels(file.labels.keys())?;
+        check_sysctls(&file.allowed_unsafe_sysctls)?;
+        Ok(Self {
+            name,
+            dir,
+            masters,
+            token,
+            token_file,
+            address,
+            external_address,
+            port: file.port.unwrap_or(PORT),
+            host_port_address: file.host_port_address,
+            gateway: file.gateway,
+            runtime: file.runtime.unwrap_or(RuntimeChoice::Auto),
+            pod_network: file.pod_network.unwrap_or_default(),
+            vxlan_port: file.vxlan_port.unwrap_or(VXLAN_PORT),
+            external_ips: file.external_ips,
+            volumes_dir: file.volumes_dir,
+            kubelet_dir: file.kubelet_dir,
+            volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
+            share: file.share.unwrap_or(1),
+            labels: file.labels,
+            allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,
+            seccomp_default: file.seccomp_default.unwrap_or(true),
+            join_deadline,
+        })
+    }
+
+    /// The keys that have a default, with their values here, for `docs/configuration.md`.
+    pub fn keys_with_defaults(&self) -> serde_json::Value {
+        serde_json::json!({
+            "dir": self.dir,
+            "port": self.port,
+            "runtime": self.runtime,
+            "podNetwork": self.pod_network,
+            "vxlanPort": self.vxlan_port,
+            "kubeletDir": self.kubelet_dir.as_deref().unwrap_or(Path::new(KUBELET_DIR)),
+            "share": self.share,
+            "seccompDefault": self.seccomp_default,
+        })
+    }
+}
+
+/// The bytes of `volumesSize`.
+fn size(text: &str) -> Result<u64, Error> {
+    let amount: Option<Quantity> = text.trim().parse().ok();
+    let bytes = amount.and_then(|amount| u64::try_from(amount.to_bytes()).ok()).filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| Error::invalid(format!("volumesSize: invalid size {text:?}: use a quantity such as 200Gi")))
+}
+
+/// Refuses an external address that nobody outside can reach.
+fn check_external(address: Option<IpAddr>) -> Result<(), Error> {
+    match address.filter(|address| address.is_unspecified() || address.is_loopback() || address.is_multicast()) {
+        Some(address) => Err(Error::invalid(format!(
+            "externalAddress: {address} is not a valid host address: use the node's public address, or leave it unset"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses labels that masters would not accept from a node.
+fn check_labels<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), Error> {
+    match keys.find(|key| !node_labels::agent_may_set(key)) {
+        Some(key) => Err(Error::invalid(format!(
+            "labels: {key} is a restricted label that only administrators can set: kubectl label node NAME {key}=…"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses kernel parameters that are not separate for each pod: the engine would refuse every pod with them.
+fn check_sysctls(allowed: &[String]) -> Result<(), Error> {
+    match allowed.iter().find(|name| sysctls::shared_by(name.trim_end_matches('*')).is_none()) {
+        Some(name) => Err(Error::invalid(format!(
+            "allowedUnsafeSysctls: {name} is not a namespaced sysctl: only kernel.shm*, kernel.msg*, kernel.sem, \
+             fs.mqueue.* and net.* are allowed"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn host_name() -> Result<String, Error> {
+    let name = nix::unistd::gethostname().map_err(|errno| {
+        DiskError::of("read", Path::new("the host name"))(std::io::Error::from_raw_os_error(errno as i32))
+    })?;
+    Ok(name.to_string_lossy().to_lowercase())
+}
+
+/// The address that the default route would use; nothing is sent.
+fn default_address() -> Result<IpAddr, Error> {
+    // TEST-NET-1: only the route to it is looked up.
+    const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
+    let found = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
+        socket.connect(ELSEWHERE)?;
+        socket.local_addr()
+    });
+    found
+        .map(|address| address.ip())
+        .map_err(|error| Error::invalid(format!("failed to detect this machine's address ({error}): pass --address")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_external_address_is_one_that_others_reach() {
+        let check = |text: &str| check_external(Some(text.parse().unwrap())).map_err(|error| error.to_string());
+        assert!(check("203.0.113.7").is_ok() && check("2001:db8::7").is_ok() && check_external(None).is_ok());
+        for text in ["0.0.0.0", "127.0.0.1", "::1", "224.0.0.1"] {
+            assert!(check(text).unwrap_err().contains(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn labels_that_are_not_the_nodes_to_set_are_named() {
+        let check = |key: &str| check_labels([key.to_owned()].iter()).map_err(|error| error.to_string());
+        assert_eq!(check("zone"), Ok(()));
+        let refused = check("node-role.kubernetes.io/gpu").unwrap_err();
+        assert!(
+            refused.contains("labels: node-role.kubernetes.io/gpu") && refused.contains("kubectl label"),
+            "{refused}"
+        );
+    }
+
+    #[test]
+    fn parameters_that_no_pod_has_for_itself_cannot_be_allowed() {
+        let check = |name: &str| check_sysctls(&[name.to_owned()]).map_err(|error| error.to_string());
+        for good in ["net.core.somaxconn", "kernel.msg*", "net.*", "kernel.sem", "fs.mqueue.*"] {
+            assert_eq!(check(good), Ok(()), "{good}");
+        }
+        for bad in ["*", "vm.*", "kernel.*", "vm.max_map_count", ""] {
+            assert!(check(bad).unwrap_err().contains("allowedUnsafeSysctls"), "{bad}");
+        }
+    }
+}
