@@ -68,7 +68,7 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 response = oldest.pending.response() => {
-                    if matches!(response, Ok(Response::AppendEntries(AppendEntriesResponse::Success))) {
+                    if matches!(response, Ok(Response::AppendEntries(Ok(AppendEntriesResponse::Success)))) {
                         self.confirmed = self.ahead.pop_front().map(|ahead| ahead.entry);
                     } else {
                         self.clear();

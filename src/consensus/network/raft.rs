@@ -233,7 +233,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
             never = self.pipeline.fill(&route, last), if pipelines => match never {},
         };
         self.sent = None;
-        if !matches!(answer, Ok(Response::AppendEntries(AppendEntriesResponse::Success))) {
+        if !matches!(answer, Ok(Response::AppendEntries(Ok(AppendEntriesResponse::Success)))) {
             self.pipeline.clear();
         }
         let answer = answer.map_err(|error| failed(self, error))?;
