@@ -9,15 +9,20 @@ use state::{Change, Precondition, Refusal, State};
 use std::time::Duration;
 use store::FencedStore;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::Note;
 use crate::spam_filter::SpamFilter;
 
 /// Longest queue; when it is full, new notes are dropped.
-const QUEUE_MAX: usize = 4096;
-/// Notes written in one transaction.
-const BATCH_MAX: usize = 128;
+const QUEUE_MAX: usize = 16_384;
+/// Most notes that are being written at once.
+const IN_FLIGHT_MAX: usize = 1024;
+/// Most events in one transaction.
+const BATCH_MAX: usize = 64;
+/// How long the writer lets notes gather after a write. An event alone in a log entry costs many times as much as one in a batch.
+const GATHER: Duration = Duration::from_millis(50);
 /// Attempts for a batch before it is dropped: events are not worth a queue that never empties.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -56,16 +61,26 @@ impl Recorder {
 async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
     let mut spam = SpamFilter::default();
     let mut batch = Vec::new();
-    while receiver.recv_many(&mut batch, BATCH_MAX).await > 0 {
+    while receiver.recv_many(&mut batch, IN_FLIGHT_MAX).await > 0 {
         let now = Instant::now();
         let mut by_namespace: HashMap<String, HashMap<Note, i64>> = HashMap::new();
         for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, now)) {
             *by_namespace.entry(note.namespace().to_owned()).or_default().entry(note).or_default() += 1;
         }
+        let mut writes = JoinSet::new();
         for (namespace, notes) in by_namespace {
-            if write(&store, &namespace, &notes).await == Outcome::Over {
-                return;
+            let mut notes = notes.into_iter().peekable();
+            while notes.peek().is_some() {
+                let (store, namespace) = (store.clone(), namespace.clone());
+                let some: HashMap<Note, i64> = notes.by_ref().take(BATCH_MAX).collect();
+                writes.spawn(async move { write(&store, &namespace, &some).await });
             }
+        }
+        if writes.join_all().await.contains(&Outcome::Over) {
+            return;
+        }
+        if receiver.len() < IN_FLIGHT_MAX {
+            tokio::time::sleep_until(now + GATHER).await;
         }
     }
 }
@@ -155,6 +170,22 @@ mod tests {
             .collect();
         counts.sort();
         assert_eq!(counts, [2, 4]);
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_notes_is_written_completely() {
+        let (store, direct) = store::testing::DirectProposer::start();
+        let kind = kind::by_kind("v1", "Namespace").unwrap();
+        let namespace = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
+        let object = Arc::new(Object::new(kind, &namespace).unwrap());
+        direct.write(vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]);
+        let shutdown = base::Shutdown::new();
+        let recorder = recorder(FencedStore::new(store.clone(), direct.lead(1)), shutdown.stopping());
+        let (number, mut changes) = (5000, store.changes());
+        (0..number).for_each(|pod| recorder.record(note(&format!("p{pod}"), "m")));
+        let written = changes.wait_for(|revision| revision.0 > number);
+        tokio::time::timeout(Duration::from_secs(60), written).await.expect("all events").unwrap();
+        assert_eq!(store.current().list(&"events".into()).count() as u64, number);
     }
 
     #[test]
