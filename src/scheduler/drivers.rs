@@ -1,15 +1,13 @@
 //! What storage drivers say about nodes: how many volumes each can have, and how much room there is for new ones
 //! (`framework/plugins/{nodevolumelimits,volumebinding}`).
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use claims::Class;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use objects::selector::Labels;
-use serde_json::Value;
 
 use crate::selectors::read_selector;
 
@@ -18,11 +16,13 @@ pub(crate) type DriverVolume = (String, String);
 
 /// What the storage drivers of a cluster say about its nodes.
 #[derive(Debug, Clone, Default)]
-pub struct Drivers {
-    /// The most volumes of a driver on a node.
-    limits: HashMap<(String, String), usize>,
-    /// The drivers whose room decides where pods go, and that room.
-    rooms: HashMap<String, Vec<Room>>,
+pub(crate) struct Drivers {
+    /// The most volumes by node and driver; for nodes with a limit only.
+    limits: HashMap<String, HashMap<String, usize>>,
+    /// The drivers whose room decides where pods go.
+    tracked: HashSet<String>,
+    /// By namespace and name of the CSIStorageCapacity.
+    rooms: HashMap<(String, String), Room>,
 }
 
 /// Room for volumes of a class on some nodes.
@@ -34,37 +34,48 @@ struct Room {
 }
 
 impl Drivers {
-    /// Reads what drivers have written down.
-    pub fn of(nodes: &[Arc<CSINode>], drivers: &[Arc<CSIDriver>], capacities: &[Arc<CSIStorageCapacity>]) -> Self {
-        let mut limits = HashMap::new();
-        for node in nodes {
-            for driver in &node.spec.drivers {
-                let count = driver.allocatable.as_ref().and_then(|limits| usize::try_from(limits.count?).ok());
-                if let Some(count) = count {
-                    limits.insert((node.metadata.name.clone().unwrap_or_default(), driver.name.clone()), count);
-                }
-            }
+    /// Adds, replaces or removes the limits of a node.
+    pub(crate) fn set_node(&mut self, name: &str, node: Option<CSINode>) {
+        let drivers = node.into_iter().flat_map(|node| node.spec.drivers);
+        let limits: HashMap<String, usize> =
+            drivers.filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?))).collect();
+        if limits.is_empty() {
+            self.limits.remove(name);
+        } else {
+            self.limits.insert(name.to_owned(), limits);
         }
+    }
+
+    /// Adds, replaces or removes a driver.
+    pub(crate) fn set_driver(&mut self, name: &str, driver: Option<CSIDriver>) {
+        if driver.is_some_and(|driver| driver.spec.storage_capacity == Some(true)) {
+            self.tracked.insert(name.to_owned());
+        } else {
+            self.tracked.remove(name);
+        }
+    }
+
+    /// Adds, replaces or removes a report of capacity.
+    pub(crate) fn set_capacity(&mut self, key: (String, String), capacity: Option<CSIStorageCapacity>) {
+        let Some(capacity) = capacity else {
+            self.rooms.remove(&key);
+            return;
+        };
         let bytes = |amount: &Option<Quantity>| {
             let amount: Option<objects::quantity::Quantity> = amount.as_ref().and_then(|amount| amount.0.parse().ok());
             amount.map(|amount| amount.to_bytes())
         };
-        let rooms: Vec<Room> = capacities
-            .iter()
-            .map(|one| Room {
-                class: one.storage_class_name.clone(),
-                nodes: read_selector(one.node_topology.as_ref()),
-                bytes: bytes(&one.maximum_volume_size).or_else(|| bytes(&one.capacity)).unwrap_or(0),
-            })
-            .collect();
-        let tracked = drivers.iter().filter(|driver| driver.spec.storage_capacity == Some(true));
-        let rooms = tracked.map(|driver| (driver.metadata.name.clone().unwrap_or_default(), rooms.clone())).collect();
-        Self { limits, rooms }
+        let room = Room {
+            nodes: read_selector(capacity.node_topology.as_ref()),
+            bytes: bytes(&capacity.maximum_volume_size).or_else(|| bytes(&capacity.capacity)).unwrap_or(0),
+            class: capacity.storage_class_name,
+        };
+        self.rooms.insert(key, room);
     }
 
-    /// Whether any node has a limit.
-    pub(crate) fn have_limits(&self) -> bool {
-        !self.limits.is_empty()
+    /// Whether a node has a limit.
+    pub(crate) fn have_limits(&self, node: &str) -> bool {
+        self.limits.contains_key(node)
     }
 
     /// Refuses a node that can have no more volumes of a driver. Volumes are pairs of driver and name: `has` are those that the node
@@ -77,7 +88,7 @@ impl Drivers {
     ) -> Result<(), String> {
         let count = |driver: &str| has.union(more).filter(|(known, _)| known == driver).count();
         let is_over = |(driver, _): &DriverVolume| {
-            let limit = self.limits.get(&(node.to_owned(), driver.clone()));
+            let limit = self.limits.get(node).and_then(|limits| limits.get(driver));
             limit.is_some_and(|limit| count(driver) > *limit)
         };
         if more.difference(has).any(is_over) { Err("node(s) exceed max volume count".into()) } else { Ok(()) }
@@ -86,15 +97,18 @@ impl Drivers {
     /// Refuses a node with these labels for which a driver has no room, if the driver tells how much it has.
     pub(crate) fn check_room(
         &self,
-        labels: &Value,
+        labels: impl FnOnce() -> serde_json::Value,
         class: &Class,
         claim: &PersistentVolumeClaim,
     ) -> Result<(), String> {
-        let Some(rooms) = self.rooms.get(&class.provisioner) else { return Ok(()) };
+        if !self.tracked.contains(&class.provisioner) {
+return Ok(());
+}
+let (labels, bytes) = (labels(), claims::requested_bytes(claim));
         let fits = |room: &Room| {
-            room.class == class.name && room.bytes >= claims::requested_bytes(claim) && room.nodes.matches_value(labels)
+            room.class == class.name && room.bytes >= bytes && room.nodes.matches_value(&labels)
         };
-        if rooms.iter().any(fits) { Ok(()) } else { Err("node(s) did not have enough free storage".into()) }
+        if self.rooms.values().any(fits) { Ok(()) } else { Err("node(s) did not have enough free storage".into()) }
     }
 }
 
@@ -106,13 +120,13 @@ pub(crate) fn driver_of(volume: &PersistentVolume) -> Option<DriverVolume> {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::serde::de::DeserializeOwned;
-    use serde_json::json;
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    fn read<T: DeserializeOwned>(value: Value) -> Vec<Arc<T>> {
-        vec![Arc::new(serde_json::from_value(value).unwrap())]
+    fn read<T: DeserializeOwned>(value: Value) -> Option<T> {
+        Some(serde_json::from_value(value).unwrap())
     }
 
     #[test]
@@ -122,7 +136,10 @@ mod tests {
         let driver = json!({"metadata": {"name": "d"}, "spec": {"storageCapacity": true}});
         let capacity = json!({"metadata": {"name": "c"}, "storageClassName": "fast", "capacity": "5Gi",
             "nodeTopology": {"matchLabels": {"host": "n1"}}});
-        let drivers = Drivers::of(&read(csi_node), &read(driver), &read(capacity));
+        let mut drivers = Drivers::default();
+        drivers.set_node("n1", read(csi_node));
+        drivers.set_driver("d", read(driver));
+        drivers.set_capacity(("d".into(), "c".into()), read(capacity));
         let volumes = |names: &[&str]| names.iter().map(|name| ("d".to_owned(), (*name).to_owned())).collect();
         for (node, has, more, fits) in [
             ("n1", &["a"][..], &["b"][..], true),
@@ -143,7 +160,7 @@ mod tests {
         ] {
             let claim = json!({"spec": {"resources": {"requests": {"storage": size}}}});
             let claim = serde_json::from_value(claim).unwrap();
-            let outcome = drivers.check_room(&json!({"host": host}), &class(name), &claim);
+            let outcome = drivers.check_room(|| json!({"host": host}), &class(name), &claim);
             assert_eq!(outcome.is_ok(), fits, "{host} {name} {size}");
         }
     }

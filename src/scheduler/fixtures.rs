@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::{NodeInfo, PodInfo, Snapshot};
+use crate::{NodeInfo, Plan, Planner, PodInfo, Snapshot, Templates};
 
 /// A pod of namespace `d`, with `spec` laid over a spec of one container.
 pub(crate) fn pod(name: &str, spec: Value) -> Arc<PodInfo> {
@@ -19,14 +19,12 @@ pub(crate) fn labelled(name: &str, labels: Value, spec: Value) -> Arc<PodInfo> {
     }
     let metadata = json!({"name": name, "namespace": "d", "uid": format!("uid-{name}"), "labels": labels});
     let pod = serde_json::from_value(json!({"metadata": metadata, "spec": whole})).unwrap();
-    Arc::new(PodInfo::of(Arc::new(pod)))
+    Arc::new(Templates::default().read(&pod))
 }
 
 /// The pod while it is being deleted.
 pub(crate) fn leaving(pod: &PodInfo) -> Arc<PodInfo> {
-    let mut value = serde_json::to_value(&*pod.pod).unwrap();
-    value["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    Arc::new(PodInfo::of(Arc::new(serde_json::from_value(value).unwrap())))
+    Arc::new(PodInfo { deleting: true, ..pod.clone() })
 }
 
 /// A pod that asks for CPU and memory.
@@ -45,14 +43,28 @@ pub(crate) fn node(name: &str, labels: Value, spec: Value) -> NodeInfo {
     let status = json!({"allocatable": amounts, "conditions": [{"type": "Ready", "status": "True"}]});
     let metadata = json!({"name": name, "uid": format!("uid-{name}"), "labels": all});
     let node = json!({"metadata": metadata, "spec": spec, "status": status});
-    NodeInfo::of(Arc::new(serde_json::from_value(node).unwrap()))
+    NodeInfo::of(serde_json::from_value(node).unwrap())
 }
 
-/// A snapshot of nodes.
+/// A snapshot of nodes with their pods.
 pub(crate) fn snapshot(nodes: Vec<NodeInfo>) -> Snapshot {
-    Snapshot {
-        nodes,
-        namespaces: [("d".to_owned(), vec![("team".into(), "red".into())])].into(),
-        ..Snapshot::default()
+    let mut snapshot = Snapshot::default();
+    snapshot.set_namespace("d", Some(&vec![("team".into(), "red".into())]));
+    for mut node in nodes {
+        let (name, pods) = (node.name.clone(), node.take_pods());
+        snapshot.set_node(node);
+        pods.into_iter().for_each(|pod| snapshot.add_pod(&name, pod));
     }
+    snapshot
+}
+
+/// The first plan for a snapshot.
+pub(crate) fn plan(mut snapshot: Snapshot, pending: &[Arc<PodInfo>], placed: &[Arc<PodInfo>]) -> Plan {
+    Planner::default().plan(&mut snapshot, pending, placed)
+}
+
+/// The next pseudo-random number below `limit`.
+pub(crate) fn dice(seed: &mut u64, limit: i64) -> i64 {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    i64::try_from(*seed >> 33).unwrap() % limit
 }

@@ -1,12 +1,19 @@
 //! Scheduling plan: the node of each pending pod, or the reason why none fits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::filters::{Reason, fits, pod_affinity, topology_spread};
+use crate::counts::{Counts, Topologies};
+use crate::filters::{Reason, fits, fits_when_empty};
+use crate::pod::{PodInfo, TemplateId};
+use crate::ranking::Ranking;
+use crate::scores::{self, Scorer};
+use crate::snapshot::Snapshot;
 use crate::storage::{ClaimBinding, VolumeChoice, room_of};
 use crate::volumes::Demand;
-use crate::{NodeInfo, PodInfo, Snapshot, scores};
+
+/// Most templates whose rankings are kept; one takes about 40 bytes per node.
+const RANKINGS_MAX: usize = 64;
 
 /// A pod and the node that it is to be bound to, with its claims.
 #[derive(Debug, Clone)]
@@ -31,6 +38,8 @@ pub struct Unschedulable {
     pub pod: Arc<PodInfo>,
     /// The reason, in the words of upstream, as the condition and the event have it.
     pub message: String,
+    /// Whether a change of other pods can help. If not, only a change of nodes can.
+    pub depends_on_pods: bool,
 }
 
 /// Results for all pending pods.
@@ -42,74 +51,197 @@ pub struct Plan {
     pub unschedulable: Vec<Unschedulable>,
 }
 
-/// Schedules pending pods one after the other, the highest priority first and otherwise in the order given; each takes
-/// those before it into account. `placed` are pods whose node somebody else has chosen, and whose claims are not bound yet.
-pub fn plan(mut snapshot: Snapshot, pending: &[Arc<PodInfo>], placed: &[Arc<PodInfo>]) -> Plan {
-    let mut queue: Vec<&Arc<PodInfo>> = pending.iter().collect();
-    queue.sort_by_key(|pod| std::cmp::Reverse(pod.priority()));
-    let mut with_anti = pods_with_anti_affinity(&snapshot);
-    let mut plan = Plan::default();
-    for pod in placed {
-        match claims_there(pod, &snapshot) {
-            Ok((index, claims)) => plan.bind(&mut snapshot, pod, index, claims, false),
-            Err(message) => plan.unschedulable.push(Unschedulable { pod: Arc::clone(pod), message }),
-        }
+/// Why no node is suitable; see [`Unschedulable`].
+#[derive(Debug, Clone)]
+struct Failure {
+    message: String,
+    depends_on_pods: bool,
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { message, depends_on_pods: true }
     }
-    for pod in queue {
-        match select_node(pod, &snapshot, &with_anti) {
-            Ok((index, claims)) => {
-                let node = &snapshot.nodes[index].name;
-                let awaited = claims.iter().find_map(|one| match (&one.volume, &one.claim.1) {
-                    (VolumeChoice::Requested { provisioner }, claim) => {
-                        Some(format!("waiting for {provisioner} to provision a volume for claim {claim:?} on {node}"))
-                    }
-                    (VolumeChoice::Moved { .. }, claim) => {
-                        Some(format!("the volume of claim {claim:?} is being moved to {node}"))
-                    }
-                    _ => None,
-                });
-                if let Some(message) = awaited {
-                    plan.unschedulable.push(Unschedulable { pod: Arc::clone(pod), message });
-                    plan.bind(&mut snapshot, pod, index, claims, false);
-                    continue;
-                }
-                let node = &mut snapshot.nodes[index];
-                if !pod.terms.anti_affinity.is_empty() {
-                    with_anti.push((index, node.pods.len()));
-                }
-                node.add(Arc::clone(pod));
-                plan.bind(&mut snapshot, pod, index, claims, true);
+}
+
+/// The index of a node, and what is bound there with the pod.
+type Choice = (usize, Vec<ClaimBinding>);
+
+/// What is kept for a template between its pods.
+#[derive(Debug)]
+struct Cached {
+    ranking: Ranking,
+    /// Why its last pod was unschedulable, as long as nothing has changed since.
+    failure: Option<Failure>,
+    /// The value of `Planner::lookups` at its last use.
+    used: u64,
+}
+
+/// Makes plans for one [`Snapshot`]. It keeps work from earlier plans, which never changes a result.
+#[derive(Debug, Default)]
+pub struct Planner {
+    /// The layout of the snapshot for which `positions` and `topologies` are valid.
+    layout: u64,
+    /// The position of each node in order of name.
+    positions: Vec<u32>,
+    topologies: Topologies,
+    /// The epoch of the snapshot for which `cache` is valid.
+    epoch: u64,
+    cache: HashMap<TemplateId, Cached>,
+    lookups: u64,
+    evaluations: usize,
+}
+
+impl Planner {
+    /// Schedules pending pods one after the other, the highest priority first and otherwise in the order given. Each is added
+    /// to the snapshot with its claims. `placed` are pods whose node somebody else has chosen, and whose claims are not bound yet.
+    pub fn plan(&mut self, snapshot: &mut Snapshot, pending: &[Arc<PodInfo>], placed: &[Arc<PodInfo>]) -> Plan {
+        self.invalidate(snapshot);
+        let mut plan = Plan::default();
+        for pod in placed {
+            match claims_there(pod, snapshot) {
+                Ok(choice) => plan.bind(snapshot, pod, choice, false),
+                Err(message) => plan.fail(pod, message.into()),
             }
-            Err(message) => plan.unschedulable.push(Unschedulable { pod: Arc::clone(pod), message }),
+        }
+        let mut queue: Vec<&Arc<PodInfo>> = pending.iter().collect();
+        queue.sort_by_key(|pod| std::cmp::Reverse(pod.template.priority));
+        for pod in queue {
+            match self.select_node(pod, snapshot) {
+                Ok((index, claims)) => {
+                    let awaited = awaited_volume(&claims, &snapshot.nodes[index].name);
+                    plan.bind(snapshot, pod, (index, claims), awaited.is_none());
+                    match awaited {
+                        Some(message) => plan.fail(pod, message.into()),
+                        None => snapshot.add_pod_at(index, Arc::clone(pod)),
+                    }
+                }
+                Err(failure) => plan.fail(pod, failure),
+            }
+        }
+        plan
+    }
+
+    /// How often a node has been filtered and scored so far.
+    pub fn evaluations(&self) -> usize {
+        self.evaluations
+    }
+
+    /// Drops what changes of nodes and namespaces have outdated.
+    fn invalidate(&mut self, snapshot: &Snapshot) {
+        if self.epoch != snapshot.epoch {
+            self.epoch = snapshot.epoch;
+            self.cache.clear();
+        }
+        if self.layout != snapshot.layout {
+            self.layout = snapshot.layout;
+            self.topologies = Topologies::default();
+            self.positions = vec![0; snapshot.nodes.len()];
+            for (position, index) in (0..).zip(snapshot.indexes_by_name()) {
+                self.positions[index] = position;
+            }
         }
     }
-    plan
+
+    fn select_node(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Result<Choice, Failure> {
+        if snapshot.nodes.is_empty() {
+            return Err(Failure { message: "no nodes available to schedule pods".into(), depends_on_pods: false });
+        }
+        if !pod.claims.is_empty() {
+            return self.select_with_claims(pod, snapshot);
+        }
+        let index = self.select_named(pod, snapshot).map_or_else(|| self.select_ranked(pod, snapshot), Ok)?;
+        Ok((index, Vec::new()))
+    }
+
+    /// The node of a pod that can run on only one, if it is feasible. Such pods share no ranking, and need no scores.
+    fn select_named(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Option<usize> {
+        let index = snapshot.index_of(pod.template.only_node()?)?;
+        self.evaluations += 1;
+        fits(pod, &snapshot.nodes[index]).ok()?;
+        Counts::for_filters(pod, snapshot, &mut self.topologies).check(index).is_none().then_some(index)
+    }
+
+    fn select_ranked(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Result<usize, Failure> {
+        let scorer = Scorer::new(pod, snapshot, &self.positions);
+        let updated = self.cache.remove(&pod.template.id).and_then(|mut cached| {
+            let changes = cached.ranking.update(pod, snapshot, &scorer)?;
+            self.evaluations += changes;
+            cached.failure.take_if(|_| changes > 0);
+            Some(cached)
+        });
+        let mut cached = updated.unwrap_or_else(|| {
+            self.evaluations += snapshot.nodes.len();
+            Cached { ranking: Ranking::new(pod, snapshot, &scorer, &mut self.topologies), failure: None, used: 0 }
+        });
+        let result = cached.ranking.best().ok_or_else(|| {
+            let failure = cached.failure.get_or_insert_with(|| {
+                self.evaluations += snapshot.nodes.len();
+                explain(pod, snapshot, &Demand::default(), &cached.ranking.counts)
+            });
+            failure.clone()
+        });
+        self.keep(&pod.template.id, cached);
+        result
+    }
+
+    /// Adds to the cache, in place of the least recently used entry if it is full.
+    fn keep(&mut self, id: &TemplateId, cached: Cached) {
+        if self.cache.len() >= RANKINGS_MAX {
+            let oldest = self.cache.values().map(|known| known.used).min();
+            self.cache.retain(|_, known| Some(known.used) != oldest);
+        }
+        self.lookups += 1;
+        self.cache.insert(Arc::clone(id), Cached { used: self.lookups, ..cached });
+    }
+
+    /// Claims differ from pod to pod, so each such pod looks at every node.
+    fn select_with_claims(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Result<Choice, Failure> {
+        let nowhere = |reason| format!("0/{} nodes are available: {reason}.", snapshot.nodes.len());
+        let demand = Demand::of(pod, snapshot).map_err(nowhere)?;
+        let counts = Counts::of(pod, snapshot, &mut self.topologies);
+        let scorer = Scorer::new(pod, snapshot, &self.positions);
+        self.evaluations += snapshot.nodes.len();
+        let nodes = snapshot.nodes.iter().enumerate();
+        let feasible = nodes.filter(|(_, node)| fits(pod, node).is_ok() && demand.check(node, &snapshot.storage).is_ok());
+        let best = scores::best(feasible.map(|(index, _)| scorer.score(index)), &counts);
+        let index = best.ok_or_else(|| explain(pod, snapshot, &demand, &counts))?;
+        Ok((index, demand.on(&snapshot.nodes[index], &snapshot.storage)?))
+    }
 }
 
 impl Plan {
     /// Adds a binding, and takes its claims into account for the next pods.
-    fn bind(
-        &mut self,
-        snapshot: &mut Snapshot,
-        pod: &Arc<PodInfo>,
-        index: usize,
-        claims: Vec<ClaimBinding>,
-        binds_pod: bool,
-    ) {
-        let node = &mut snapshot.nodes[index];
+    fn bind(&mut self, snapshot: &mut Snapshot, pod: &Arc<PodInfo>, (index, claims): Choice, binds_pod: bool) {
         for claim in &claims {
-            node.volume_room = node.volume_room.map(|room| room.saturating_sub(room_of(claim)));
-            snapshot.storage.apply(claim);
+            snapshot.hold_volume_room(index, room_of(claim));
+            snapshot.storage.assume(claim);
         }
+        let node = &snapshot.nodes[index];
         let (name, uid) = (node.name.clone(), node.uid.clone());
         self.bindings.push(Binding { pod: Arc::clone(pod), node: name, node_uid: uid, claims, binds_pod });
     }
+
+    fn fail(&mut self, pod: &Arc<PodInfo>, Failure { message, depends_on_pods }: Failure) {
+        self.unschedulable.push(Unschedulable { pod: Arc::clone(pod), message, depends_on_pods });
+    }
+}
+
+/// Why a pod has to wait although its node is chosen.
+fn awaited_volume(claims: &[ClaimBinding], node: &str) -> Option<String> {
+    claims.iter().find_map(|one| match (&one.volume, &one.claim.1) {
+        (VolumeChoice::Requested { provisioner }, claim) => {
+            Some(format!("waiting for {provisioner} to provision a volume for claim {claim:?} on {node}"))
+        }
+        (VolumeChoice::Moved { .. }, claim) => Some(format!("the volume of claim {claim:?} is being moved to {node}")),
+        _ => None,
+    })
 }
 
 /// The node that somebody has chosen for a pod, and what its claims need there.
-fn claims_there(pod: &PodInfo, snapshot: &Snapshot) -> Result<(usize, Vec<ClaimBinding>), String> {
-    let chosen = pod.pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
-    let index = snapshot.nodes.iter().position(|node| node.name == chosen);
+fn claims_there(pod: &PodInfo, snapshot: &Snapshot) -> Result<Choice, String> {
+    let chosen = &pod.node_name;
+    let index = snapshot.index_of(chosen);
     let index = index.ok_or_else(|| format!("node {chosen:?} in the pod's nodeName does not exist"))?;
     let demand = Demand::of(pod, snapshot)?;
     match demand.on(&snapshot.nodes[index], &snapshot.storage) {
@@ -118,62 +250,21 @@ fn claims_there(pod: &PodInfo, snapshot: &Snapshot) -> Result<(usize, Vec<ClaimB
     }
 }
 
-/// The index of the best node for `pod` and what is bound with it, or why there is none.
-fn select_node(
-    pod: &PodInfo,
-    snapshot: &Snapshot,
-    with_anti: &[(usize, usize)],
-) -> Result<(usize, Vec<ClaimBinding>), String> {
-    if snapshot.nodes.is_empty() {
-        return Err("no nodes available to schedule pods".into());
-    }
-    let nowhere = |reason| format!("0/{} nodes are available: {reason}.", snapshot.nodes.len());
-    let demand = Demand::of(pod, snapshot).map_err(nowhere)?;
-    let spread = topology_spread::count(pod, snapshot);
-    let affinity = pod_affinity::count(pod, snapshot, with_anti);
-    let mut feasible = Vec::new();
+/// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable.` (`framework/types.go`, `FitError`)
+fn explain(pod: &PodInfo, snapshot: &Snapshot, demand: &Demand<'_>, counts: &Counts) -> Failure {
     let mut reasons: BTreeMap<Reason, usize> = BTreeMap::new();
     for (index, node) in snapshot.nodes.iter().enumerate() {
         let verdict = fits(pod, node).and_then(|()| {
-            demand.on(node, &snapshot.storage).map_err(|reason| vec![reason])?;
-            let uneven = spread.as_ref().and_then(|counted| counted.check(pod, node));
-            let apart = || affinity.as_ref().and_then(|counted| counted.check(pod, node));
-            uneven.or_else(apart).map_or(Ok(()), |reason| Err(vec![reason]))
+            demand.check(node, &snapshot.storage).map_err(|reason| vec![reason])?;
+            counts.check(index).map_or(Ok(()), |reason| Err(vec![reason.to_owned()]))
         });
-        match verdict {
-            Ok(()) => feasible.push(index),
-            Err(why) => why.into_iter().for_each(|reason| *reasons.entry(reason).or_default() += 1),
-        }
+        verdict.err().into_iter().flatten().for_each(|reason| *reasons.entry(reason).or_default() += 1);
     }
-    if feasible.is_empty() {
-        return Err(explain(snapshot.nodes.len(), &reasons) + &demand.explain(snapshot));
-    }
-    let index = best(pod, &feasible, snapshot);
-    Ok((index, demand.on(&snapshot.nodes[index], &snapshot.storage)?))
-}
-
-/// Of nodes with equal scores the one with the fewest pods wins, then the first by name, so that a plan is
-/// reproducible.
-fn best(pod: &PodInfo, feasible: &[usize], snapshot: &Snapshot) -> usize {
-    let nodes: Vec<&NodeInfo> = feasible.iter().map(|index| &snapshot.nodes[*index]).collect();
-    let totals = scores::total(pod, &nodes, snapshot);
-    let rank = |at: &usize| (totals[*at], std::cmp::Reverse(nodes[*at].pods.len()), std::cmp::Reverse(*at));
-    let winner = (0..nodes.len()).max_by_key(rank).unwrap_or(0);
-    feasible[winner]
-}
-
-/// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable.` (`framework/types.go`, `FitError`)
-fn explain(nodes: usize, reasons: &BTreeMap<Reason, usize>) -> String {
     let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     parts.sort();
-    format!("0/{nodes} nodes are available: {}.", parts.join(", "))
-}
-
-fn pods_with_anti_affinity(snapshot: &Snapshot) -> Vec<(usize, usize)> {
-    let nodes = snapshot.nodes.iter().enumerate();
-    nodes
-        .flat_map(|(at, node)| node.pods.iter().enumerate().map(move |(index, pod)| (at, index, pod)))
-        .filter(|(_, _, pod)| !pod.terms.anti_affinity.is_empty())
-        .map(|(at, index, _)| (at, index))
-        .collect()
+    let nodes = &snapshot.nodes;
+    Failure {
+        message: format!("0/{} nodes are available: {}.{}", nodes.len(), parts.join(", "), demand.explain(snapshot)),
+        depends_on_pods: nodes.iter().any(|node| fits_when_empty(pod, node)),
+    }
 }

@@ -3,14 +3,13 @@
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, TopologySpreadConstraint};
 use objects::selector::Labels;
 
-use crate::selectors::read_selector;
-use crate::snapshot::{LabelPairs, PodInfo, Snapshot};
+use crate::selectors::{LabelPairs, Namespaces, read_selector};
 
 /// An affinity or anti-affinity term: the pods that it selects, and the topology domain in which they count.
 #[derive(Debug, Clone)]
 pub(crate) struct Term {
     /// Selects the pods.
-    selector: Labels,
+    pub selector: Labels,
     /// Namespaces by name.
     namespaces: Vec<String>,
     /// Namespaces by label.
@@ -24,7 +23,7 @@ pub(crate) struct Term {
 /// A topology spread constraint.
 #[derive(Debug, Clone)]
 pub(crate) struct Spread {
-    selector: Labels,
+    pub selector: Labels,
     /// Node label whose value is the topology domain.
     pub topology_key: String,
     /// Most pods by which a domain may exceed the one with the fewest.
@@ -90,13 +89,12 @@ impl Term {
         }
     }
 
-    /// Whether the term selects `pod`.
-    pub fn matches(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
-        let nothing = LabelPairs::new();
-        let namespace = || snapshot.namespaces.get(&pod.namespace).unwrap_or(&nothing);
-        let there = self.namespaces.contains(&pod.namespace)
-            || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace()));
-        there && self.selector.matches(&pod.labels)
+    /// Whether the term selects a pod with these labels in `namespace`.
+    pub fn matches(&self, namespace: &str, labels: &LabelPairs, namespaces: &Namespaces) -> bool {
+        let by_label = |selector: &Labels| selector.matches(namespaces.get(namespace).map_or(&[][..], Vec::as_slice));
+        self.selector.matches(labels)
+            && (self.namespaces.iter().any(|name| name == namespace)
+                || self.namespace_selector.as_ref().is_some_and(by_label))
     }
 }
 
@@ -111,10 +109,5 @@ impl Spread {
             honors_affinity: constraint.node_affinity_policy.as_deref() != Some("Ignore"),
             honors_taints: constraint.node_taints_policy.as_deref() == Some("Honor"),
         }
-    }
-
-    /// Whether a pod of `namespace` counts.
-    pub fn matches(&self, pod: &PodInfo, namespace: &str) -> bool {
-        pod.namespace == namespace && self.selector.matches(&pod.labels)
     }
 }

@@ -1,186 +1,226 @@
-//! Snapshot of the cluster for a plan: nodes with their pods, parsed once and shared between passes.
+//! The scheduler's view of the cluster. It is changed one object at a time, and logs the changes of pods so that what is
+//! derived from it can follow.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use claims::UsedClaim;
-use fit::{Amounts, HostPort};
-use k8s_openapi::api::core::v1::{Node, Pod};
-
-use crate::pod_terms::Terms;
+use crate::node::NodeInfo;
+use crate::pod::{PodInfo, Template};
+use crate::pod_index::PodIndex;
+use crate::selectors::{LabelPairs, Namespaces};
 use crate::storage::Storage;
 
-/// Labels in the form of the indexed metadata.
-pub type LabelPairs = Vec<(Box<str>, Box<str>)>;
+/// Longest log of changes. A reader that is further behind starts over.
+const LOG_MAX: usize = 4096;
 
-/// Default requests for scores: CPU (milli) and memory (bytes) of a pod without requests
-/// (`scheduler/util/pod_resources.go`).
-const DEFAULT_REQUESTS: (i64, i64) = (100, 200 << 20);
-
-/// A pod with its parsed scheduling data.
+/// A pod was added to a node, or removed from it.
 #[derive(Debug, Clone)]
-pub struct PodInfo {
-    /// The pod itself.
-    pub pod: Arc<Pod>,
-    /// Its namespace.
-    pub namespace: String,
-    /// Its name.
-    pub name: String,
-    /// Its uid.
-    pub uid: String,
-    /// Its labels.
-    pub labels: LabelPairs,
-    /// Uid of the owner that manages it.
-    pub owner: Option<String>,
-    /// Its resource requests.
-    pub requests: Amounts,
-    /// Its requests for scores, with defaults: CPU (milli) and memory (bytes).
-    pub weight: (i64, i64),
-    /// Its host ports.
-    pub host_ports: Vec<HostPort>,
-    /// The claims that it uses.
-    pub claims: Vec<UsedClaim>,
-    /// Its affinity and spread constraints.
-    pub(crate) terms: Terms,
+pub(crate) struct PodChange {
+    /// Index of the node.
+    pub node: usize,
+    pub template: Arc<Template>,
+    pub deleting: bool,
+    /// 1 or -1.
+    pub delta: i32,
 }
 
-impl PodInfo {
-    /// Reads a pod.
-    pub fn of(pod: Arc<Pod>) -> Self {
-        let metadata = &pod.metadata;
-        let text = |value: &Option<String>| value.clone().unwrap_or_default();
-        let requests = Amounts::requested_by(&pod);
-        let or_default = |amount: i64, otherwise: i64| if amount > 0 { amount } else { otherwise };
-        let weight =
-            (or_default(requests.cpu_milli, DEFAULT_REQUESTS.0), or_default(requests.memory, DEFAULT_REQUESTS.1));
-        let owners = metadata.owner_references.iter().flatten();
-        Self {
-            namespace: text(&metadata.namespace),
-            name: text(&metadata.name),
-            uid: text(&metadata.uid),
-            labels: pairs(metadata.labels.as_ref()),
-            owner: owners.clone().find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.clone()),
-            requests,
-            weight,
-            host_ports: HostPort::of(&pod),
-            claims: claims::of_pod(&pod).collect(),
-            terms: Terms::of(&pod),
-            pod,
-        }
-    }
-
-    /// Priority of the pod; the highest is scheduled first.
-    pub fn priority(&self) -> i32 {
-        self.pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
-    }
-}
-
-/// A node with its parsed scheduling data and its pods.
-#[derive(Debug, Clone)]
-pub struct NodeInfo {
-    /// The node itself.
-    pub node: Arc<Node>,
-    /// Its name.
-    pub name: String,
-    /// Its uid.
-    pub uid: String,
-    /// Its labels.
-    pub labels: LabelPairs,
-    /// Its allocatable resources.
-    pub allocatable: Amounts,
-    /// The sum of the requests of its pods.
-    pub requested: Amounts,
-    /// The sum of their requests for scores, with defaults: CPU (milli) and memory (bytes).
-    pub weight: (i64, i64),
-    /// The bytes that its disk has left for local volumes; `None` when it takes none.
-    pub volume_room: Option<i64>,
-    /// The pods on it.
-    pub pods: Vec<Arc<PodInfo>>,
-    /// Sizes in bytes of the images on it, by name.
-    pub images: HashMap<String, i64>,
-}
-
-impl NodeInfo {
-    /// Reads a node that has no pods yet.
-    pub fn of(node: Arc<Node>) -> Self {
-        let status = node.status.as_ref();
-        // A node without allocatable resources offers its capacity.
-        let offered = status.and_then(|status| status.allocatable.as_ref().or(status.capacity.as_ref()));
-        let mut images = HashMap::new();
-        for image in status.and_then(|status| status.images.as_ref()).into_iter().flatten() {
-            for name in image.names.iter().flatten() {
-                images.insert(name.clone(), image.size_bytes.unwrap_or(0));
-            }
-        }
-        let mut allocatable = Amounts::of(offered);
-        Self {
-            name: node.metadata.name.clone().unwrap_or_default(),
-            uid: node.metadata.uid.clone().unwrap_or_default(),
-            labels: pairs(node.metadata.labels.as_ref()),
-            volume_room: allocatable.other.remove(claims::ROOM),
-            allocatable,
-            requested: Amounts::default(),
-            weight: (0, 0),
-            pods: Vec::new(),
-            images,
-            node,
-        }
-    }
-
-    /// Adds a pod to the node.
-    pub fn add(&mut self, pod: Arc<PodInfo>) {
-        self.requested.add(&pod.requests);
-        self.weight = (self.weight.0.saturating_add(pod.weight.0), self.weight.1.saturating_add(pod.weight.1));
-        self.pods.push(pod);
-    }
-
-    /// The name by which volumes know the node.
-    pub fn host(&self) -> &str {
-        self.label("kubernetes.io/hostname").unwrap_or(&self.name)
-    }
-
-    /// Whether it takes no new pods.
-    pub fn is_cordoned(&self) -> bool {
-        self.node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-    }
-
-    /// The value of a label.
-    pub fn label(&self, key: &str) -> Option<&str> {
-        find(&self.labels, key)
-    }
-
-    /// Status of a condition, as `True`; empty when the node does not have it.
-    pub fn condition(&self, name: &str) -> &str {
-        let conditions = self.node.status.as_ref().and_then(|status| status.conditions.as_ref());
-        conditions
-            .into_iter()
-            .flatten()
-            .find(|condition| condition.type_ == name)
-            .map_or("", |condition| &condition.status)
-    }
-}
-
-/// Input of a plan.
+/// Nodes with their pods, namespaces, and storage.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
-    /// Every node, in order of name.
-    pub nodes: Vec<NodeInfo>,
-    /// Labels of the namespaces by name, for rules that select namespaces.
-    pub namespaces: HashMap<String, LabelPairs>,
-    /// Claims, volumes and classes. They may be left out when no pod to be scheduled uses a claim.
-    pub storage: Storage,
+    /// All nodes, in no particular order. An index is valid until `layout` changes.
+    pub(crate) nodes: Vec<NodeInfo>,
+    pub(crate) pods: PodIndex,
+    pub(crate) namespaces: Namespaces,
+    pub(crate) storage: Storage,
+    /// Increases when a node is added, removed or relabeled.
+    pub(crate) layout: u64,
+    /// Increases with every change of nodes and namespaces.
+    pub(crate) epoch: u64,
+    by_name: BTreeMap<String, usize>,
+    /// Names of nodes by [`NodeInfo::host`].
+    by_host: HashMap<String, BTreeSet<String>>,
+    /// The number of nodes that have each image.
+    images: HashMap<String, i64>,
+    /// Pods that are bound to nodes that do not exist, by node name.
+    without_node: HashMap<String, Vec<Arc<PodInfo>>>,
+    log: VecDeque<PodChange>,
+    /// The number of changes ever logged.
+    logged: u64,
 }
 
-/// Whether a pod still uses resources of its node: it does until its containers have terminated for good.
-pub fn uses_resources(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    !matches!(phase, Some("Succeeded" | "Failed"))
-}
+impl Snapshot {
+    /// Adds or replaces a node; its pods stay. Returns whether a filter may now decide differently.
+    pub fn set_node(&mut self, node: NodeInfo) -> bool {
+        let Some(index) = self.index_of(&node.name) else {
+            let (index, name) = (self.nodes.len(), node.name.clone());
+            self.nodes.push(node);
+            self.by_name.insert(name.clone(), index);
+            self.register(index);
+            for pod in self.without_node.remove(&name).unwrap_or_default() {
+                self.add_pod_at(index, pod);
+            }
+            self.layout += 1;
+            self.epoch += 1;
+            return true;
+        };
+        let known = &self.nodes[index];
+        let differs = known.node != node.node;
+        if !differs && known.images == node.images {
+            return false;
+        }
+        self.layout += u64::from(known.node.metadata.labels != node.node.metadata.labels);
+        self.epoch += 1;
+        self.unregister(index);
+        for pod in std::mem::replace(&mut self.nodes[index], node).pods {
+            self.nodes[index].add(pod);
+        }
+        self.register(index);
+        differs
+    }
 
-pub(crate) fn find<'a>(labels: &'a LabelPairs, key: &str) -> Option<&'a str> {
-    labels.iter().find(|(name, _)| &**name == key).map(|(_, value)| &**value)
-}
+    /// Removes a node, and returns whether it existed. Its pods count again if a node of that name is added.
+    pub(crate) fn remove_node(&mut self, name: &str) -> bool {
+        let Some(index) = self.by_name.remove(name) else { return false };
+        self.unregister(index);
+        let removed = self.nodes.swap_remove(index);
+        removed.pods.iter().for_each(|pod| self.pods.remove(index, pod));
+        if !removed.pods.is_empty() {
+            self.without_node.insert(removed.name, removed.pods);
+        }
+        if let Some(moved) = self.nodes.get(index) {
+            self.by_name.insert(moved.name.clone(), index);
+            for pod in &moved.pods {
+                self.pods.remove(self.nodes.len(), pod);
+                self.pods.add(index, pod);
+            }
+        }
+        self.layout += 1;
+        self.epoch += 1;
+        true
+    }
 
-fn pairs(labels: Option<&std::collections::BTreeMap<String, String>>) -> LabelPairs {
-    labels.into_iter().flatten().map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect()
+    /// Sets the labels of a namespace; `None` removes it. Returns whether they changed.
+    pub(crate) fn set_namespace(&mut self, name: &str, labels: Option<&LabelPairs>) -> bool {
+        if self.namespaces.get(name) == labels {
+            return false;
+        }
+        match labels {
+            Some(labels) => self.namespaces.insert(name.to_owned(), labels.clone()),
+            None => self.namespaces.remove(name),
+        };
+        self.epoch += 1;
+        true
+    }
+
+    /// Adds a pod to the node of this name, which need not exist.
+    pub(crate) fn add_pod(&mut self, node: &str, pod: Arc<PodInfo>) {
+        match self.index_of(node) {
+            Some(index) => self.add_pod_at(index, pod),
+            None => self.without_node.entry(node.to_owned()).or_default().push(pod),
+        }
+    }
+
+    pub(crate) fn add_pod_at(&mut self, node: usize, pod: Arc<PodInfo>) {
+        self.pods.add(node, &pod);
+        self.log(node, &pod, 1);
+        self.nodes[node].add(pod);
+    }
+
+    /// Removes a pod that was added to the node of this name.
+    pub(crate) fn remove_pod(&mut self, node: &str, pod: &Arc<PodInfo>) {
+        if let Some(index) = self.index_of(node) {
+            self.pods.remove(index, pod);
+            self.log(index, pod, -1);
+            self.nodes[index].remove(pod);
+        } else if let Some(pods) = self.without_node.get_mut(node) {
+            pods.retain(|other| !Arc::ptr_eq(other, pod));
+            if pods.is_empty() {
+                self.without_node.remove(node);
+            }
+        }
+    }
+
+    pub(crate) fn index_of(&self, name: &str) -> Option<usize> {
+        self.by_name.get(name).copied()
+    }
+
+    /// The index of the node that volumes know by this name.
+    pub(crate) fn index_of_host(&self, host: &str) -> Option<usize> {
+        self.index_of(self.by_host.get(host)?.first()?)
+    }
+
+    /// The indexes of all nodes, in order of name.
+    pub(crate) fn indexes_by_name(&self) -> impl Iterator<Item = usize> {
+        self.by_name.values().copied()
+    }
+
+    /// The number of nodes that have an image.
+    pub(crate) fn nodes_with_image(&self, image: &str) -> i64 {
+        self.images.get(image).copied().unwrap_or(0)
+    }
+
+    /// The position after the last change of a pod.
+    pub(crate) fn log_position(&self) -> u64 {
+        self.logged
+    }
+
+    /// The changes of pods after a position in the same epoch; `None` when the log no longer has them all.
+    pub(crate) fn changes_since(&self, position: u64) -> Option<impl ExactSizeIterator<Item = &PodChange>> {
+        let number = usize::try_from(self.logged.checked_sub(position)?).ok()?;
+        Some(self.log.range(self.log.len().checked_sub(number)?..))
+    }
+
+    /// Takes bytes off the room that a node has for volumes, until the next [`Snapshot::update_volume_room`].
+    pub(crate) fn hold_volume_room(&mut self, node: usize, bytes: i64) {
+        let node = &mut self.nodes[node];
+        node.volume_room = node.volume_room.map(|room| room.saturating_sub(bytes));
+        self.storage.changed_hosts.insert(node.host().to_owned());
+    }
+
+    /// Computes the room for volumes again, on nodes where it may have changed, from the volumes and snapshots that exist.
+    pub(crate) fn update_volume_room(&mut self) {
+        for host in std::mem::take(&mut self.storage.changed_hosts) {
+            let reserved = self.storage.reserved_on(&host);
+            for index in self.by_host.get(&host).into_iter().flatten().filter_map(|name| self.by_name.get(name)) {
+                let node = &mut self.nodes[*index];
+                node.volume_room = node.volume_capacity.map(|capacity| capacity.saturating_sub(reserved));
+            }
+        }
+    }
+
+    fn log(&mut self, node: usize, pod: &PodInfo, delta: i32) {
+        if self.log.len() == LOG_MAX {
+            self.log.pop_front();
+        }
+        self.log.push_back(PodChange { node, template: Arc::clone(&pod.template), deleting: pod.deleting, delta });
+        self.logged += 1;
+    }
+
+    /// Adds the host name and the images of a node to their indexes.
+    fn register(&mut self, index: usize) {
+        let node = &self.nodes[index];
+        self.by_host.entry(node.host().to_owned()).or_default().insert(node.name.clone());
+        self.storage.changed_hosts.insert(node.host().to_owned());
+        for image in node.images.keys() {
+            *self.images.entry(image.clone()).or_default() += 1;
+        }
+    }
+
+    fn unregister(&mut self, index: usize) {
+        let node = &self.nodes[index];
+        if let Some(names) = self.by_host.get_mut(node.host()) {
+            names.remove(&node.name);
+            if names.is_empty() {
+                self.by_host.remove(node.host());
+            }
+        }
+        for image in node.images.keys() {
+            match self.images.get_mut(image) {
+                Some(number) if *number > 1 => *number -= 1,
+                _ => {
+ self.images.remove(image);
+}
+            }
+        }
+    }
 }

@@ -1,38 +1,53 @@
 //! Claims, volumes, classes and copied data of a snapshot, and what a plan binds of them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use claims::{Classes, SnapshotData};
+use claims::{Classes, MOVE_TO, SnapshotData};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
 use serde_json::Value;
 
-use crate::Drivers;
+use crate::drivers::Drivers;
+
+pub(crate) const CLAIMS: &str = "persistentvolumeclaims";
+pub(crate) const VOLUMES: &str = "persistentvolumes";
 
 /// Namespace and name of a claim.
 pub type ClaimKey = (String, String);
 
 /// The key of a claim in the state.
 pub(crate) fn claim_key((namespace, name): &ClaimKey) -> Key {
-    Key::new("persistentvolumeclaims", namespace, name)
+    Key::new(CLAIMS, namespace, name)
 }
 
-/// The claims, volumes, classes and snapshots of a cluster.
+/// The claims, volumes, classes and snapshots of a cluster. Claims, volumes and contents are changed only through the `set_`
+/// methods, which keep the indexes up to date.
 #[derive(Debug, Clone, Default)]
-pub struct Storage {
-    /// All claims.
+pub(crate) struct Storage {
     pub claims: HashMap<ClaimKey, Arc<PersistentVolumeClaim>>,
-    /// All volumes, by name.
     pub volumes: HashMap<String, Arc<PersistentVolume>>,
-    /// All classes.
     pub classes: Classes,
-    /// The data of snapshots of local volumes, those included that no VolumeSnapshot has any longer.
-    pub contents: Vec<SnapshotData>,
+    /// The data of snapshots of local volumes by content name, including those that no VolumeSnapshot has any longer.
+    pub contents: HashMap<String, SnapshotData>,
     /// The same by the namespace and name of their VolumeSnapshots.
     pub snapshots: HashMap<ClaimKey, SnapshotData>,
     /// What storage drivers say about nodes.
     pub drivers: Drivers,
+    /// Bound claims that ask for a larger volume, or for another node.
+    pub requesting_claims: BTreeSet<ClaimKey>,
+    /// Contents that have no room yet.
+    pub requesting_contents: BTreeSet<String>,
+    /// Hosts whose room for volumes has to be computed again.
+    pub changed_hosts: HashSet<String>,
+    /// Claims and volumes that a plan has changed here, and that have to be read again.
+    pub assumed: Vec<Key>,
+    /// Volume names by the claim that they are reserved for; `None` for free volumes.
+    by_claim_ref: BTreeSet<(Option<ClaimKey>, String)>,
+    /// Bound claims by the name of their volume.
+    by_volume: BTreeSet<(String, ClaimKey)>,
+    /// The bytes that volumes and snapshots take, by host.
+    reserved: HashMap<String, i128>,
 }
 
 /// What is done for a claim once the node of its pod is chosen.
@@ -68,8 +83,104 @@ pub enum VolumeChoice {
 }
 
 impl Storage {
+    /// Adds, replaces or removes a claim.
+    pub fn set_claim(&mut self, key: &ClaimKey, claim: Option<PersistentVolumeClaim>) {
+        if let Some(volume) = self.claims.remove(key).as_deref().and_then(claims::bound_volume) {
+            self.by_volume.remove(&(volume.to_owned(), key.clone()));
+        }
+        if let Some(mut claim) = claim {
+            claim.metadata.managed_fields = None;
+            self.by_volume.extend(claims::bound_volume(&claim).map(|volume| (volume.to_owned(), key.clone())));
+            self.claims.insert(key.clone(), Arc::new(claim));
+        }
+        self.update_request(key.clone());
+    }
+
+    /// Adds, replaces or removes a volume.
+    pub fn set_volume(&mut self, name: &str, volume: Option<PersistentVolume>) {
+        if let Some(known) = self.volumes.remove(name) {
+            self.by_claim_ref.remove(&(claim_ref(&known), name.to_owned()));
+            self.reserve_volume(&known, -1);
+        }
+        if let Some(mut volume) = volume {
+            volume.metadata.managed_fields = None;
+            self.by_claim_ref.insert((claim_ref(&volume), name.to_owned()));
+            self.reserve_volume(&volume, 1);
+            self.volumes.insert(name.to_owned(), Arc::new(volume));
+        }
+        let bound = self.by_volume.range((name.to_owned(), ClaimKey::default())..);
+        let bound: Vec<_> = bound.take_while(|(volume, _)| volume == name).map(|(_, claim)| claim.clone()).collect();
+        bound.into_iter().for_each(|claim| self.update_request(claim));
+    }
+
+    /// Adds, replaces or removes the data of a VolumeSnapshotContent; returns what it had before.
+    pub fn set_content(&mut self, name: &str, data: Option<SnapshotData>) -> Option<SnapshotData> {
+        let known = self.contents.remove(name);
+        self.requesting_contents.remove(name);
+        if let Some(known) = known.as_ref().filter(|known| known.is_granted) {
+            self.reserve(&known.node, -i128::from(known.room));
+        }
+        if let Some(data) = data {
+            if data.is_granted {
+                self.reserve(&data.node, data.room.into());
+            } else if data.volume.is_some() {
+                self.requesting_contents.insert(name.to_owned());
+            }
+            self.contents.insert(name.to_owned(), data);
+        }
+        known
+    }
+
+    /// Whether room is requested without a pending pod: for a volume that is to grow or to move, or for a snapshot.
+    pub fn has_requests(&self) -> bool {
+        !self.requesting_claims.is_empty() || !self.requesting_contents.is_empty()
+    }
+
+    /// A claim with the volume that it is bound to.
+    pub fn bound(&self, key: &ClaimKey) -> Option<(Arc<PersistentVolumeClaim>, Arc<PersistentVolume>)> {
+        let claim = self.claims.get(key)?;
+        Some((Arc::clone(claim), Arc::clone(self.volumes.get(claims::bound_volume(claim)?)?)))
+    }
+
+    /// The volumes whose `claimRef` names a claim; for `None` those without one.
+    pub fn volumes_for(&self, claim: Option<ClaimKey>) -> impl Iterator<Item = &Arc<PersistentVolume>> {
+        let entries = self.by_claim_ref.range((claim.clone(), String::new())..);
+        entries.take_while(move |(known, _)| *known == claim).filter_map(|(_, name)| self.volumes.get(name))
+    }
+
+    /// The bytes that volumes and snapshots take on a host.
+    pub fn reserved_on(&self, host: &str) -> i64 {
+        self.reserved.get(host).map_or(0, |bytes| i64::try_from(*bytes).unwrap_or(i64::MAX))
+    }
+
+    fn update_request(&mut self, key: ClaimKey) {
+        let asks = |(claim, volume): (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>)| {
+            asks_for_more(&claim, &volume) || asks_for_move(&claim, &volume).is_some()
+        };
+        if self.bound(&key).is_some_and(asks) {
+            self.requesting_claims.insert(key);
+        } else {
+            self.requesting_claims.remove(&key);
+        }
+    }
+
+    /// A volume that is being moved takes room on both nodes.
+    fn reserve_volume(&mut self, volume: &PersistentVolume, sign: i128) {
+        for host in claims::local_node(volume).into_iter().chain(claims::move_of(volume).map(|(to, _)| to)) {
+            self.reserve(host, sign * i128::from(claims::reserved_bytes(volume)));
+        }
+    }
+
+    fn reserve(&mut self, host: &str, bytes: i128) {
+        let total = self.reserved.remove(host).unwrap_or(0) + bytes;
+        if total != 0 {
+            self.reserved.insert(host.to_owned(), total);
+        }
+        self.changed_hosts.insert(host.to_owned());
+    }
+
     /// Takes a binding into account for the pods that are planned after it.
-    pub(crate) fn apply(&mut self, binding: &ClaimBinding) {
+    pub fn assume(&mut self, binding: &ClaimBinding) {
         let Some(claim) = self.claims.get(&binding.claim) else { return };
         let mut claim_value = serde_json::to_value(&**claim).unwrap_or_default();
         let mut volume = match &binding.volume {
@@ -82,7 +193,8 @@ impl Storage {
                 let mut moved = known.unwrap_or_default();
                 claims::begin_move(&mut moved, to);
                 if let Ok(moved) = serde_json::from_value(moved) {
-                    self.volumes.insert(volume.clone(), Arc::new(moved));
+                    self.set_volume(volume, Some(moved));
+                    self.assumed.push(Key::new(VOLUMES, "", volume));
                 }
                 return;
             }
@@ -92,10 +204,28 @@ impl Storage {
         claims::bind_claim(&mut claim_value, &volume);
         let name = volume["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         if let (Ok(claim), Ok(volume)) = (serde_json::from_value(claim_value), serde_json::from_value(volume)) {
-            self.claims.insert(binding.claim.clone(), Arc::new(claim));
-            self.volumes.insert(name, Arc::new(volume));
+            self.set_claim(&binding.claim, Some(claim));
+            self.set_volume(&name, Some(volume));
+            self.assumed.extend([claim_key(&binding.claim), Key::new(VOLUMES, "", &name)]);
         }
     }
+}
+
+/// Whether a claim asks for more than its local volume has.
+pub(crate) fn asks_for_more(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
+    claims::is_local(volume) && claims::requested_bytes(claim) > claims::capacity_bytes(volume)
+}
+
+/// The node to which the volume of a claim is to be moved, if it is elsewhere and not yet moving.
+pub(crate) fn asks_for_move<'a>(claim: &'a PersistentVolumeClaim, volume: &PersistentVolume) -> Option<&'a str> {
+    let wanted = claim.metadata.annotations.as_ref()?.get(MOVE_TO)?;
+    let (own, is_moving) = (claims::local_node(volume), claims::move_of(volume).is_some());
+    (own != Some(wanted.as_str()) && !is_moving).then_some(wanted.as_str())
+}
+
+fn claim_ref(volume: &PersistentVolume) -> Option<ClaimKey> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    Some((claim.namespace.clone().unwrap_or_default(), claim.name.clone().unwrap_or_default()))
 }
 
 /// The room that a binding takes of its node.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::fixtures::{asking, labelled, leaving, node, pod, snapshot};
-use crate::{NodeInfo, PodInfo, plan};
+use crate::fixtures::{asking, labelled, leaving, node, plan, pod, snapshot};
+use crate::{NodeInfo, Planner, PodInfo};
 
 fn three() -> Vec<NodeInfo> {
     ["n1", "n2", "n3"].map(|name| node(name, json!({"zone": if name == "n3" { "b" } else { "a" }}), json!({}))).into()
@@ -176,4 +176,28 @@ fn a_thousand_pods_are_planned_at_once() {
         (0..1000).map(|number| labelled(&format!("p{number}"), json!({"app": "web"}), json!({}))).collect();
     let plan = plan(snapshot(nodes), &pods, &[]);
     assert_eq!((plan.bindings.len(), plan.unschedulable.len()), (1000, 0));
+}
+
+#[test]
+fn equal_pods_evaluate_each_node_once_also_across_plans() {
+    for spec in [json!({}), rule("podAntiAffinity", "kubernetes.io/hostname")] {
+        let zoned = |number: usize| json!({"topology.kubernetes.io/zone": format!("z{}", number % 3)});
+        let mut snapshot = snapshot((0..300).map(|number| node(&format!("n{number}"), zoned(number), json!({}))).collect());
+        let mut planner = Planner::default();
+        for number in 0..50 {
+            let pod = labelled(&format!("p{number}"), json!({"app": "web"}), spec.clone());
+            assert_eq!(planner.plan(&mut snapshot, &[pod], &[]).bindings.len(), 1);
+        }
+        assert_eq!(planner.evaluations(), 300 + 49, "{spec}");
+    }
+}
+
+#[test]
+fn a_pod_for_one_node_evaluates_only_that_node() {
+    let field = json!({"key": "metadata.name", "operator": "In", "values": ["n2"]});
+    let required = json!({"nodeSelectorTerms": [{"matchFields": [field]}]});
+    let spec = json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}});
+    let mut planner = Planner::default();
+    let plan = planner.plan(&mut snapshot(three()), &[pod("p", spec)], &[]);
+    assert_eq!((plan.bindings[0].node.as_str(), planner.evaluations()), ("n2", 1));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use claims::{Class, Classes, Copied, MoveState, UsedClaim};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::copies;
 use crate::drivers::{DriverVolume, driver_of};
@@ -28,7 +28,12 @@ enum Need<'a> {
     /// The claim's volume is on a drained node, and follows the pod.
     Following { key: ClaimKey, volume: &'a Arc<PersistentVolume> },
     /// The claim gets a volume of its class.
-    Unbound { key: ClaimKey, claim: &'a PersistentVolumeClaim, class: Option<&'a Class>, copied: Option<Copied> },
+    Unbound { key: ClaimKey, claim: &'a PersistentVolumeClaim, class: Option<&'a Class>, copied: Option<Copied>,
+/// Existing volumes that suit the claim on some node.
+suitable: Vec<&'a Arc<PersistentVolume>>,
+/// A volume that is reserved for the claim, whether it suits it or not.
+kept: Option<&'a Arc<PersistentVolume>>,
+},
 }
 
 impl<'a> Demand<'a> {
@@ -40,7 +45,7 @@ impl<'a> Demand<'a> {
         let storage = &snapshot.storage;
         let mut needs = Vec::new();
         for UsedClaim { name, is_ephemeral, .. } in &pod.claims {
-            let key = (pod.namespace.clone(), name.clone());
+            let key = (pod.template.namespace.clone(), name.clone());
             let Some((known, claim)) = storage.claims.get_key_value(&key) else {
                 return Err(if *is_ephemeral {
                     format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}")
@@ -51,7 +56,7 @@ impl<'a> Demand<'a> {
             if *is_ephemeral && !claim.metadata.owner_references.iter().flatten().any(|owner| owner.uid == pod.uid) {
                 return Err(format!(
                     "PVC {}/{name} was not created for pod {}/{0} (pod is not owner)",
-                    key.0, pod.namespace
+                    key.0, pod.template.namespace
                 ));
             }
             if claim.metadata.deletion_timestamp.is_some() {
@@ -77,7 +82,14 @@ impl<'a> Demand<'a> {
                         Some(class) if class.is_local() => copies::source(claim, storage)?,
                         _ => None,
                     };
-                    Need::Unbound { class, key, claim, copied }
+                    let reserved = || storage.volumes_for(Some(key.clone()));
+                    // An existing volume has other data than those that are to be copied.
+                    let existing = reserved().chain(storage.volumes_for(None)).filter(|_| copied.is_none());
+                    let suitable = existing.filter(|volume| claims::best(claim, [*volume], |_| true).is_some()).collect();
+                    let kept = reserved().find(|volume| {
+                        volume.metadata.deletion_timestamp.is_none() && claims::is_reserved_for(volume, claim)
+                    });
+                    Need::Unbound { class, key, claim, copied, suitable, kept }
                 }
             });
         }
@@ -89,6 +101,25 @@ impl<'a> Demand<'a> {
     /// # Errors
     /// Why the pod cannot have its volumes there.
     pub fn on(&self, node: &NodeInfo, storage: &Storage) -> Result<Vec<ClaimBinding>, Reason> {
+        self.choose(node, storage, |claim, class, copied| {
+            claims::new_volume(&serde_json::to_value(claim).unwrap_or_default(), class, node.host(), copied)
+        })
+    }
+
+    /// Whether the pod can have its volumes on a node. Cheaper than [`Demand::on`], because it describes no new volumes.
+    ///
+    /// # Errors
+    /// As [`Demand::on`].
+    pub fn check(&self, node: &NodeInfo, storage: &Storage) -> Result<(), Reason> {
+        self.choose(node, storage, |_, _, _| Value::Null).map(drop)
+    }
+
+    fn choose(
+        &self,
+        node: &NodeInfo,
+        storage: &Storage,
+        new_volume: impl Fn(&PersistentVolumeClaim, &Class, Option<&Copied>) -> Value,
+    ) -> Result<Vec<ClaimBinding>, Reason> {
         let mut bindings: Vec<ClaimBinding> = Vec::new();
         let mut room = node.volume_room;
         let mut driven = BTreeSet::new();
@@ -99,7 +130,7 @@ impl<'a> Demand<'a> {
                 room = Some(left.ok_or("node(s) did not have enough free storage")?);
                 Ok::<(), Reason>(())
             };
-            let (key, claim, class, copied) = match need {
+            let (key, claim, class, copied, suitable, kept) = match need {
                 Need::Following { volume, .. } if claims::local_node(volume) == Some(host) => {
                     return Err("node(s) were being drained of their volumes".into());
                 }
@@ -121,7 +152,7 @@ impl<'a> Demand<'a> {
                     driven.extend(driver_of(volume));
                     continue;
                 }
-                Need::Unbound { key, claim, class, copied } => (key, *claim, *class, copied.as_ref()),
+                Need::Unbound { key, claim, class, copied, suitable, kept } => (key, *claim, *class, copied.as_ref(), suitable, *kept),
             };
             let taken = |volume: &PersistentVolume| {
                 let name = volume.metadata.name.as_deref();
@@ -129,14 +160,11 @@ impl<'a> Demand<'a> {
                     .iter()
                     .any(|one| matches!(&one.volume, VolumeChoice::Existing(taken) if Some(taken.as_str()) == name))
             };
-            let usable = |volume: &PersistentVolume| claims::reaches(volume, &node.node) && !taken(volume);
-            // An existing volume has other data than those that are to be copied.
-            let existing = claims::best(claim, storage.volumes.values(), usable).filter(|_| copied.is_none());
+            let usable = suitable.iter().copied().filter(|volume| claims::reaches(volume, &node.node) && !taken(volume));
+            let mut usable = usable.peekable();
+            let existing = if usable.peek().is_some() { claims::best(claim, usable, |_| true) } else { None };
             // A volume that is kept for the claim is its own, wherever it is: a new one would hide its data.
-            let is_kept = |volume: &&Arc<PersistentVolume>| {
-                volume.metadata.deletion_timestamp.is_none() && claims::is_reserved_for(volume, claim)
-            };
-            if let Some(kept) = storage.volumes.values().find(is_kept).filter(|_| existing.is_none()) {
+            if let Some(kept) = kept.filter(|_| existing.is_none()) {
                 claims::named_volume_fits(claim, kept)?;
                 return Err("node(s) had volume node affinity conflict".into());
             }
@@ -147,14 +175,13 @@ impl<'a> Demand<'a> {
                         return Err("node(s) didn't have the volume's data source".into());
                     }
                     take(if class.reserves() { claims::requested_bytes(claim) } else { 0 })?;
-                    let claim = serde_json::to_value(claim).unwrap_or_default();
-                    VolumeChoice::New(claims::new_volume(&claim, class, host, copied))
+                    VolumeChoice::New(new_volume(claim, class, copied))
                 }
                 (None, Some(class)) if class.is_external() => {
                     if claims::selected_node(claim).is_some_and(|selected| selected != node.name) {
                         return Err("node(s) didn't match the node selected for volume provisioning".into());
                     }
-                    storage.drivers.check_room(&json!(node.node.metadata.labels), class, claim)?;
+                    storage.drivers.check_room(|| json!(node.node.metadata.labels), class, claim)?;
                     driven.insert((class.provisioner.clone(), format!("{}/{}", key.0, key.1)));
                     VolumeChoice::Requested { provisioner: class.provisioner.clone() }
                 }
@@ -162,7 +189,7 @@ impl<'a> Demand<'a> {
             };
             bindings.push(ClaimBinding { claim: key.clone(), volume });
         }
-        if storage.drivers.have_limits() && !driven.is_empty() {
+        if !driven.is_empty() && storage.drivers.have_limits(&node.name) {
             storage.drivers.check_limit(&node.name, &driven_on(node, storage), &driven)?;
         }
         Ok(bindings)
@@ -190,7 +217,7 @@ impl<'a> Demand<'a> {
 /// The volumes of storage drivers that the pods of a node use.
 fn driven_on(node: &NodeInfo, storage: &Storage) -> BTreeSet<DriverVolume> {
     let claims =
-        node.pods.iter().flat_map(|pod| pod.claims.iter().map(|claim| (pod.namespace.clone(), claim.name.clone())));
+        node.pods.iter().flat_map(|pod| pod.claims.iter().map(|claim| (pod.template.namespace.clone(), claim.name.clone())));
     claims.filter_map(|key| driver_of(storage.volumes.get(claims::bound_volume(storage.claims.get(&key)?)?)?)).collect()
 }
 
@@ -230,7 +257,7 @@ fn check_move(claim: &str, volume: &PersistentVolume) -> Result<(), Reason> {
 /// Whether a volume is on a node that takes no pods, and whose volumes are to follow their pods.
 fn is_drained_of_volumes(volume: &PersistentVolume, snapshot: &Snapshot) -> bool {
     let host = claims::local_node(volume).filter(|_| claims::move_of(volume).is_none());
-    let node = host.and_then(|host| snapshot.nodes.iter().find(|node| node.host() == host));
+    let node = host.and_then(|host| snapshot.index_of_host(host)).map(|index| &snapshot.nodes[index]);
     node.is_some_and(|node| {
         let annotations = node.node.metadata.annotations.as_ref();
         node.is_cordoned()
@@ -256,13 +283,12 @@ fn only_with(
     if modes.contains(&"ReadWriteMany") || modes == ["ReadOnlyMany"] || !pod.claims.iter().any(counts) {
         return Ok(None);
     }
-    let uses =
-        |other: &&Arc<PodInfo>| other.uid != pod.uid && other.namespace == key.0 && other.claims.iter().any(counts);
-    let user = snapshot.nodes.iter().find_map(|node| Some((node, node.pods.iter().find(uses)?)));
+    let users = snapshot.pods.users(key).filter(|(_, other)| other.uid != pod.uid && other.claims.iter().any(counts));
+    let user = users.map(|(node, other)| (&snapshot.nodes[*node], other)).min_by_key(|(node, _)| &node.name);
     match user {
         Some((_, other)) if modes.contains(&"ReadWriteOncePod") => Err(format!(
             "pod {}/{} already uses persistentvolumeclaim {:?}, which has access mode ReadWriteOncePod",
-            other.namespace, other.name, key.1
+            other.template.namespace, other.name, key.1
         )),
         Some((node, _)) => Ok(Some(node.name.clone())),
         None => Ok(None),
@@ -276,7 +302,7 @@ fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -
     if let Some((to, _)) = claims::move_of(volume) {
         return Some(format!("{on}and is being moved to {to}."));
     }
-    let Some(node) = snapshot.nodes.iter().find(|node| node.host() == host) else {
+    let Some(node) = snapshot.index_of_host(host).map(|index| &snapshot.nodes[index]) else {
         return Some(
             on + "which is not in the cluster: start its agent, or delete the claim and the pod to start without the data.",
         );
@@ -294,7 +320,7 @@ fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -
 fn how_much_room(claim: &str, wanted: i64, snapshot: &Snapshot) -> Option<String> {
     let bytes = |bytes: i64| Quantity::from_bytes(bytes.max(0) >> 20 << 20).to_string();
     let roomiest =
-        snapshot.nodes.iter().filter_map(|node| Some((node.volume_room?, node))).max_by_key(|(room, _)| *room);
+        snapshot.nodes.iter().filter_map(|node| Some((node.volume_room?, node))).max_by_key(|(room, node)| (*room, &node.name));
     match roomiest {
         Some((room, _)) if room >= wanted => None,
         Some((room, node)) => Some(format!(

@@ -4,8 +4,7 @@ use super::Reason;
 use crate::{NodeInfo, PodInfo};
 
 pub(super) fn check(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
-    let wanted = pod.pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or("");
-    if wanted.is_empty() || wanted == node.name {
+    if pod.node_name.is_empty() || pod.node_name == node.name {
         return Vec::new();
     }
     vec!["node(s) didn't match the requested node name".into()]

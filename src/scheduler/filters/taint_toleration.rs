@@ -7,6 +7,9 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 pub(super) fn check(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+    if node.is_open {
+        return Vec::new();
+    }
     let taints = node.node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
     for taint in taints.into_iter().flatten() {
         let value = taint.value.as_deref().unwrap_or("");
@@ -16,10 +19,15 @@ pub(super) fn check(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
     }
     // A node that has just become unready has no taint for a moment; no pod must be bound to it then.
     let tainted = taints.into_iter().flatten().any(|taint| taint.key == NOT_READY || taint.key == UNREACHABLE);
-    if !tainted && node.condition("Ready") != "True" && !tolerates(pod, NOT_READY, "", "NoSchedule") {
+    if !tainted && !node.is_ready() && !tolerates(pod, NOT_READY, "", "NoSchedule") {
         return vec![untolerated(NOT_READY, "")];
     }
     Vec::new()
+}
+
+/// Whether a pod tolerates all taints that exclude pods from a node.
+pub(crate) fn tolerates_taints(pod: &PodInfo, node: &NodeInfo) -> bool {
+    check(pod, node).is_empty()
 }
 
 fn untolerated(key: &str, value: &str) -> Reason {
@@ -28,6 +36,5 @@ fn untolerated(key: &str, value: &str) -> Reason {
 
 /// Whether a pod tolerates a taint.
 pub(crate) fn tolerates(pod: &PodInfo, key: &str, value: &str, effect: &str) -> bool {
-    let tolerations = pod.pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
-    fit::tolerates(tolerations, key, value, effect)
+    fit::tolerates(&pod.template.tolerations, key, value, effect)
 }

@@ -7,7 +7,7 @@ use crate::fixtures::{asking, node, pod};
 
 fn check(pod: &PodInfo, node: &NodeInfo, expected: &[&str]) {
     let found = fits(pod, node).err().unwrap_or_default();
-    assert_eq!(found, expected, "{:?} on {:?}", pod.pod.spec, node.node.spec);
+    assert_eq!(found, expected, "{:?} on {:?}", pod.template.id, node.node.spec);
 }
 
 #[test]
@@ -46,10 +46,9 @@ fn taints_and_tolerations() {
 
 #[test]
 fn a_node_that_is_not_ready_is_closed_before_it_is_tainted() {
-    let mut young = node("n", json!({}), json!({}));
-    let mut value = (*young.node).clone();
+    let mut value = (*node("n", json!({}), json!({})).node).clone();
     value.status.as_mut().unwrap().conditions = None;
-    young.node = std::sync::Arc::new(value);
+    let young = NodeInfo::of(value);
     check(&pod("p", json!({})), &young, &["node(s) had untolerated taint {node.kubernetes.io/not-ready: }"]);
     check(&pod("p", json!({"tolerations": [{"operator": "Exists"}]})), &young, &[]);
 }

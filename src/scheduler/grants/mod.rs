@@ -5,9 +5,6 @@ mod growth;
 mod moves;
 mod snapshots;
 
-pub(crate) use growth::asks_for_more;
-pub(crate) use moves::asks_for_move;
-
 use objects::Key;
 use objects::quantity::Quantity;
 

@@ -2,26 +2,19 @@
 
 use std::sync::Arc;
 
-use claims::MOVE_TO;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::PersistentVolume;
 
 use super::{Grant, room};
-use crate::storage::{ClaimKey, claim_key};
-use crate::{NodeInfo, PodInfo, Snapshot, fits};
-
-/// The node on which a person wants the volume of a claim that is elsewhere.
-pub(crate) fn asks_for_move<'a>(claim: &'a PersistentVolumeClaim, volume: &PersistentVolume) -> Option<&'a str> {
-    let wanted = claim.metadata.annotations.as_ref()?.get(MOVE_TO)?;
-    let (own, is_moving) = (claims::local_node(volume), claims::move_of(volume).is_some());
-    (own != Some(wanted.as_str()) && !is_moving).then_some(wanted.as_str())
-}
+use crate::filters::fits;
+use crate::storage::{ClaimKey, asks_for_move, claim_key};
+use crate::{PodInfo, Snapshot};
 
 /// Begins the moves that are possible.
 pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
-    let bound = |claim: &PersistentVolumeClaim| snapshot.storage.volumes.get(claims::bound_volume(claim)?).cloned();
-    let wishes = snapshot.storage.claims.iter().filter_map(|(key, claim)| {
-        let volume = bound(claim)?;
-        asks_for_move(claim, &volume).map(|node| (key.clone(), node.to_owned(), volume))
+    let wishes = snapshot.storage.requesting_claims.iter().filter_map(|key| {
+        let (claim, volume) = snapshot.storage.bound(key)?;
+        let node = asks_for_move(&claim, &volume)?.to_owned();
+        Some((key.clone(), node, volume))
     });
     let wishes: Vec<(ClaimKey, String, Arc<PersistentVolume>)> = wishes.collect();
     let mut decided = Vec::new();
@@ -31,16 +24,15 @@ pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
             decided.push(refuse("only local volumes can be moved".to_owned()));
             continue;
         }
-        let users = users(&key, snapshot);
+        let users: Vec<_> = snapshot.pods.users(&key).map(|(_, pod)| Arc::clone(pod)).collect();
         // What the same pods use beside it has to be on the same node.
         let together = together(&key, &users, &volume, snapshot);
         let bytes: i64 = together.iter().map(|volume| claims::reserved_bytes(volume)).sum();
         match target(&wanted, bytes, &users, snapshot) {
             Err(reason) => decided.push(refuse(reason)),
             Ok(index) => {
-                let node = &mut snapshot.nodes[index];
-                node.volume_room = node.volume_room.map(|left| left - bytes);
-                let host = node.host().to_owned();
+                snapshot.hold_volume_room(index, bytes);
+                let host = snapshot.nodes[index].host().to_owned();
                 let name = |volume: &PersistentVolume| volume.metadata.name.clone().unwrap_or_default();
                 decided.extend(together.iter().map(|one| Grant::Move { volume: name(one), node: host.clone() }));
             }
@@ -53,10 +45,10 @@ pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
 
 /// The index of the node that is asked for, if volumes of this size and their pods can be there.
 fn target(wanted: &str, bytes: i64, users: &[Arc<PodInfo>], snapshot: &Snapshot) -> Result<usize, String> {
-    let found = snapshot.nodes.iter().enumerate().find(|(_, node)| node.host() == wanted);
-    let (index, node) = found.ok_or_else(|| format!("target node {wanted:?} not found"))?;
+    let index = snapshot.index_of_host(wanted).ok_or_else(|| format!("target node {wanted:?} not found"))?;
+    let node = &snapshot.nodes[index];
     let left = node.volume_room.unwrap_or(0);
-    if node.volume_room.is_none() || node.condition("Ready") != "True" {
+    if node.volume_room.is_none() || !node.is_ready() {
         return Err(format!("{wanted} cannot accept volumes: it is not ready, or its agent runs an older release"));
     }
     if bytes > left {
@@ -64,20 +56,12 @@ fn target(wanted: &str, bytes: i64, users: &[Arc<PodInfo>], snapshot: &Snapshot)
     }
     for pod in users {
         // They have a node now, and get another.
-        let mut free = (*pod.pod).clone();
-        free.spec.iter_mut().for_each(|spec| spec.node_name = None);
-        if let Err(reasons) = fits(&PodInfo::of(Arc::new(free)), node) {
+        let free = PodInfo { node_name: String::new(), ..PodInfo::clone(pod) };
+        if let Err(reasons) = fits(&free, node) {
             return Err(format!("its pod {} cannot run on {wanted}: {}", pod.name, reasons.join(", ")));
         }
     }
     Ok(index)
-}
-
-/// The pods that have a node and use a claim.
-fn users((namespace, name): &ClaimKey, snapshot: &Snapshot) -> Vec<Arc<PodInfo>> {
-    let pods = snapshot.nodes.iter().flat_map(|node: &NodeInfo| &node.pods);
-    let uses = |pod: &&Arc<PodInfo>| pod.namespace == *namespace && pod.claims.iter().any(|claim| claim.name == *name);
-    pods.filter(uses).cloned().collect()
 }
 
 /// The volume of a claim, and the local ones that its pods use beside it on the same node.

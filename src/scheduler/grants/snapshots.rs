@@ -8,10 +8,12 @@ use crate::Snapshot;
 
 /// Decides about all snapshots that have no room yet.
 pub(super) fn keep(snapshot: &mut Snapshot) -> Vec<Grant> {
-    let Snapshot { nodes, storage, .. } = snapshot;
+    let storage = &snapshot.storage;
+    let waiting: Vec<_> = storage.requesting_contents.iter().filter_map(|name| storage.contents.get(name).cloned()).collect();
     let mut decided = Vec::new();
-    for data in storage.contents.iter_mut().filter(|data| !data.is_granted && data.volume.is_some()) {
-        let Some(node) = nodes.iter_mut().find(|node| node.host() == data.node) else { continue };
+    for data in waiting {
+        let Some(index) = snapshot.index_of_host(&data.node) else { continue };
+let node = &snapshot.nodes[index];
         let left = node.volume_room.unwrap_or(0);
         if data.room > left {
             let (namespace, name, _) = &data.snapshot;
@@ -25,8 +27,7 @@ pub(super) fn keep(snapshot: &mut Snapshot) -> Vec<Grant> {
             decided.push(Grant::Refuse { about, reason: "SnapshotWithoutRoom", message });
             continue;
         }
-        node.volume_room = Some(left - data.room);
-        data.is_granted = true;
+        snapshot.hold_volume_room(index, data.room);
         decided.push(Grant::Snapshot { content: data.content.clone() });
     }
     decided

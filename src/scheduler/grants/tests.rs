@@ -31,8 +31,8 @@ fn world(annotations: Value, room: i64) -> Snapshot {
         let volume = json!({"metadata": {"name": name, "labels": {"volumes.barque/node": "n1"}},
             "spec": {"capacity": {"storage": "4Gi"}, "csi": {"driver": "volumes.barque", "volumeHandle": name}}});
         let claim = serde_json::from_value(claim).unwrap();
-        world.storage.claims.insert(("d".into(), name.into()), Arc::new(claim));
-        world.storage.volumes.insert(name.into(), Arc::new(serde_json::from_value(volume).unwrap()));
+        world.storage.set_claim(&("d".into(), name.into()), Some(claim));
+        world.storage.set_volume(name, Some(serde_json::from_value(volume).unwrap()));
     }
     world
 }
@@ -71,7 +71,8 @@ fn a_snapshot_gets_room_once() {
         ..SnapshotData::default()
     };
     let mut world = world(json!({}), 5);
-    world.storage.contents = vec![data("a", 3), data("b", 3)];
+    world.storage.set_content("a", Some(data("a", 3)));
+    world.storage.set_content("b", Some(data("b", 3)));
     let grants = grant(&mut world);
     assert_eq!(grants[0], Grant::Snapshot { content: "a".into() });
     assert!(told(&grants[1..]).contains("the snapshot needs 3Gi, but n2 has 2Gi available"));
@@ -81,10 +82,10 @@ fn a_snapshot_gets_room_once() {
 fn a_claim_that_asks_for_more_gets_it_if_its_node_has_the_room() {
     let mut world = world(json!({}), 5);
     let asks = |world: &mut Snapshot, size: &str| {
-        let claim = world.storage.claims.get_mut(&("d".to_owned(), "data".to_owned())).unwrap();
-        let mut value = serde_json::to_value(&**claim).unwrap();
+        let key = ("d".to_owned(), "data".to_owned());
+        let mut value = serde_json::to_value(&*world.storage.claims[&key]).unwrap();
         value["spec"]["resources"]["requests"]["storage"] = json!(size);
-        *claim = Arc::new(serde_json::from_value(value).unwrap());
+        world.storage.set_claim(&key, Some(serde_json::from_value(value).unwrap()));
     };
     asks(&mut world, "9Gi");
     assert!(told(&grant(&mut world)).contains("cannot grow by 5Gi: n1 has 1Gi available"));

@@ -1,6 +1,6 @@
 //! The scheduling loop over a proposer that applies at once.
 
-use objects::{Object, kind};
+use objects::{Key, Object, kind};
 use serde_json::{Value, json};
 use state::{Change, Origin};
 use store::Store;
@@ -8,8 +8,9 @@ use store::testing::DirectProposer;
 use tokio::time::Instant;
 
 use super::*;
+use crate::NAME;
 
-fn world() -> (Store, Arc<DirectProposer>, FencedStore) {
+pub(super) fn world() -> (Store, Arc<DirectProposer>, FencedStore) {
     let (store, direct) = DirectProposer::start();
     let fenced = FencedStore::new(store.clone(), direct.lead(1));
     (store, direct, fenced)

@@ -1,22 +1,23 @@
 //! Claims, volumes and pods over many leaders.
 
-use state::{State, Transaction};
+use std::collections::HashMap;
+
+use k8s_openapi::api::core::v1::Node;
+use objects::Key;
+use state::Transaction;
 
 use super::tests::{node, pod, put, registry, until};
 use super::*;
+use crate::NodeInfo;
+use crate::fixtures::dice;
 use store::Store;
 use store::testing::DirectProposer;
 
 const GIB: i64 = 1 << 30;
 
-fn dice(seed: &mut u64, limit: i64) -> i64 {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    i64::try_from(*seed >> 33).unwrap() % limit
-}
-
 /// Whether each claim has its volume, each volume its claim, and no disk is promised twice.
 fn assert_whole(state: &State, _: &Transaction) {
-    let snapshot = storage::read_storage(state);
+    let snapshot = mirror::Mirror::list(state).snapshot.storage;
     for claim in snapshot.claims.values() {
         if let Some(volume) = claims::bound_volume(claim) {
             assert!(claims::is_reserved_for(&snapshot.volumes[volume], claim), "{volume} is another's");
@@ -30,7 +31,7 @@ fn assert_whole(state: &State, _: &Transaction) {
         *promised.entry(claims::local_node(volume).unwrap()).or_default() += claims::reserved_bytes(volume);
     }
     for (name, bytes) in promised {
-        let node = state.get(&Key::new("nodes", "", name)).unwrap().typed::<Node>().unwrap();
+        let node = state.get(&Key::new("nodes", "", name)).unwrap().decode::<Node>().unwrap();
         assert!(bytes <= NodeInfo::of(node).volume_room.unwrap(), "{name} has promised {bytes} bytes");
     }
 }

@@ -1,32 +1,38 @@
 //! Score ImageLocality: prefers nodes that have the pod's images (`imagelocality/image_locality.go`).
 
 use super::SCORE_MAX;
-use crate::{NodeInfo, PodInfo, Snapshot};
+use crate::node::NodeInfo;
+use crate::pod::Template;
+use crate::snapshot::Snapshot;
 
 /// Image size below which a pull costs too little to matter, in bytes.
 const SIZE_MIN: i64 = 23 << 20;
 /// Image size of a container above which the score does not grow, in bytes.
 const SIZE_MAX: i64 = 1000 << 20;
 
-pub(super) fn score(pod: &PodInfo, nodes: &[&NodeInfo], snapshot: &Snapshot) -> Vec<i64> {
-    let containers = pod.pod.spec.as_ref().map(|spec| spec.containers.as_slice()).unwrap_or_default();
-    let images: Vec<String> = containers.iter().filter_map(|one| one.image.as_deref()).map(with_tag).collect();
-    let total = snapshot.nodes.len().max(1) as i64;
-    // An image that is on few nodes counts less, so that not all its pods are bound to these.
-    let common: Vec<i64> = images
-        .iter()
-        .map(|image| snapshot.nodes.iter().filter(|node| node.images.contains_key(image)).count() as i64)
-        .collect();
-    let most = SIZE_MAX * (containers.len().max(1) as i64);
-    let one = |node: &&NodeInfo| {
-        let held = |(image, nodes): (&String, &i64)| node.images.get(image).map_or(0, |size| size / total * nodes);
-        let sum: i64 = images.iter().zip(&common).map(held).sum();
-        SCORE_MAX * (sum.clamp(SIZE_MIN, most) - SIZE_MIN) / (most - SIZE_MIN)
-    };
-    nodes.iter().map(one).collect()
+/// The images of a pod.
+pub(super) struct Images<'a> {
+    /// Those that some node has, with the number of such nodes.
+    present: Vec<(&'a str, i64)>,
+    nodes: i64,
+    /// The size that gives the highest score.
+    most: i64,
 }
 
-fn with_tag(image: &str) -> String {
-    let last = image.rsplit('/').next().unwrap_or(image);
-    if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }
+impl<'a> Images<'a> {
+    pub fn of(pod: &'a Template, snapshot: &Snapshot) -> Self {
+        let images = pod.images.iter().map(|image| (image.as_str(), snapshot.nodes_with_image(image)));
+        Self {
+            present: images.filter(|(_, nodes)| *nodes > 0).collect(),
+            nodes: snapshot.nodes.len().max(1) as i64,
+            most: SIZE_MAX * pod.images.len().max(1) as i64,
+        }
+    }
+
+    pub fn score(&self, node: &NodeInfo) -> i64 {
+        // An image that is on few nodes counts less, so that not all its pods are bound to these.
+        let held = |(image, nodes): &(&str, i64)| node.images.get(*image).map_or(0, |size| size / self.nodes * nodes);
+        let sum = self.present.iter().map(held).fold(0, i64::saturating_add);
+        if sum <= SIZE_MIN { 0 } else { SCORE_MAX * (sum.min(self.most) - SIZE_MIN) / (self.most - SIZE_MIN) }
+    }
 }

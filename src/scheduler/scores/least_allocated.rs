@@ -2,16 +2,14 @@
 //! (`noderesources/least_allocated.go`).
 
 use super::SCORE_MAX;
-use crate::{NodeInfo, PodInfo, Snapshot};
+use crate::node::NodeInfo;
+use crate::pod::Template;
 
-pub(super) fn score(pod: &PodInfo, nodes: &[&NodeInfo], _: &Snapshot) -> Vec<i64> {
+pub(super) fn score(pod: &Template, node: &NodeInfo) -> i64 {
     let left = |used: i64, offered: i64| {
         if offered <= 0 || used > offered { 0 } else { (offered - used).saturating_mul(SCORE_MAX) / offered }
     };
-    let one = |node: &&NodeInfo| {
-        let cpu = left(node.weight.0 + pod.weight.0, node.allocatable.cpu_milli);
-        let memory = left(node.weight.1 + pod.weight.1, node.allocatable.memory);
-        (cpu + memory) / 2
-    };
-    nodes.iter().map(one).collect()
+    let cpu = left(node.weight.0.saturating_add(pod.weight.0), node.allocatable.cpu_milli);
+    let memory = left(node.weight.1.saturating_add(pod.weight.1), node.allocatable.memory);
+    (cpu + memory) / 2
 }

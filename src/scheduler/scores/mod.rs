@@ -1,50 +1,94 @@
-//! Scores: each gives the feasible nodes 0 to 100, and the highest weighted sum wins.
+//! Scores: each gives a feasible node 0 to 100, and the highest weighted sum wins.
+//!
+//! Weights follow `apis/config/v1/default_plugins.go`; topology spread weighs a little more, because replicas that share
+//! a node fail together.
 
-mod affinity;
 mod balanced_allocation;
 mod image_locality;
 mod least_allocated;
+mod node_affinity;
 mod taint_toleration;
-mod topology_spread;
 
-use crate::{NodeInfo, PodInfo, Snapshot};
+use std::cmp::Reverse;
+
+use image_locality::Images;
+
+use crate::counts::Counts;
+use crate::pod::PodInfo;
+use crate::snapshot::Snapshot;
 
 /// The highest score.
 const SCORE_MAX: i64 = 100;
 
-type Score = fn(&PodInfo, &[&NodeInfo], &Snapshot) -> Vec<i64>;
-
-/// Weights follow `apis/config/v1/default_plugins.go`; topology spread weighs a little more, because replicas that
-/// share a node fail together.
-const SCORES: [(i64, Score); 7] = [
-    (1, least_allocated::score),
-    (1, balanced_allocation::score),
-    (1, image_locality::score),
-    (2, affinity::of_nodes),
-    (2, affinity::of_pods),
-    (3, taint_toleration::score),
-    (3, topology_spread::score),
-];
-
-/// The total score of each of `nodes`, in order; all of them have passed the filters.
-pub(crate) fn total(pod: &PodInfo, nodes: &[&NodeInfo], snapshot: &Snapshot) -> Vec<i64> {
-    let mut sums = vec![0; nodes.len()];
-    for (weight, score) in SCORES {
-        for (sum, points) in sums.iter_mut().zip(score(pod, nodes, snapshot)) {
-            *sum += weight * points;
-        }
-    }
-    sums
+/// The order among nodes whose relative scores are equal; the greatest is the best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// The sum of the scores that do not depend on other nodes, each with weight 1.
+    points: i64,
+    /// Of nodes with equal scores the one with the fewest pods wins.
+    pods: Reverse<u32>,
+    /// Then the first by name, so that a plan is reproducible.
+    position: Reverse<u32>,
 }
 
-/// Normalizes raw values to 0..=100; `reversed` gives the smallest the highest score. Equal values all get the same.
-fn normalize(raw: Vec<i64>, reversed: bool) -> Vec<i64> {
-    let (Some(low), Some(high)) = (raw.iter().copied().min(), raw.iter().copied().max()) else {
-        return raw;
-    };
-    if low == high {
-        return vec![if reversed { SCORE_MAX } else { 0 }; raw.len()];
+/// A feasible node with the scores that follow from the node and its pods alone.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidate {
+    /// Index of the node.
+    pub node: usize,
+    pub rank: Rank,
+    /// Raw score: the weights of the preferred node affinity terms that match.
+    pub node_affinity: i64,
+    /// Raw score: the `PreferNoSchedule` taints that are not tolerated.
+    pub taints: i64,
+}
+
+/// Scores nodes for one pod.
+pub(crate) struct Scorer<'a> {
+    pod: &'a PodInfo,
+    snapshot: &'a Snapshot,
+    /// The position of each node in order of name.
+    positions: &'a [u32],
+    images: Images<'a>,
+}
+
+impl<'a> Scorer<'a> {
+    pub fn new(pod: &'a PodInfo, snapshot: &'a Snapshot, positions: &'a [u32]) -> Self {
+        Self { pod, snapshot, positions, images: Images::of(&pod.template, snapshot) }
     }
-    let scaled = |value: i64| (value - low).saturating_mul(SCORE_MAX) / (high - low);
-    raw.into_iter().map(|value| if reversed { SCORE_MAX - scaled(value) } else { scaled(value) }).collect()
+
+    pub fn score(&self, index: usize) -> Candidate {
+        let (template, node) = (&*self.pod.template, &self.snapshot.nodes[index]);
+        let points =
+            least_allocated::score(template, node) + balanced_allocation::score(template, node) + self.images.score(node);
+        Candidate {
+            node: index,
+            rank: Rank { points, pods: Reverse(node.pods.len() as u32), position: Reverse(self.positions[index]) },
+            node_affinity: node_affinity::raw(template, node),
+            taints: taint_toleration::raw(self.pod, node),
+        }
+    }
+}
+
+/// The index of the best node among the candidates that `counts` does not exclude.
+pub(crate) fn best(candidates: impl Iterator<Item = Candidate>, counts: &Counts) -> Option<usize> {
+    // Lower raw values are better for the last two, so their weights are negative.
+    const WEIGHTS: [i64; 4] = [2, 2, -3, -3];
+    let (mut low, mut high) = ([i64::MAX; 4], [i64::MIN; 4]);
+    let mut feasible = Vec::new();
+    for candidate in candidates.filter(|candidate| counts.check(candidate.node).is_none()) {
+        let (pod_affinity, spread) = counts.scores(candidate.node);
+        let raw = [candidate.node_affinity, pod_affinity, candidate.taints, spread];
+        for (at, value) in raw.into_iter().enumerate() {
+            (low[at], high[at]) = (low[at].min(value), high[at].max(value));
+        }
+        feasible.push((candidate, raw));
+    }
+    // Relative scores are scaled to 0..=100 between the lowest and the highest raw value.
+    let relative = |raw: &[i64; 4]| -> i64 {
+        let scaled = |at: usize| (raw[at] - low[at]).saturating_mul(SCORE_MAX) / (high[at] - low[at]);
+        (0..4).filter(|at| high[*at] > low[*at]).map(|at| WEIGHTS[at] * scaled(at)).sum()
+    };
+    let winner = feasible.iter().max_by_key(|(one, raw)| Rank { points: one.rank.points + relative(raw), ..one.rank });
+    winner.map(|(candidate, _)| candidate.node)
 }

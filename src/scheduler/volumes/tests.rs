@@ -6,8 +6,9 @@ use claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use crate::fixtures::{node, pod, snapshot};
-use crate::{NodeInfo, Plan, PodInfo, Snapshot, Storage, VolumeChoice, plan};
+use crate::fixtures::{node, plan, pod, snapshot};
+use crate::storage::Storage;
+use crate::{NodeInfo, Plan, PodInfo, Snapshot, VolumeChoice};
 
 const GIB: i64 = 1 << 30;
 
@@ -52,18 +53,15 @@ fn storage(claims: &[Value], volumes: &[Value]) -> Storage {
     ]))
     .unwrap();
     let name = |value: &Value| value["metadata"]["name"].as_str().unwrap().to_owned();
-    Storage {
-        claims: claims
-            .iter()
-            .map(|value| (("d".to_owned(), name(value)), Arc::new(serde_json::from_value(value.clone()).unwrap())))
-            .collect(),
-        volumes: volumes
-            .iter()
-            .map(|value| (name(value), Arc::new(serde_json::from_value(value.clone()).unwrap())))
-            .collect(),
-        classes: Classes::of(&classes),
-        ..Storage::default()
+    let mut storage = Storage::default();
+    for claim in claims {
+        storage.set_claim(&("d".to_owned(), name(claim)), Some(serde_json::from_value(claim.clone()).unwrap()));
     }
+    for volume in volumes {
+        storage.set_volume(&name(volume), Some(serde_json::from_value(volume.clone()).unwrap()));
+    }
+    storage.classes = Classes::of(&classes);
+    storage
 }
 
 fn using(name: &str, claims: &[&str]) -> Arc<PodInfo> {
@@ -73,7 +71,9 @@ fn using(name: &str, claims: &[&str]) -> Arc<PodInfo> {
 }
 
 fn world(nodes: Vec<NodeInfo>, storage: Storage) -> Snapshot {
-    Snapshot { storage, ..snapshot(nodes) }
+    let mut snapshot = snapshot(nodes);
+    snapshot.storage = storage;
+    snapshot
 }
 
 fn message(plan: &Plan) -> &str {
@@ -183,7 +183,7 @@ fn pods_go_where_their_data_are() {
     silent["status"]["conditions"][0] =
         json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "2026-01-01T14:03:00Z"});
     silent["spec"]["taints"] = json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]);
-    let silent = NodeInfo::of(Arc::new(serde_json::from_value(silent).unwrap()));
+    let silent = NodeInfo::of(serde_json::from_value(silent).unwrap());
     let (_, told) = place(vec![roomy("n1", 9), silent]);
     assert!(told.contains("which has been unreachable since 2026-01-01T14:03:00Z"), "{told}");
 }

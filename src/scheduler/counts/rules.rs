@@ -1,0 +1,133 @@
+//! The rules that count other pods, and which pods each of them counts (`framework/plugins/interpodaffinity`,
+//! `podtopologyspread`).
+
+use std::collections::BTreeSet;
+
+use crate::pod::Template;
+use crate::pod_index::{Group, PodIndex};
+use crate::selectors::Namespaces;
+use crate::snapshot::Snapshot;
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+/// How much worse it is to share a node with a sibling than a zone.
+const SAME_NODE_WEIGHT: i64 = 4;
+
+/// A rule for the pods of one template. Numbers are indexes into the template's terms.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// A spread constraint with `DoNotSchedule`.
+    Spread(usize),
+    /// A term of required affinity.
+    Affinity(usize),
+    /// A term of required anti-affinity.
+    AntiAffinity(usize),
+    /// The required anti-affinity of other pods, in terms with this topology key.
+    Repelled(String),
+    /// A term of preferred affinity or anti-affinity.
+    PreferredAffinity(usize),
+    /// A spread constraint with `ScheduleAnyway`.
+    PreferredSpread(usize),
+    /// The default without such a constraint: pods of the same owner, or without an owner those with equal labels,
+    /// avoid each other's nodes and zones. Upstream's default constraints spread by Service and owner.
+    Siblings { by_zone: bool },
+}
+
+impl Rule {
+    /// The rules that exclude nodes, in the order in which upstream reports them.
+    pub fn filters(own: &Template, snapshot: &Snapshot) -> Vec<Self> {
+        let terms = &own.terms;
+        let spread = (0..terms.spread.len()).filter(|index| terms.spread[*index].required);
+        // The template itself is included because its pods are about to be placed.
+        let others = snapshot.pods.repelling(own).into_iter().map(|group| &*group.template).chain([own]);
+        let keys: BTreeSet<&str> = others.flat_map(|other| repelling_keys(other, own, &snapshot.namespaces)).collect();
+        spread
+            .map(Self::Spread)
+            .chain((0..terms.affinity.len()).map(Self::Affinity))
+            .chain((0..terms.anti_affinity.len()).map(Self::AntiAffinity))
+            .chain(keys.into_iter().map(|key| Self::Repelled(key.to_owned())))
+            .collect()
+    }
+
+    /// The rules that score nodes.
+    pub fn scores(own: &Template) -> Vec<Self> {
+        let terms = &own.terms;
+        let spread = (0..terms.spread.len()).filter(|index| !terms.spread[*index].required);
+        let mut rules: Vec<Self> = spread.map(Self::PreferredSpread).collect();
+        if rules.is_empty() {
+            rules.extend([Self::Siblings { by_zone: false }, Self::Siblings { by_zone: true }]);
+        }
+        rules.extend((0..terms.preferred.len()).map(Self::PreferredAffinity));
+        rules
+    }
+
+    /// The node label whose value is the domain; `None` for the node itself.
+    pub fn topology_key<'a>(&'a self, own: &'a Template) -> Option<&'a str> {
+        let terms = &own.terms;
+        match self {
+            Self::Spread(index) | Self::PreferredSpread(index) => Some(&terms.spread[*index].topology_key),
+            Self::Affinity(index) => Some(&terms.affinity[*index].topology_key),
+            Self::AntiAffinity(index) => Some(&terms.anti_affinity[*index].topology_key),
+            Self::PreferredAffinity(index) => Some(&terms.preferred[*index].topology_key),
+            Self::Repelled(key) => Some(key),
+            Self::Siblings { by_zone } => by_zone.then_some(ZONE),
+        }
+    }
+
+    /// What one counted pod adds to the raw scores for pod affinity and for spread.
+    pub fn weights(&self, own: &Template) -> (i64, i64) {
+        match self {
+            Self::PreferredAffinity(index) => (own.terms.preferred[*index].weight, 0),
+            Self::PreferredSpread(_) | Self::Siblings { by_zone: true } => (0, 1),
+            Self::Siblings { by_zone: false } => (0, SAME_NODE_WEIGHT),
+            Self::Spread(_) | Self::Affinity(_) | Self::AntiAffinity(_) | Self::Repelled(_) => (0, 0),
+        }
+    }
+
+    /// Whether pods that are being deleted count. For affinity they do until they are gone.
+    pub fn counts_deleting(&self) -> bool {
+        !matches!(self, Self::Spread(_) | Self::PreferredSpread(_) | Self::Siblings { .. })
+    }
+
+    /// Whether the pods of `other` count.
+    pub fn selects(&self, own: &Template, other: &Template, namespaces: &Namespaces) -> bool {
+        let (terms, namespace, labels) = (&own.terms, &other.namespace, &other.labels);
+        match self {
+            Self::Spread(index) | Self::PreferredSpread(index) => {
+                own.namespace == *namespace && terms.spread[*index].selector.matches(labels)
+            }
+            // One pod must match all the terms: two that match half of them each do not satisfy the affinity.
+            Self::Affinity(_) => terms.affinity.iter().all(|term| term.matches(namespace, labels, namespaces)),
+            Self::AntiAffinity(index) => terms.anti_affinity[*index].matches(namespace, labels, namespaces),
+            Self::PreferredAffinity(index) => terms.preferred[*index].matches(namespace, labels, namespaces),
+            Self::Repelled(key) => repelling_keys(other, own, namespaces).any(|repelling| repelling == key),
+            Self::Siblings { .. } => {
+                own.owner == other.owner
+                    && own.namespace == *namespace
+                    && (own.owner.is_some() || !labels.is_empty() && own.labels == *labels)
+            }
+        }
+    }
+
+    /// A superset of the groups that the rule selects.
+    pub fn candidates<'a>(&self, own: &Template, pods: &'a PodIndex) -> Vec<&'a Group> {
+        let terms = &own.terms;
+        match self {
+            Self::Spread(index) | Self::PreferredSpread(index) => pods.selected_by(&terms.spread[*index].selector),
+            Self::Affinity(index) => pods.selected_by(&terms.affinity[*index].selector),
+            Self::AntiAffinity(index) => pods.selected_by(&terms.anti_affinity[*index].selector),
+            Self::PreferredAffinity(index) => pods.selected_by(&terms.preferred[*index].selector),
+            Self::Repelled(_) => pods.repelling(own),
+            Self::Siblings { .. } => pods.siblings_of(own),
+        }
+    }
+}
+
+/// The topology keys of the terms by which the required anti-affinity of `other` selects `own`.
+pub(super) fn repelling_keys<'a>(
+    other: &'a Template,
+    own: &'a Template,
+    namespaces: &'a Namespaces,
+) -> impl Iterator<Item = &'a str> {
+    let terms = other.terms.anti_affinity.iter();
+    terms.filter(|term| term.matches(&own.namespace, &own.labels, namespaces)).map(|term| term.topology_key.as_str())
+}

@@ -1,0 +1,112 @@
+//! What the scheduler keeps of a node, with the pods on it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use fit::Amounts;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::pod::PodInfo;
+
+/// A node, as far as scheduling is concerned.
+#[derive(Debug, Clone)]
+pub struct NodeInfo {
+    /// The node with only the fields that filters read: equal before and after a heartbeat.
+    pub(crate) node: Arc<Node>,
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    /// Whether it is ready, not cordoned and without taints, so that no pod needs a toleration.
+    pub(crate) is_open: bool,
+    pub(crate) allocatable: Amounts,
+    /// The sum of the requests of its pods.
+    pub(crate) requested: Amounts,
+    /// The sum of their requests for scores, with defaults: CPU (milli) and memory (bytes).
+    pub(crate) weight: (i64, i64),
+    /// The bytes that its disk has for local volumes; `None` when it takes none.
+    pub(crate) volume_capacity: Option<i64>,
+    /// The part of that which is not reserved.
+    pub(crate) volume_room: Option<i64>,
+    pub(crate) pods: Vec<Arc<PodInfo>>,
+    /// Sizes in bytes of the images on it, by name.
+    pub(crate) images: HashMap<String, i64>,
+}
+
+impl NodeInfo {
+    /// Reads a node. It has no pods yet.
+    pub fn of(node: Node) -> Self {
+        let Node { metadata, spec, status } = node;
+        let status = status.unwrap_or_default();
+        let mut images = HashMap::new();
+        for image in status.images.into_iter().flatten() {
+            images.extend(image.names.into_iter().flatten().map(|name| (name, image.size_bytes.unwrap_or(0))));
+        }
+        // A node without allocatable resources offers its capacity.
+        let offered = status.allocatable.or(status.capacity);
+        let mut allocatable = Amounts::of(offered.as_ref());
+        let volume_capacity = allocatable.other.remove(claims::ROOM);
+        let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
+        let conditions = ready.map(|ready| vec![NodeCondition { last_heartbeat_time: None, ..ready }]);
+        let ObjectMeta { name, uid, labels, mut annotations, .. } = metadata;
+        annotations.iter_mut().for_each(|all| all.retain(|key, _| key == claims::MOVE_ON_DRAIN));
+        let is_tainted = spec.as_ref().and_then(|spec| spec.taints.as_ref()).is_some_and(|taints| !taints.is_empty());
+        let mut info = Self {
+            name: name.clone().unwrap_or_default(),
+            uid: uid.clone().unwrap_or_default(),
+            node: Arc::new(Node {
+                metadata: ObjectMeta { name, uid, labels, annotations, ..ObjectMeta::default() },
+                spec,
+                status: Some(NodeStatus { allocatable: offered, conditions, ..NodeStatus::default() }),
+            }),
+            is_open: false,
+            allocatable,
+            requested: Amounts::default(),
+            weight: (0, 0),
+            volume_capacity,
+            volume_room: volume_capacity,
+            pods: Vec::new(),
+            images,
+        };
+        info.is_open = info.is_ready() && !info.is_cordoned() && !is_tainted;
+        info
+    }
+
+    pub(crate) fn add(&mut self, pod: Arc<PodInfo>) {
+        let template = &pod.template;
+        self.requested.add(&template.requests);
+        self.weight =
+            (self.weight.0.saturating_add(template.weight.0), self.weight.1.saturating_add(template.weight.1));
+        self.pods.push(pod);
+    }
+
+    /// Removes a pod that was added. The sums are computed again, because they may have saturated.
+    pub(crate) fn remove(&mut self, pod: &Arc<PodInfo>) {
+        for other in self.take_pods().into_iter().filter(|other| !Arc::ptr_eq(other, pod)) {
+            self.add(other);
+        }
+    }
+
+    /// Removes all pods.
+    pub(crate) fn take_pods(&mut self) -> Vec<Arc<PodInfo>> {
+        (self.requested, self.weight) = (Amounts::default(), (0, 0));
+        std::mem::take(&mut self.pods)
+    }
+
+    /// The name by which volumes know the node.
+    pub(crate) fn host(&self) -> &str {
+        self.label("kubernetes.io/hostname").unwrap_or(&self.name)
+    }
+
+    pub(crate) fn is_cordoned(&self) -> bool {
+        self.node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        let mut conditions = self.node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        conditions.any(|ready| ready.status == "True")
+    }
+
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.node.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+}

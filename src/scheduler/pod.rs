@@ -1,0 +1,159 @@
+//! What the scheduler keeps of a pod. Pods that are equal for scheduling share one [`Template`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use claims::UsedClaim;
+use fit::{Amounts, HostPort};
+use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, Toleration};
+
+use crate::pod_terms::Terms;
+use crate::selectors::LabelPairs;
+
+/// Default requests for scores: CPU (milli) and memory (bytes) of a pod without requests
+/// (`scheduler/util/pod_resources.go`).
+const DEFAULT_REQUESTS: (i64, i64) = (100, 200 << 20);
+/// Unused templates are dropped only once there are this many templates.
+const PRUNE_FROM: usize = 256;
+
+/// Identifies a template: everything that it was made from, as text.
+pub(crate) type TemplateId = Arc<str>;
+
+/// A pod, as far as scheduling is concerned.
+#[derive(Debug, Clone)]
+pub struct PodInfo {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    /// Its `spec.nodeName` when it was read.
+    pub(crate) node_name: String,
+    pub(crate) deleting: bool,
+    pub(crate) claims: Vec<UsedClaim>,
+    pub(crate) template: Arc<Template>,
+}
+
+impl PodInfo {
+    /// Whether both are the same pod, and affect the scheduling of other pods in the same way.
+    pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
+        self.uid == other.uid
+            && self.deleting == other.deleting
+            && self.claims == other.claims
+            && self.template.id == other.template.id
+    }
+}
+
+/// Everything but its claims that decides where a pod goes, and how it affects other pods.
+#[derive(Debug)]
+pub(crate) struct Template {
+    pub id: TemplateId,
+    pub namespace: String,
+    pub labels: LabelPairs,
+    /// Uid of the owner that manages the pods.
+    pub owner: Option<String>,
+    pub priority: i32,
+    pub requests: Amounts,
+    /// Requests for scores, with defaults: CPU (milli) and memory (bytes).
+    pub weight: (i64, i64),
+    pub host_ports: Vec<HostPort>,
+    /// The image of each container, with a tag.
+    pub images: Vec<String>,
+    pub tolerations: Vec<Toleration>,
+    /// A spec with only the node selector and the node affinity; `None` without both.
+    pub node_rules: Option<Box<PodSpec>>,
+    pub terms: Terms,
+}
+
+impl Template {
+    /// The one node that the required node affinity names, as that of a DaemonSet's pod does.
+    pub fn only_node(&self) -> Option<&str> {
+        let affinity = self.node_rules.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;
+        let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
+        let mut names = required.node_selector_terms.iter().map(|term| {
+            let mut fields = term.match_fields.iter().flatten();
+            match fields.find(|field| field.key == "metadata.name" && field.operator == "In")?.values.as_deref()? {
+                [name] => Some(name.as_str()),
+                _ => None,
+            }
+        });
+        let first = names.next()??;
+        names.all(|name| name == Some(first)).then_some(first)
+    }
+}
+
+/// Reads pods, and shares the templates of equal ones.
+#[derive(Debug, Default)]
+pub struct Templates {
+    by_id: HashMap<TemplateId, Arc<Template>>,
+    /// The size of `by_id` at which unused templates are dropped.
+    prune_at: usize,
+}
+
+impl Templates {
+    /// Reads a pod.
+    pub fn read(&mut self, pod: &Pod) -> PodInfo {
+        let metadata = &pod.metadata;
+        PodInfo {
+            name: metadata.name.clone().unwrap_or_default(),
+            uid: metadata.uid.clone().unwrap_or_default(),
+            node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
+            deleting: metadata.deletion_timestamp.is_some(),
+            claims: claims::of_pod(pod).collect(),
+            template: self.template(pod),
+        }
+    }
+
+    fn template(&mut self, pod: &Pod) -> Arc<Template> {
+        let (metadata, no_spec) = (&pod.metadata, PodSpec::default());
+        let spec = pod.spec.as_ref().unwrap_or(&no_spec);
+        let mut owners = metadata.owner_references.iter().flatten();
+        let owner = owners.find(|owner| owner.controller == Some(true)).map(|owner| &owner.uid);
+        let images: Vec<&str> = spec.containers.iter().map(|one| one.image.as_deref().unwrap_or_default()).collect();
+        let (requests, host_ports) = (Amounts::requested_by(pod), HostPort::of(pod));
+        let identity = (&metadata.namespace, &metadata.labels, owner, spec.priority, &images);
+        let rules = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
+        let text = serde_json::to_string(&(identity, rules)).unwrap_or_else(|_| format!("{identity:?}{rules:?}"));
+        let id = format!("{text}{requests:?}{host_ports:?}");
+        if let Some(known) = self.by_id.get(id.as_str()) {
+            return Arc::clone(known);
+        }
+        let or_default = |amount: i64, otherwise: i64| if amount > 0 { amount } else { otherwise };
+        let labels = metadata.labels.iter().flatten();
+        let template = Arc::new(Template {
+            id: id.into(),
+            namespace: metadata.namespace.clone().unwrap_or_default(),
+            labels: labels.map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect(),
+            owner: owner.cloned(),
+            priority: spec.priority.unwrap_or(0),
+            weight: (
+                or_default(requests.cpu_milli, DEFAULT_REQUESTS.0),
+                or_default(requests.memory, DEFAULT_REQUESTS.1),
+            ),
+            requests,
+            host_ports,
+            images: images.into_iter().map(with_tag).collect(),
+            tolerations: spec.tolerations.clone().unwrap_or_default(),
+            node_rules: node_rules(spec),
+            terms: Terms::of(pod),
+        });
+        if self.by_id.len() >= self.prune_at {
+            self.by_id.retain(|_, template| Arc::strong_count(template) > 1);
+            self.prune_at = (2 * self.by_id.len()).max(PRUNE_FROM);
+        }
+        self.by_id.insert(Arc::clone(&template.id), Arc::clone(&template));
+        template
+    }
+}
+
+fn node_rules(spec: &PodSpec) -> Option<Box<PodSpec>> {
+    let node_selector = spec.node_selector.clone().filter(|selector| !selector.is_empty());
+    let node_affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
+    if node_selector.is_none() && node_affinity.is_none() {
+        return None;
+    }
+    let affinity = Some(Affinity { node_affinity, ..Affinity::default() });
+    Some(Box::new(PodSpec { node_selector, affinity, ..PodSpec::default() }))
+}
+
+fn with_tag(image: &str) -> String {
+    let last = image.rsplit('/').next().unwrap_or(image);
+    if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }
+}

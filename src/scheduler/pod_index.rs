@@ -1,0 +1,141 @@
+//! Index of the pods on nodes: by label, by owner, by their anti-affinity, and by claim.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use objects::selector::Labels;
+
+use crate::pod::{PodInfo, Template, TemplateId};
+use crate::storage::ClaimKey;
+
+/// The pods of one template.
+#[derive(Debug, Clone)]
+pub(crate) struct Group {
+    pub template: Arc<Template>,
+    /// Their number by node index, and by whether they are being deleted.
+    pub pods: HashMap<(usize, bool), i32>,
+}
+
+/// A property by which groups are found.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Entry {
+    Label(Box<str>, Box<str>),
+    Owner(String),
+    /// A term of required anti-affinity selects only pods with this label, or with another value that has an entry too.
+    RepelsLabel(Box<str>, Box<str>),
+    /// Such a term requires no particular label.
+    RepelsAny,
+}
+
+/// Lookups return each group at most once, and may return groups that do not match.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PodIndex {
+    groups: HashMap<TemplateId, Group>,
+    entries: HashMap<Entry, HashSet<TemplateId>>,
+    /// The pods that use a claim, by uid, with the index of their node.
+    users: HashMap<ClaimKey, BTreeMap<String, (usize, Arc<PodInfo>)>>,
+}
+
+impl PodIndex {
+    pub fn add(&mut self, node: usize, pod: &Arc<PodInfo>) {
+        let template = &pod.template;
+        let group = self.groups.entry(Arc::clone(&template.id)).or_insert_with(|| {
+            for entry in entries_of(template) {
+                self.entries.entry(entry).or_default().insert(Arc::clone(&template.id));
+            }
+            Group { template: Arc::clone(template), pods: HashMap::new() }
+        });
+        *group.pods.entry((node, pod.deleting)).or_default() += 1;
+        for claim in &pod.claims {
+            let users = self.users.entry((template.namespace.clone(), claim.name.clone())).or_default();
+            users.insert(pod.uid.clone(), (node, Arc::clone(pod)));
+        }
+    }
+
+    pub fn remove(&mut self, node: usize, pod: &PodInfo) {
+        let template = &pod.template;
+        for claim in &pod.claims {
+            let key = (template.namespace.clone(), claim.name.clone());
+            if let Some(users) = self.users.get_mut(&key) {
+                users.remove(&pod.uid);
+                if users.is_empty() {
+                    self.users.remove(&key);
+                }
+            }
+        }
+        let Some(group) = self.groups.get_mut(&template.id) else { return };
+        let number = group.pods.entry((node, pod.deleting)).or_default();
+        *number -= 1;
+        if *number <= 0 {
+            group.pods.remove(&(node, pod.deleting));
+        }
+        if !group.pods.is_empty() {
+            return;
+        }
+        self.groups.remove(&template.id);
+        for entry in entries_of(template) {
+            if let Some(ids) = self.entries.get_mut(&entry) {
+                ids.remove(&template.id);
+                if ids.is_empty() {
+                    self.entries.remove(&entry);
+                }
+            }
+        }
+    }
+
+    /// Groups that a selector may select. Without an `=` or `in` requirement these are all.
+    pub fn selected_by(&self, selector: &Labels) -> Vec<&Group> {
+        if selector.is_nothing() {
+            return Vec::new();
+        }
+        let choices = selector
+            .required()
+            .map(|(key, values)| values.iter().map(|value| Entry::Label(key.into(), value.as_str().into())).collect());
+        self.smallest(choices).unwrap_or_else(|| self.groups.values().collect())
+    }
+
+    /// Groups that may have the owner of `template`, or its labels if it has no owner.
+    pub fn siblings_of(&self, template: &Template) -> Vec<&Group> {
+        if let Some(owner) = &template.owner {
+            return self.with_any(&[Entry::Owner(owner.clone())]);
+        }
+        let choices = template.labels.iter().map(|(key, value)| vec![Entry::Label(key.clone(), value.clone())]);
+        self.smallest(choices).unwrap_or_default()
+    }
+
+    /// Groups whose required anti-affinity may select the pods of `template`.
+    pub fn repelling(&self, template: &Template) -> Vec<&Group> {
+        let labels = template.labels.iter().map(|(key, value)| Entry::RepelsLabel(key.clone(), value.clone()));
+        self.with_any(&labels.chain([Entry::RepelsAny]).collect::<Vec<_>>())
+    }
+
+    /// The pods that use a claim, each with the index of its node.
+    pub fn users<'a>(&'a self, claim: &ClaimKey) -> impl Iterator<Item = &'a (usize, Arc<PodInfo>)> + use<'a> {
+        self.users.get(claim).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// The groups of the choice that has the fewest.
+    fn smallest(&self, choices: impl Iterator<Item = Vec<Entry>>) -> Option<Vec<&Group>> {
+        let size = |entry: &Entry| self.entries.get(entry).map_or(0, HashSet::len);
+        choices.min_by_key(|entries| entries.iter().map(size).sum::<usize>()).map(|entries| self.with_any(&entries))
+    }
+
+    fn with_any(&self, entries: &[Entry]) -> Vec<&Group> {
+        let ids: BTreeSet<&TemplateId> = entries.iter().filter_map(|entry| self.entries.get(entry)).flatten().collect();
+        ids.into_iter().filter_map(|id| self.groups.get(id)).collect()
+    }
+}
+
+fn entries_of(template: &Template) -> Vec<Entry> {
+    let labels = template.labels.iter().map(|(key, value)| Entry::Label(key.clone(), value.clone()));
+    let mut entries: Vec<Entry> = labels.chain(template.owner.clone().map(Entry::Owner)).collect();
+    for term in &template.terms.anti_affinity {
+        match term.selector.required().next() {
+            Some((key, values)) => {
+                entries.extend(values.iter().map(|value| Entry::RepelsLabel(key.into(), value.as_str().into())));
+            }
+            None => entries.push(Entry::RepelsAny),
+        }
+    }
+    entries
+}

@@ -1,0 +1,200 @@
+//! Keeps the snapshot and the queue up to date from the events of the state. All objects are read only at the start, and
+//! after events were compacted.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use objects::{Key, Resource};
+use serde::Deserialize;
+use state::{Revision, State, Stored};
+
+use super::queue::{Changes, Queue, Waiting};
+use super::storage::{self, decode};
+use crate::{NAME, NodeInfo, PodInfo, Snapshot, Templates};
+
+/// A pod without the large parts of its metadata.
+#[derive(Deserialize)]
+struct PodView {
+    metadata: MetadataView,
+    spec: Option<PodSpec>,
+    status: Option<PodStatus>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MetadataView {
+    name: Option<String>,
+    namespace: Option<String>,
+    uid: Option<String>,
+    labels: Option<BTreeMap<String, String>>,
+    owner_references: Option<Vec<OwnerReference>>,
+    deletion_timestamp: Option<Time>,
+}
+
+impl From<PodView> for Pod {
+    fn from(PodView { metadata, spec, status }: PodView) -> Self {
+        let MetadataView { name, namespace, uid, labels, owner_references, deletion_timestamp } = metadata;
+        let metadata =
+            ObjectMeta { name, namespace, uid, labels, owner_references, deletion_timestamp, ..ObjectMeta::default() };
+        Self { metadata, spec, status }
+    }
+}
+
+/// A pod that the snapshot has on a node: it is bound, or its binding is being written.
+#[derive(Debug)]
+struct Assigned {
+    node: String,
+    info: Arc<PodInfo>,
+}
+
+impl Assigned {
+    /// Whether the metadata of `stored` shows that it is still the same, as after a binding or a status update. Requests change
+    /// only with a resize, which increases the generation.
+    fn is_unchanged(&self, stored: &Stored) -> bool {
+        let (meta, info) = (stored.meta(), &self.info);
+        meta.generation == 1
+            && info.claims.is_empty()
+            && meta.field("spec.nodeName") == self.node
+            && *meta.uid == *info.uid
+            && meta.deleting == info.deleting
+            && meta.labels == info.template.labels
+            && meta.controller().map(|owner| &*owner.uid) == info.template.owner.as_deref()
+    }
+}
+
+/// The scheduler's copy of what it needs of the state.
+#[derive(Debug, Default)]
+pub(super) struct Mirror {
+    pub snapshot: Snapshot,
+    pub queue: Queue,
+    /// Changes that the queue has not been told about.
+    pub changes: Changes,
+    /// The revision that is mirrored; `None` before the first list.
+    pub revision: Option<Revision>,
+    resources: Vec<Resource>,
+    templates: Templates,
+    assigned: HashMap<Key, Assigned>,
+}
+
+impl Mirror {
+    /// Reads all objects.
+    pub fn list(state: &State) -> Self {
+        let resources = ["namespaces", "nodes", "pods"].into_iter().chain(storage::RESOURCES);
+        let resources: Vec<Resource> = resources.map(Resource::from).collect();
+        let mut mirror = Self::default();
+        for stored in resources.iter().flat_map(|resource| state.list(resource)) {
+            mirror.sync(&stored.key, Some(stored), state);
+        }
+        storage::sync_classes(&mut mirror.snapshot.storage, state);
+        mirror.snapshot.update_volume_room();
+        Self { resources, revision: Some(state.revision()), ..mirror }
+    }
+
+    /// Reads the objects that have changed. Returns `false` when their events are compacted, and a new list is needed.
+    pub fn catch_up(&mut self, state: &State) -> bool {
+        let Some(from) = self.revision else { return false };
+        let mut keys = Vec::new();
+        for resource in &self.resources {
+            let Some(events) = state.events_after(resource, from) else { return false };
+            keys.extend(events.map(|event| event.key()));
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        for key in &keys {
+            self.sync(key, state.get(key), state);
+        }
+        if keys.iter().any(|key| key.resource.as_str() == storage::CLASSES) {
+            storage::sync_classes(&mut self.snapshot.storage, state);
+        }
+        // What the last plan assumed about claims and volumes has been written by now, or has failed.
+        for key in std::mem::take(&mut self.snapshot.storage.assumed) {
+            storage::sync(&mut self.snapshot.storage, &key, state.get(&key).map(Arc::as_ref), state);
+        }
+        self.snapshot.update_volume_room();
+        self.revision = Some(state.revision());
+        true
+    }
+
+    /// Records that a plan has added a pod to a node of the snapshot.
+    pub fn assume(&mut self, key: &Key, node: &str, info: &Arc<PodInfo>) {
+        self.changes.added.insert(Arc::clone(&info.template.id), Arc::clone(&info.template));
+        self.assigned.insert(key.clone(), Assigned { node: node.to_owned(), info: Arc::clone(info) });
+    }
+
+    /// Takes a pod off its node in the snapshot.
+    pub fn unassign(&mut self, key: &Key) {
+        if let Some(Assigned { node, info }) = self.assigned.remove(key) {
+            self.snapshot.remove_pod(&node, &info);
+            self.changes.freed = true;
+        }
+    }
+
+    fn sync(&mut self, key: &Key, stored: Option<&Arc<Stored>>, state: &State) {
+        match key.resource.as_str() {
+            "pods" => self.sync_pod(key, stored),
+            "nodes" => {
+                let node = stored.filter(|node| !node.meta().deleting).and_then(|node| decode::<Node>(node));
+                self.changes.cluster |= match node {
+                    Some(node) => self.snapshot.set_node(NodeInfo::of(node)),
+                    None => self.snapshot.remove_node(&key.name),
+                };
+            }
+            "namespaces" => {
+                let labels = stored.map(|namespace| &namespace.meta().labels);
+                self.changes.cluster |= self.snapshot.set_namespace(&key.name, labels);
+            }
+            _ => {
+                storage::sync(&mut self.snapshot.storage, key, stored.map(Arc::as_ref), state);
+                self.changes.storage = true;
+            }
+        }
+    }
+
+    fn sync_pod(&mut self, key: &Key, stored: Option<&Arc<Stored>>) {
+        let stored = stored.filter(|stored| is_relevant(stored));
+        if let (Some(stored), Some(known)) = (stored, self.assigned.get(key))
+            && known.is_unchanged(stored)
+        {
+            return self.queue.remove(key);
+        }
+        let (Some(stored), Some(view)) = (stored, stored.and_then(|stored| decode::<PodView>(stored))) else {
+            self.unassign(key);
+            return self.queue.remove(key);
+        };
+        let pod = Pod::from(view);
+        let info = Arc::new(self.templates.read(&pod));
+        let is_known = |known: &Assigned| known.node == info.node_name && known.info.is_equivalent(&info);
+        if !self.assigned.get(key).is_some_and(is_known) {
+            self.unassign(key);
+            if !info.node_name.is_empty() {
+                self.snapshot.add_pod(&info.node_name, Arc::clone(&info));
+                self.assume(key, &info.node_name, &info);
+            }
+        }
+        let waits = if info.node_name.is_empty() {
+            pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_ref()).is_none_or(Vec::is_empty)
+        } else {
+            !info.claims.is_empty() && !info.deleting && stored.meta().field("status.phase") == "Pending"
+        };
+        if waits {
+            self.queue.set(Waiting { stored: Arc::clone(stored), info, shown: unschedulable_message(pod) });
+        } else {
+            self.queue.remove(key);
+        }
+    }
+}
+
+/// Whether a pod uses resources of a node, or is pending for this scheduler.
+fn is_relevant(stored: &Stored) -> bool {
+    let meta = stored.meta();
+    let is_pending = || !meta.deleting && matches!(meta.field("spec.schedulerName"), "" | NAME);
+    !matches!(meta.field("status.phase"), "Succeeded" | "Failed")
+        && (!meta.field("spec.nodeName").is_empty() || is_pending())
+}
+
+fn unschedulable_message(pod: Pod) -> Option<String> {
+    let condition = pod.status?.conditions?.into_iter().find(|condition| condition.type_ == "PodScheduled")?;
+    condition.message.filter(|_| condition.status == "False" && condition.reason.as_deref() == Some("Unschedulable"))
+}

@@ -1,0 +1,260 @@
+//! Writing of a plan. All its transactions are in flight together, so that they share log entries.
+
+use std::sync::Arc;
+
+use claims::{ROOM_GRANTED, SNAPSHOT_CONTENTS};
+use events::{Note, Recorder, Regarding};
+use futures::{StreamExt, stream};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use objects::{Key, kind};
+use registry::{Draft, Error, Registry, value_of};
+use serde_json::Value;
+use state::{Refusal, State, Stored};
+use store::FencedStore;
+
+use crate::NAME;
+use crate::grants::Grant;
+use crate::plan::Binding;
+use crate::storage::{ClaimBinding, VOLUMES, VolumeChoice, claim_key};
+
+/// Most transactions in flight: enough to fill a log entry, and few enough for a slow disk.
+const WRITES_MAX: usize = 256;
+/// Most pods that are bound in one transaction. If one of them has changed meanwhile, each is written on its own.
+const BATCH_PODS_MAX: usize = 32;
+/// A batch takes no further pod once its pods have this many bytes.
+const BATCH_BYTES_MAX: usize = 128 << 10;
+
+/// A binding with its pod as it was read.
+type Bound = (Arc<Stored>, Binding);
+
+/// A change of an object.
+type Edit = Box<dyn FnOnce(&mut Value) + Send>;
+
+/// The writes of one pass.
+#[derive(Default)]
+pub(super) struct Writes {
+    pub grants: Vec<Grant>,
+    pub notes: Vec<Note>,
+    /// Whether the plan left a pod without a node.
+    pub has_unschedulable: bool,
+    /// Prepared transactions that bind pods without claims.
+    batches: Vec<(Draft, Vec<Bound>)>,
+    /// Bindings that need a transaction each.
+    singles: Vec<Bound>,
+    /// Prepared transactions that mark a pod as unschedulable.
+    conditions: Vec<(Key, Result<Draft, Error>)>,
+}
+
+impl Writes {
+    pub fn add_bindings(&mut self, bindings: Vec<Bound>) {
+        let (now, mut bytes) = (base::clock::now(), 0);
+        let (mut draft, mut batch) = (Draft::new(), Vec::new());
+        for (stored, binding) in bindings {
+            if !binding.pod.claims.is_empty() || draft.bind(&stored, &binding.node, &binding.node_uid, now).is_err() {
+                self.singles.push((stored, binding));
+                continue;
+            }
+            bytes += stored.object.bytes().len();
+            batch.push((stored, binding));
+            if batch.len() == BATCH_PODS_MAX || bytes >= BATCH_BYTES_MAX {
+                self.batches.push((std::mem::take(&mut draft), std::mem::take(&mut batch)));
+                bytes = 0;
+            }
+        }
+        if !batch.is_empty() {
+            self.batches.push((draft, batch));
+        }
+    }
+
+    pub fn add_condition(&mut self, pod: &Stored, message: &str) {
+        let mut draft = Draft::new();
+        let marked = draft.mark_unschedulable(pod, message, base::clock::now());
+        self.conditions.push((pod.key.clone(), marked.map(|()| draft)));
+    }
+}
+
+/// What could not be written.
+#[derive(Debug, Default)]
+pub(super) struct Failed {
+    pub pods: Vec<Key>,
+    /// Whether any write failed, a grant included.
+    pub any: bool,
+    /// Whether another leader has taken over.
+    pub is_fenced: bool,
+}
+
+impl Failed {
+    fn add(&mut self, pods: impl IntoIterator<Item = Key>, error: &Error) {
+        tracing::debug!(%error, "write failed, planning again");
+        self.pods.extend(pods);
+        self.any = true;
+        self.is_fenced |= matches!(error, Error::Store(store::Error::Refused(Refusal::Fenced(_))));
+    }
+}
+
+/// Writes plans within one tenure.
+pub(super) struct Writer {
+    pub store: FencedStore,
+    /// Completes and validates new volumes.
+    pub registry: Arc<Registry>,
+    pub recorder: Recorder,
+}
+
+impl Writer {
+    /// Writes what was planned from `state`.
+    pub async fn write(&self, writes: Writes, state: &State) -> Failed {
+        let Writes { grants, notes, batches, mut singles, conditions, .. } = writes;
+        let mut failed = Failed::default();
+        notes.into_iter().for_each(|note| self.recorder.record(note));
+        for grant in grants {
+            if let Err(error) = self.write_grant(grant, state).await {
+                failed.add([], &error);
+            }
+        }
+        let batches = stream::iter(batches).map(|(draft, batch)| async move { (batch, draft.commit(&self.store).await) });
+        for (batch, result) in batches.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await {
+            match result {
+                Ok(_) => batch.iter().for_each(|(stored, binding)| self.record_binding(stored, binding, state)),
+                Err(error) if batch.len() > 1 && may_concern_one_pod(&error) => singles.extend(batch),
+                Err(error) => failed.add(batch.iter().map(|(stored, _)| stored.key.clone()), &error),
+            }
+        }
+        let singles = stream::iter(singles)
+            .map(|(stored, binding)| async move { (stored.key.clone(), self.bind(&stored, &binding, state).await) });
+        let mut results: Vec<_> = singles.buffer_unordered(WRITES_MAX).collect().await;
+        let conditions = stream::iter(conditions).map(|(key, draft)| async move { (key, self.commit(draft).await) });
+        results.extend(conditions.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await);
+        for (key, result) in results {
+            if let Err(error) = result {
+                failed.add([key], &error);
+            }
+        }
+        failed
+    }
+
+    async fn commit(&self, draft: Result<Draft, Error>) -> Result<(), Error> {
+        draft?.commit(&self.store).await.map(drop)
+    }
+
+    /// Binds one pod and its claims in one transaction.
+    async fn bind(&self, stored: &Stored, binding: &Binding, state: &State) -> Result<(), Error> {
+        let mut draft = Draft::new();
+        if binding.binds_pod {
+            draft.bind(stored, &binding.node, &binding.node_uid, base::clock::now())?;
+        }
+        for claim in &binding.claims {
+            self.bind_claim(&mut draft, state, claim, &binding.node).await?;
+        }
+        // A volume may have begun to leave the node since the plan was made.
+        for claim in &binding.pod.claims {
+            let claim = state.get(&claim_key(&(stored.key.namespace.to_string(), claim.name.clone())));
+            let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
+            let volume =
+                claim.and_then(|claim| state.get(&Key::new(VOLUMES, "", claims::bound_volume(&claim)?)).cloned());
+            if let Some(volume) = volume.filter(|volume| volume.meta().label(claims::NODE_LABEL).is_some()) {
+                draft.require_unchanged(&volume);
+            }
+        }
+        draft.commit(&self.store).await?;
+        self.record_binding(stored, binding, state);
+        Ok(())
+    }
+
+    fn record_binding(&self, pod: &Stored, binding: &Binding, state: &State) {
+        if binding.binds_pod {
+            tracing::debug!(pod = %pod.key, node = %binding.node, "pod bound");
+            let message = format!("Successfully assigned {}/{} to {}", pod.key.namespace, pod.key.name, binding.node);
+            self.recorder.record(note(pod, "Scheduled", message));
+        }
+        for claim in &binding.claims {
+            if let (VolumeChoice::New(volume), Some(stored)) = (&claim.volume, state.get(&claim_key(&claim.claim))) {
+                let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+                let message = format!("Successfully provisioned volume {name} on {}", binding.node);
+                self.recorder.record(note(stored, "ProvisioningSucceeded", message));
+            }
+        }
+    }
+
+    /// Adds the binding of a claim to a transaction.
+    async fn bind_claim(
+        &self,
+        draft: &mut Draft,
+        state: &State,
+        binding: &ClaimBinding,
+        node: &str,
+    ) -> Result<(), Error> {
+        let Some(claim) = state.get(&claim_key(&binding.claim)) else {
+            return Ok(());
+        };
+        let volume = match &binding.volume {
+            VolumeChoice::Requested { provisioner } => {
+                draft.edit(claim, |value| claims::select_node(value, node, provisioner))?;
+                return Ok(());
+            }
+            VolumeChoice::Moved { volume, to, .. } => {
+                if let Some(volume) = state.get(&Key::new(VOLUMES, "", volume)) {
+                    draft.edit(volume, |value| claims::begin_move(value, to))?;
+                }
+                return Ok(());
+            }
+            VolumeChoice::New(volume) => {
+                let unserved = || Error::Unserved(VOLUMES.to_owned());
+                let kind = kind::by_resource(&VOLUMES.into()).ok_or_else(unserved)?;
+                draft.create(&self.registry, state, kind, volume.clone()).await?;
+                volume.clone()
+            }
+            VolumeChoice::Existing(name) => {
+                let Some(volume) = state.get(&Key::new(VOLUMES, "", name)) else {
+                    return Ok(());
+                };
+                let claim = value_of(claim)?;
+                draft.edit(volume, |value| claims::bind_volume(value, &claim))?;
+                value_of(volume)?
+            }
+        };
+        draft.edit(claim, |value| claims::bind_claim(value, &volume))?;
+        Ok(())
+    }
+
+    /// Writes what was granted to a volume or a snapshot; its node does the rest.
+    async fn write_grant(&self, grant: Grant, state: &State) -> Result<(), Error> {
+        let (key, change): (Key, Edit) = match grant {
+            Grant::Grow { volume, size } => {
+                let change = move |value: &mut Value| value["spec"]["capacity"]["storage"] = size.into();
+                (Key::new(VOLUMES, "", &volume), Box::new(change))
+            }
+            Grant::Snapshot { content } => {
+                let change = |value: &mut Value| value["metadata"]["annotations"][ROOM_GRANTED] = "true".into();
+                (Key::new(SNAPSHOT_CONTENTS, "", &content), Box::new(change))
+            }
+            Grant::Move { volume, node } => {
+                let change = move |value: &mut Value| claims::begin_move(value, &node);
+                (Key::new(VOLUMES, "", &volume), Box::new(change))
+            }
+            Grant::Refuse { about, reason, message } => {
+                if let Some(stored) = state.get(&about) {
+                    self.recorder.record(Note { warning: true, ..note(stored, reason, message) });
+                }
+                return Ok(());
+            }
+        };
+        let Some(stored) = state.get(&key) else { return Ok(()) };
+        let mut draft = Draft::new();
+        draft.edit(stored, change)?;
+        draft.commit(&self.store).await.map(drop)
+    }
+}
+
+/// Whether the other pods of a batch that failed like this could be bound on their own.
+fn may_concern_one_pod(error: &Error) -> bool {
+    match error {
+        Error::Store(store::Error::Refused(refusal)) => !matches!(refusal, Refusal::Fenced(_)),
+        Error::Store(store::Error::TooLarge { .. }) => true,
+        _ => false,
+    }
+}
+
+/// A note of type `Normal`.
+pub(super) fn note(stored: &Stored, reason: &str, message: String) -> Note {
+    Note { regarding: Regarding::of(stored), warning: false, reason: reason.into(), message, component: NAME }
+}
