@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chaos::Error;
-use chaos::figures::table;
 use scheduler::{NodeInfo, Planner, Snapshot, Templates};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+
+use crate::options::{Options, System};
+use crate::results::{Key, Results};
 
 const HOST: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 #[derive(Debug, clap::Args)]
-pub struct Decision {
+pub struct Arguments {
     /// Nodes, in three zones
     #[arg(long, default_value_t = 5000)]
     nodes: usize,
@@ -30,36 +32,37 @@ type Constraints = fn(Value) -> Value;
 
 const CASES: [(&str, Constraints); 3] = [
     ("plain", |_| json!({})),
-    ("required anti-affinity by node", |selector| {
+    ("anti-affinity", |selector| {
         let terms = json!([{"labelSelector": selector, "topologyKey": HOST}]);
         json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}})
     }),
-    ("topology spread by zone", |selector| {
+    ("spread", |selector| {
         json!({"topologySpreadConstraints":
             [{"labelSelector": selector, "topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]})
     }),
 ];
 
-pub fn measure(options: &Decision) -> Result<(), Error> {
-    let (pods, mut rows) = (options.deployments * options.replicas, Vec::new());
-    for (name, constraints) in CASES {
-        let rate = pods as f64 / schedule(options, constraints)?.as_secs_f64();
-        rows.push(vec![name.to_owned(), options.nodes.to_string(), pods.to_string(), format!("{rate:.0}")]);
+pub fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
+    let pods = arguments.deployments * arguments.replicas;
+    for _ in 0..options.runs.unwrap_or(3) {
+        for (case, constraints) in CASES {
+            let rate = pods as f64 / schedule(arguments, constraints)?.as_secs_f64();
+            results.record(Key::new("decision", case, arguments.nodes, System::Barque), &[("per_second", rate)])?;
+        }
     }
-    println!("{}", table(&["constraints", "nodes", "pods", "pods/s"], &rows));
     Ok(())
 }
 
 /// The time from decoded pods to their nodes.
-fn schedule(options: &Decision, constraints: Constraints) -> Result<Duration, Error> {
+fn schedule(arguments: &Arguments, constraints: Constraints) -> Result<Duration, Error> {
     let (mut snapshot, mut planner, mut templates) = (Snapshot::default(), Planner::default(), Templates::default());
-    for number in 0..options.nodes {
+    for number in 0..arguments.nodes {
         snapshot.set_node(NodeInfo::of(typed(node(number))?));
     }
     let mut took = Duration::ZERO;
-    for deployment in 0..options.deployments {
+    for deployment in 0..arguments.deployments {
         let app = format!("app-{deployment}");
-        let pods = (0..options.replicas).map(|replica| typed(pod(&app, replica, constraints)));
+        let pods = (0..arguments.replicas).map(|replica| typed(pod(&app, replica, constraints)));
         let pods = pods.collect::<Result<Vec<_>, _>>()?;
         let began = Instant::now();
         let pending: Vec<_> = pods.iter().map(|pod| Arc::new(templates.read(pod))).collect();

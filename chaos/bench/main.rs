@@ -2,6 +2,7 @@
 //! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
 
 mod api;
+mod decision;
 mod failover;
 mod manifests;
 mod network;
@@ -53,6 +54,8 @@ enum What {
     Requests(With<requests::Arguments>),
     /// Pods bound per second, and their CPU and memory, as a cluster fills; beside Kubernetes
     Scheduling(With<scheduling::Arguments>),
+    /// The scheduler's decision alone, without a cluster
+    Decision(With<decision::Arguments>),
     /// Idle cost, a rolling update and the leader's death, beside Kubernetes
     Operations(With<operations::Arguments>),
     /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
@@ -94,6 +97,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Scheduling(With { own, options })) => {
             run(options, async |to| scheduling::measure(options, own, to).await)
         }
+        Some(What::Decision(With { own, options })) => run(options, async |to| decision::measure(options, own, to)),
         Some(What::Operations(With { own, options })) => {
             run(options, async |to| operations::measure(options, own, to).await)
         }

@@ -37,8 +37,9 @@ impl Drivers {
     /// Adds, replaces or removes the limits of a node.
     pub(crate) fn set_node(&mut self, name: &str, node: Option<CSINode>) {
         let drivers = node.into_iter().flat_map(|node| node.spec.drivers);
-        let limits: HashMap<String, usize> =
-            drivers.filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?))).collect();
+        let limits: HashMap<String, usize> = drivers
+            .filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?)))
+            .collect();
         if limits.is_empty() {
             self.limits.remove(name);
         } else {
@@ -102,12 +103,10 @@ impl Drivers {
         claim: &PersistentVolumeClaim,
     ) -> Result<(), String> {
         if !self.tracked.contains(&class.provisioner) {
-return Ok(());
-}
-let (labels, bytes) = (labels(), claims::requested_bytes(claim));
-        let fits = |room: &Room| {
-            room.class == class.name && room.bytes >= bytes && room.nodes.matches_value(&labels)
-        };
+            return Ok(());
+        }
+        let (labels, bytes) = (labels(), claims::requested_bytes(claim));
+        let fits = |room: &Room| room.class == class.name && room.bytes >= bytes && room.nodes.matches_value(&labels);
         if self.rooms.values().any(fits) { Ok(()) } else { Err("node(s) did not have enough free storage".into()) }
     }
 }

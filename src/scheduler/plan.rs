@@ -203,7 +203,8 @@ impl Planner {
         let scorer = Scorer::new(pod, snapshot, &self.positions);
         self.evaluations += snapshot.nodes.len();
         let nodes = snapshot.nodes.iter().enumerate();
-        let feasible = nodes.filter(|(_, node)| fits(pod, node).is_ok() && demand.check(node, &snapshot.storage).is_ok());
+        let feasible =
+            nodes.filter(|(_, node)| fits(pod, node).is_ok() && demand.check(node, &snapshot.storage).is_ok());
         let best = scores::best(feasible.map(|(index, _)| scorer.score(index)), &counts);
         let index = best.ok_or_else(|| explain(pod, snapshot, &demand, &counts))?;
         Ok((index, demand.on(&snapshot.nodes[index], &snapshot.storage)?))

@@ -49,7 +49,11 @@ impl Reference {
             (scores[at][score] - low) * 100 / (high - low).max(1)
         };
         let total = |at: usize| {
-            scores[at][0] + 2 * scaled(at, 1) + 2 * scaled(at, 2) + 3 * (100 - scaled(at, 3)) + 3 * (100 - scaled(at, 4))
+            scores[at][0]
+                + 2 * scaled(at, 1)
+                + 2 * scaled(at, 2)
+                + 3 * (100 - scaled(at, 3))
+                + 3 * (100 - scaled(at, 4))
         };
         let best = (0..feasible.len()).max_by_key(|at| (total(*at), Reverse(feasible[*at].pods.len()), Reverse(*at)));
         let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
@@ -79,14 +83,16 @@ impl Reference {
                     *domains.entry(other.label(&constraint.topology_key).unwrap()).or_default() += number as i64;
                 }
             }
-            let least = if (domains.len() as i64) < constraint.domains_min { 0 } else { *domains.values().min().unwrap() };
+            let least =
+                if (domains.len() as i64) < constraint.domains_min { 0 } else { *domains.values().min().unwrap() };
             if domains[domain] + i64::from(is_spread(constraint, pod, pod)) - least > constraint.skew_max {
                 return Some("node(s) didn't match pod topology spread constraints");
             }
         }
         let wanted = |other: &PodInfo| terms.affinity.iter().all(|term| self.selects(term, other));
         let companions = |term: &Term, node: &NodeInfo| near(node, &term.topology_key, nodes, wanted);
-        let is_first = wanted(pod) && terms.affinity.iter().all(|term| nodes.iter().all(|one| companions(term, one) == 0));
+        let is_first =
+            wanted(pod) && terms.affinity.iter().all(|term| nodes.iter().all(|one| companions(term, one) == 0));
         let is_met = |term: &Term| node.label(&term.topology_key).is_some() && (is_first || companions(term, node) > 0);
         if !terms.affinity.iter().all(is_met) {
             return Some("node(s) didn't match pod affinity rules");
@@ -106,7 +112,8 @@ impl Reference {
     fn scores(&self, pod: &PodInfo, node: &NodeInfo, nodes: &[NodeInfo]) -> [i64; 5] {
         let (own, offered) = (&pod.template, &node.allocatable);
         let left = |used: i64, offered: i64| (offered - used).max(0) * 100 / offered;
-        let least = left(node.weight.0 + own.weight.0, offered.cpu_milli) + left(node.weight.1 + own.weight.1, offered.memory);
+        let least =
+            left(node.weight.0 + own.weight.0, offered.cpu_milli) + left(node.weight.1 + own.weight.1, offered.memory);
         let cpu = ((node.requested.cpu_milli + own.requests.cpu_milli) * 1000 / offered.cpu_milli).min(1000);
         let memory = ((node.requested.memory + own.requests.memory) * 1000 / offered.memory).min(1000);
         let common = nodes.iter().filter(|other| other.images.contains_key(&own.images[0])).count() as i64;
@@ -115,9 +122,11 @@ impl Reference {
         let affinity = own.node_rules.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref());
         let preferred = affinity.into_iter().flat_map(|one| &one.preferred_during_scheduling_ignored_during_execution);
         let preferred = preferred.flatten().filter(|term| fit::matches_term(&term.preference, &node.node));
-        let attraction = |term: &Term| term.weight * near(node, &term.topology_key, nodes, |one| self.selects(term, one));
+        let attraction =
+            |term: &Term| term.weight * near(node, &term.topology_key, nodes, |one| self.selects(term, one));
         let taints = node.node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        let taints = taints.filter(|taint| taint.effect == "PreferNoSchedule" && !tolerates(pod, &taint.key, "", &taint.effect));
+        let taints =
+            taints.filter(|taint| taint.effect == "PreferNoSchedule" && !tolerates(pod, &taint.key, "", &taint.effect));
         let is_sibling = |other: &PodInfo| {
             let (alive, other) = (!other.deleting, &other.template);
             let is_alike = own.owner.is_some() || !own.labels.is_empty() && own.labels == other.labels;
@@ -170,7 +179,8 @@ impl Random {
                 labels[key] = json!(self.pick(values));
             }
         }
-        let taints = self.one_in(4).then(|| json!([{"key": "k", "effect": self.pick(&["NoSchedule", "PreferNoSchedule"])}]));
+        let taints =
+            self.one_in(4).then(|| json!([{"key": "k", "effect": self.pick(&["NoSchedule", "PreferNoSchedule"])}]));
         let images = self.one_in(2).then(|| json!([{"names": ["app:latest"], "sizeBytes": 400 << 20}]));
         let status = json!({"allocatable": {"cpu": self.pick(&["2", "4"]), "memory": "8Gi", "pods": "12"},
             "conditions": [{"type": "Ready", "status": "True"}], "images": images});
@@ -216,7 +226,8 @@ impl Random {
                 }
             }
         }
-        let owner = json!({"apiVersion": "v1", "kind": "K", "name": "o", "uid": self.pick(&["1", "2"]), "controller": true});
+        let owner =
+            json!({"apiVersion": "v1", "kind": "K", "name": "o", "uid": self.pick(&["1", "2"]), "controller": true});
         let metadata = json!({"namespace": self.pick(&["d", "d", "e"]), "labels": {"app": self.pick(&["x", "y", "z"])},
             "ownerReferences": self.one_in(2).then(|| [owner])});
         json!({"metadata": metadata, "spec": spec})
@@ -238,9 +249,11 @@ fn incremental_plans_equal_plans_from_scratch() {
     let (mut bound, mut unschedulable) = (0, 0);
     for seed in 0..80 {
         let mut random = Random(seed);
-        let (mut reference, mut snapshot, mut planner) = (Reference::default(), Snapshot::default(), Planner::default());
+        let (mut reference, mut snapshot, mut planner) =
+            (Reference::default(), Snapshot::default(), Planner::default());
         let mut templates = Templates::default();
-        let kinds: Vec<PodInfo> = (0..5).map(|_| templates.read(&serde_json::from_value(random.pod()).unwrap())).collect();
+        let kinds: Vec<PodInfo> =
+            (0..5).map(|_| templates.read(&serde_json::from_value(random.pod()).unwrap())).collect();
         for step in 0..130 {
             let pod = PodInfo { uid: step.to_string(), ..kinds[random.below(kinds.len())].clone() };
             let name = format!("n{}", random.below(11));
@@ -275,7 +288,8 @@ fn incremental_plans_equal_plans_from_scratch() {
                     let found = plan.bindings.pop().map(|binding| binding.node);
                     let found = found.ok_or_else(|| plan.unschedulable.remove(0).message);
                     assert_eq!(found, expected, "seed {seed}, step {step}: {}", pod.template.id);
-                    (bound, unschedulable) = (bound + usize::from(found.is_ok()), unschedulable + usize::from(found.is_err()));
+                    (bound, unschedulable) =
+                        (bound + usize::from(found.is_ok()), unschedulable + usize::from(found.is_err()));
                     reference.pods.extend(found.ok().map(|node| (node, pod)));
                 }
             }

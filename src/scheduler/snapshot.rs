@@ -218,8 +218,8 @@ impl Snapshot {
             match self.images.get_mut(image) {
                 Some(number) if *number > 1 => *number -= 1,
                 _ => {
- self.images.remove(image);
-}
+                    self.images.remove(image);
+                }
             }
         }
     }

@@ -182,7 +182,8 @@ fn a_thousand_pods_are_planned_at_once() {
 fn equal_pods_evaluate_each_node_once_also_across_plans() {
     for spec in [json!({}), rule("podAntiAffinity", "kubernetes.io/hostname")] {
         let zoned = |number: usize| json!({"topology.kubernetes.io/zone": format!("z{}", number % 3)});
-        let mut snapshot = snapshot((0..300).map(|number| node(&format!("n{number}"), zoned(number), json!({}))).collect());
+        let mut snapshot =
+            snapshot((0..300).map(|number| node(&format!("n{number}"), zoned(number), json!({}))).collect());
         let mut planner = Planner::default();
         for number in 0..50 {
             let pod = labelled(&format!("p{number}"), json!({"app": "web"}), spec.clone());

@@ -28,12 +28,16 @@ enum Need<'a> {
     /// The claim's volume is on a drained node, and follows the pod.
     Following { key: ClaimKey, volume: &'a Arc<PersistentVolume> },
     /// The claim gets a volume of its class.
-    Unbound { key: ClaimKey, claim: &'a PersistentVolumeClaim, class: Option<&'a Class>, copied: Option<Copied>,
-/// Existing volumes that suit the claim on some node.
-suitable: Vec<&'a Arc<PersistentVolume>>,
-/// A volume that is reserved for the claim, whether it suits it or not.
-kept: Option<&'a Arc<PersistentVolume>>,
-},
+    Unbound {
+        key: ClaimKey,
+        claim: &'a PersistentVolumeClaim,
+        class: Option<&'a Class>,
+        copied: Option<Copied>,
+        /// Existing volumes that suit the claim on some node.
+        suitable: Vec<&'a Arc<PersistentVolume>>,
+        /// A volume that is reserved for the claim, whether it suits it or not.
+        kept: Option<&'a Arc<PersistentVolume>>,
+    },
 }
 
 impl<'a> Demand<'a> {
@@ -85,7 +89,8 @@ impl<'a> Demand<'a> {
                     let reserved = || storage.volumes_for(Some(key.clone()));
                     // An existing volume has other data than those that are to be copied.
                     let existing = reserved().chain(storage.volumes_for(None)).filter(|_| copied.is_none());
-                    let suitable = existing.filter(|volume| claims::best(claim, [*volume], |_| true).is_some()).collect();
+                    let suitable =
+                        existing.filter(|volume| claims::best(claim, [*volume], |_| true).is_some()).collect();
                     let kept = reserved().find(|volume| {
                         volume.metadata.deletion_timestamp.is_none() && claims::is_reserved_for(volume, claim)
                     });
@@ -152,7 +157,9 @@ impl<'a> Demand<'a> {
                     driven.extend(driver_of(volume));
                     continue;
                 }
-                Need::Unbound { key, claim, class, copied, suitable, kept } => (key, *claim, *class, copied.as_ref(), suitable, *kept),
+                Need::Unbound { key, claim, class, copied, suitable, kept } => {
+                    (key, *claim, *class, copied.as_ref(), suitable, *kept)
+                }
             };
             let taken = |volume: &PersistentVolume| {
                 let name = volume.metadata.name.as_deref();
@@ -160,7 +167,8 @@ impl<'a> Demand<'a> {
                     .iter()
                     .any(|one| matches!(&one.volume, VolumeChoice::Existing(taken) if Some(taken.as_str()) == name))
             };
-            let usable = suitable.iter().copied().filter(|volume| claims::reaches(volume, &node.node) && !taken(volume));
+            let usable =
+                suitable.iter().copied().filter(|volume| claims::reaches(volume, &node.node) && !taken(volume));
             let mut usable = usable.peekable();
             let existing = if usable.peek().is_some() { claims::best(claim, usable, |_| true) } else { None };
             // A volume that is kept for the claim is its own, wherever it is: a new one would hide its data.
@@ -216,8 +224,10 @@ impl<'a> Demand<'a> {
 
 /// The volumes of storage drivers that the pods of a node use.
 fn driven_on(node: &NodeInfo, storage: &Storage) -> BTreeSet<DriverVolume> {
-    let claims =
-        node.pods.iter().flat_map(|pod| pod.claims.iter().map(|claim| (pod.template.namespace.clone(), claim.name.clone())));
+    let claims = node
+        .pods
+        .iter()
+        .flat_map(|pod| pod.claims.iter().map(|claim| (pod.template.namespace.clone(), claim.name.clone())));
     claims.filter_map(|key| driver_of(storage.volumes.get(claims::bound_volume(storage.claims.get(&key)?)?)?)).collect()
 }
 
@@ -319,8 +329,11 @@ fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -
 /// How much room the roomiest node has, when that is not enough.
 fn how_much_room(claim: &str, wanted: i64, snapshot: &Snapshot) -> Option<String> {
     let bytes = |bytes: i64| Quantity::from_bytes(bytes.max(0) >> 20 << 20).to_string();
-    let roomiest =
-        snapshot.nodes.iter().filter_map(|node| Some((node.volume_room?, node))).max_by_key(|(room, node)| (*room, &node.name));
+    let roomiest = snapshot
+        .nodes
+        .iter()
+        .filter_map(|node| Some((node.volume_room?, node)))
+        .max_by_key(|(room, node)| (*room, &node.name));
     match roomiest {
         Some((room, _)) if room >= wanted => None,
         Some((room, node)) => Some(format!(

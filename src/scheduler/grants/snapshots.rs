@@ -9,11 +9,12 @@ use crate::Snapshot;
 /// Decides about all snapshots that have no room yet.
 pub(super) fn keep(snapshot: &mut Snapshot) -> Vec<Grant> {
     let storage = &snapshot.storage;
-    let waiting: Vec<_> = storage.requesting_contents.iter().filter_map(|name| storage.contents.get(name).cloned()).collect();
+    let waiting: Vec<_> =
+        storage.requesting_contents.iter().filter_map(|name| storage.contents.get(name).cloned()).collect();
     let mut decided = Vec::new();
     for data in waiting {
         let Some(index) = snapshot.index_of_host(&data.node) else { continue };
-let node = &snapshot.nodes[index];
+        let node = &snapshot.nodes[index];
         let left = node.volume_room.unwrap_or(0);
         if data.room > left {
             let (namespace, name, _) = &data.snapshot;

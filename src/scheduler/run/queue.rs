@@ -89,7 +89,8 @@ impl Queue {
     /// Adds or updates a pod. A parked one stays parked unless the update affects its scheduling.
     pub fn set(&mut self, pod: Waiting) {
         let (key, position) = (pod.stored.key.clone(), pod.position());
-        let is_same = |known: &Waiting| known.info.is_equivalent(&pod.info) && known.info.node_name == pod.info.node_name;
+        let is_same =
+            |known: &Waiting| known.info.is_equivalent(&pod.info) && known.info.node_name == pod.info.node_name;
         let is_parked = self.parked.get(&pod.info.template.id).is_some_and(|group| group.pods.contains_key(&position));
         if !self.pods.get(&key).is_some_and(is_same) {
             self.remove(&key);

@@ -111,7 +111,8 @@ impl Writer {
                 failed.add([], &error);
             }
         }
-        let batches = stream::iter(batches).map(|(draft, batch)| async move { (batch, draft.commit(&self.store).await) });
+        let batches =
+            stream::iter(batches).map(|(draft, batch)| async move { (batch, draft.commit(&self.store).await) });
         for (batch, result) in batches.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await {
             match result {
                 Ok(_) => batch.iter().for_each(|(stored, binding)| self.record_binding(stored, binding, state)),

@@ -59,8 +59,9 @@ impl<'a> Scorer<'a> {
 
     pub fn score(&self, index: usize) -> Candidate {
         let (template, node) = (&*self.pod.template, &self.snapshot.nodes[index]);
-        let points =
-            least_allocated::score(template, node) + balanced_allocation::score(template, node) + self.images.score(node);
+        let points = least_allocated::score(template, node)
+            + balanced_allocation::score(template, node)
+            + self.images.score(node);
         Candidate {
             node: index,
             rank: Rank { points, pods: Reverse(node.pods.len() as u32), position: Reverse(self.positions[index]) },
