@@ -4,7 +4,7 @@
 use client::Rollback;
 use identity::Epoch;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation of a Node with which an administrator has these pods stopped. Its value is the number of the epoch or
 /// rollback: it may outlive a request, and come back with a backup.
@@ -22,6 +22,10 @@ pub(crate) struct UnknownPods {
     rollback: u64,
     /// Their names as `NAMESPACE/NAME`, by uid.
     pub pods: BTreeMap<String, String>,
+    /// The values of [`STOP`] of earlier epochs and rollbacks, each with the uids of the pods that it was reported for. The
+    /// Node's status may still name one: it can be written before the first list of pods of a new epoch has arrived.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    earlier: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl UnknownPods {
@@ -43,13 +47,32 @@ impl UnknownPods {
         rollback: Option<Rollback>,
         found: impl IntoIterator<Item = (String, String)>,
     ) {
+        self.earlier.insert(self.stop_value(), self.pods.keys().cloned().collect());
+        // A pod that the cluster has known since then needs a new request.
+        self.earlier.retain(|_, uids| {
+            uids.retain(|uid| self.pods.contains_key(uid));
+            !uids.is_empty()
+        });
         self.epoch = epoch.to_string();
         self.rollback = rollback.map_or(0, |rollback| rollback.number);
         self.pods.extend(found);
     }
 
-    /// The value of [`STOP`] that has them stopped.
-    pub fn stop_value(&self) -> String {
+    /// Gives up the pods that were reported with this value of [`STOP`], so that they are stopped. Returns whether there
+    /// were any.
+    pub fn stop(&mut self, value: &str) -> bool {
+        let before = self.pods.len();
+        if value == self.stop_value() {
+            self.pods.clear();
+            self.earlier.clear();
+        } else if let Some(uids) = self.earlier.remove(value) {
+            self.pods.retain(|uid, _| !uids.contains(uid));
+        }
+        self.pods.len() != before
+    }
+
+    /// The value of [`STOP`] that has them all stopped.
+    fn stop_value(&self) -> String {
         // Text is always an epoch.
         self.epoch.parse::<Epoch>().unwrap_or_default().number().max(self.rollback).to_string()
     }
@@ -88,5 +111,37 @@ mod tests {
         );
         let kept = serde_json::to_vec(&unknown).unwrap();
         assert_eq!(serde_json::from_slice::<UnknownPods>(&kept).unwrap(), unknown);
+    }
+
+    /// Begins the epoch of this number, in which these pods are found.
+    fn restore(unknown: &mut UnknownPods, number: u64, uids: &[&str]) {
+        let found = uids.iter().map(|uid| ((*uid).to_owned(), format!("d/{uid}")));
+        unknown.begin(&format!("{number}-a-1").parse().unwrap(), None, found);
+    }
+
+    #[test]
+    fn a_request_from_before_another_restore_stops_the_pods_that_it_was_reported_for() {
+        let mut unknown = UnknownPods::default();
+        restore(&mut unknown, 10, &["a"]);
+        let message = unknown.message("n").unwrap();
+        restore(&mut unknown, 20, &["a", "b"]);
+        // As after a restart of the agent.
+        let mut unknown: UnknownPods = serde_json::from_slice(&serde_json::to_vec(&unknown).unwrap()).unwrap();
+        assert!(["0", "15", "30", ""].iter().all(|value| !unknown.stop(value)), "they were never reported");
+        assert!(unknown.stop(message.rsplit('=').next().unwrap()));
+        assert_eq!(unknown.pods.keys().collect::<Vec<_>>(), ["b"]);
+        assert!(unknown.stop("20") && unknown.pods.is_empty());
+    }
+
+    #[test]
+    fn a_request_that_returns_with_a_backup_stops_no_pod_that_became_unknown_later() {
+        let mut unknown = UnknownPods::default();
+        restore(&mut unknown, 10, &["a"]);
+        restore(&mut unknown, 20, &[]);
+        // The cluster knows it again, and then forgets it once more.
+        unknown.pods.remove("a");
+        restore(&mut unknown, 30, &["a"]);
+        assert!(!unknown.stop("10") && !unknown.stop("20"));
+        assert!(unknown.stop("30"));
     }
 }

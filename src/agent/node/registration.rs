@@ -136,13 +136,8 @@ fn unacknowledged_rollback(context: &Context, node: Option<&Value>) -> Option<St
 
 /// Has the pods stopped that the cluster does not know, if an administrator asks for it, and takes the request back.
 async fn stop_unknown_pods(context: &Context, node: &Value) {
-    let wanted = &node["metadata"]["annotations"][STOP];
-    if wanted.is_null() {
-        return;
-    }
-    context
-        .unknown_pods
-        .send_if_modified(|unknown| *wanted == unknown.stop_value() && !std::mem::take(&mut unknown.pods).is_empty());
+    let Some(value) = node["metadata"]["annotations"][STOP].as_str() else { return };
+    context.unknown_pods.send_if_modified(|unknown| unknown.stop(value));
     let path = format!("/api/v1/nodes/{}", context.options.node);
     let patch = json!({"metadata": {"annotations": {STOP: null}}});
     if let Err(error) = context.client.patch(&path, PatchKind::Merge, &patch).await {
