@@ -3,22 +3,22 @@
 
 use crate::Options;
 use crate::certificates::Authorities;
-use crate::data_folder::{DataFolder, PulledImages, UnknownPods};
-use crate::images::PrivatePulls;
-use crate::limits::{PULLS_PARALLEL, STARTS_PARALLEL};
+use crate::data_folder::{DataFolder, UnknownPods};
+use crate::images::Images;
+use crate::limits::STARTS_PARALLEL;
 use crate::pod::admission::{admit, check_supported};
-use crate::pod::app_armor;
-use crate::pod::env::DownwardValues;
-use crate::pod::failure::Failure;
 use crate::pod::resize;
-use crate::pod::view;
 use crate::runtime_cache::RuntimeCache;
 use client::{Client, RevisionFloor};
 use fit::Amounts;
 use k8s_openapi::api::core::v1::Pod;
 use pod_network::PodNetwork;
+use pods::app_armor;
 use pods::config::{ConfigCache, TokenCache};
+use pods::env::DownwardValues;
 use pods::events::{AgentEvent, EventRecorder};
+use pods::failure::Failure;
+use pods::view;
 use runtime::{PodRef, Runtime, Sandbox};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -56,14 +56,8 @@ pub(crate) struct Context {
     pub masters_unsaved: AtomicBool,
     /// The volumes of this node.
     pub volumes: Arc<volumes::Context>,
-    /// The images that this node has pulled, and for whom.
-    pub pulled_images: Mutex<PulledImages>,
-    /// What was saved of them. Locked while it is.
-    pub saved_images: tokio::sync::Mutex<PulledImages>,
-    /// The pulls with a login that are under way.
-    pub private_pulls: PrivatePulls,
-    /// Permits for pulling images.
-    pub pulls: Semaphore,
+    /// The images of this node.
+    pub images: Images,
     /// Permits for starting containers and sandboxes.
     pub starts: Semaphore,
     pods: Mutex<BTreeMap<String, PodEntry>>,
@@ -108,8 +102,7 @@ impl Context {
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
             volumes: Arc::new(volumes),
-            pulled_images: Mutex::new(data_folder.pulled_images()),
-            saved_images: tokio::sync::Mutex::new(data_folder.pulled_images()),
+            images: Images::new(data_folder.pulled_images()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),
             authorities: watch::Sender::new(data_folder.authorities()),
             data_folder,
@@ -118,8 +111,6 @@ impl Context {
             allocatable,
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
-            private_pulls: PrivatePulls::default(),
-            pulls: Semaphore::new(PULLS_PARALLEL),
             starts: Semaphore::new(STARTS_PARALLEL),
             pods: Mutex::default(),
         }

@@ -86,7 +86,7 @@ pub async fn run(
     node::check_disk(&context).await;
 
     let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
-        tasks.spawn("epoch", node::save_epoch(context.clone(), stopping.clone()));
+        tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
         tasks.spawn("disk", node::watch_disk_pressure(context.clone(), stopping.clone()));
         if let Some(certificates) = context.options.certificates.clone() {
             let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());

@@ -13,8 +13,7 @@ use crate::{
     API_PORT, DNS_PORT, Mode, Routed, SETTLE_MAX, collisions, dead_nodes, echo, listeners, masters, protocol, resets,
     taken, upstream, v4, withdrawals,
 };
-use base::blocking;
-use base::{Backoff, Stopping, TaskGroup};
+use base::{Backoff, Stopping, TaskGroup, blocking};
 use client::{Gateway, RevisionFloor};
 use ipnet::Ipv6Net;
 use network::dns::Resolver;

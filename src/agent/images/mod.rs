@@ -4,8 +4,9 @@ mod digest;
 mod logins;
 mod progress;
 mod pull;
+mod state;
 mod under_way;
 
 pub(crate) use digest::image_ref;
 pub(crate) use pull::{ImageError, Needless, Provided, provide};
-pub(crate) use under_way::PrivatePulls;
+pub(crate) use state::Images;

@@ -5,10 +5,10 @@ use super::progress::PullMeter;
 use crate::context::Context;
 use crate::data_folder::PulledImages;
 use crate::limits::{PULL_PROGRESS_AFTER, PULL_PROGRESS_INTERVAL, PULLED_IMAGES_MAX};
-use crate::pod::view;
 use futures::future::{BoxFuture, Shared};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pods::config::{Freshness, pull_references};
+use pods::view;
 use runtime::{Image, PodRef, Progress, PullSpec};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -116,7 +116,7 @@ impl Puller<'_> {
 
     /// In this order: a pull is under way until its image is recorded.
     fn is_private(&self, image: &Image) -> bool {
-        let may_be_new = self.context.private_pulls.may_have_brought(self.reference, &image.id);
+        let may_be_new = self.context.images.private_pulls.may_have_brought(self.reference, &image.id);
         let pulled = self.lock_pulled();
         pulled.is_private(&image.id) || (may_be_new && pulled.ids().all(|id| id != image.id))
     }
@@ -154,7 +154,7 @@ impl Puller<'_> {
     /// Pulls the image with each login in turn, and without one where there is none for it. `before` is the image that has its name
     /// so far.
     async fn pull(&self, logins: &[Login], before: Option<&Image>) -> Result<Provided, ImageError> {
-        let Some(Ok(_permit)) = self.unless_needless(self.context.pulls.acquire()).await else {
+        let Some(Ok(_permit)) = self.unless_needless(self.context.images.permits.acquire()).await else {
             return Ok(Provided::Cancelled);
         };
         let reference = self.reference;
@@ -162,7 +162,7 @@ impl Puller<'_> {
         let attempts: Vec<Option<&Login>> =
             if logins.is_empty() { vec![None] } else { logins.iter().map(Some).collect() };
         let known = before.map(|image| image.id.as_str());
-        let _under_way = (!logins.is_empty()).then(|| self.context.private_pulls.begin(reference, known));
+        let _under_way = (!logins.is_empty()).then(|| self.context.images.private_pulls.begin(reference, known));
         let mut last = String::new();
         for login in attempts {
             let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {
@@ -241,7 +241,7 @@ impl Puller<'_> {
         }
         // One after the other: an older record must not take the place of a newer one. What could not be saved is saved with the
         // next pull.
-        let mut saved = self.context.saved_images.lock().await;
+        let mut saved = self.context.images.saved.lock().await;
         let pulled = self.lock_pulled().clone();
         if pulled == *saved {
             return;
@@ -254,7 +254,7 @@ impl Puller<'_> {
     }
 
     fn lock_pulled(&self) -> std::sync::MutexGuard<'_, PulledImages> {
-        self.context.pulled_images.lock().unwrap_or_else(PoisonError::into_inner)
+        self.context.images.pulled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn record_event(&self, warning: bool, reason: &'static str, message: String) {

@@ -4,11 +4,11 @@
 use crate::context::Context;
 use crate::data_folder::DiskSpace;
 use crate::limits::{DISK_CHECK_HEARTBEATS, DISK_FREE_MIN};
-use crate::pod::failure::Failure;
-use crate::pod::view;
 use base::Stopping;
 use base::blocking;
 use k8s_openapi::api::core::v1::Pod;
+use pods::failure::Failure;
+use pods::view;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -5,8 +5,7 @@ use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unrea
 use crate::context::Context;
 use crate::data_folder::STOP;
 use crate::limits::{NODE_STATUS_INTERVAL, STATUS_DEADLINE, WRITE_PAUSE};
-use base::blocking;
-use base::{Backoff, Stopping};
+use base::{Backoff, Stopping, blocking};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
 use http::Method;
 use serde_json::{Value, json};

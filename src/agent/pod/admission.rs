@@ -1,11 +1,11 @@
 //! The admission of a pod to this node, with the checks and messages of upstream's kubelet. The scheduler uses the same
 //! rule (`fit`).
 
-use super::failure::Failure;
-use super::view;
 use fit::{Amounts, HostPort, port_conflict};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use objects::sysctls::SAFE;
+use pods::failure::Failure;
+use pods::view;
 
 /// Decides whether `pod` may run beside `others`, which were admitted before, on a node with these `allocatable`
 /// resources.

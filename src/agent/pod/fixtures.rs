@@ -1,9 +1,9 @@
 //! Pods, their observed states and records, for tests.
 
-use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pods::observed::ObservedPod;
 use runtime::{Container, Exit, PodRef, Sandbox, State};
 use serde_json::{Value, json};
 
@@ -69,7 +69,7 @@ pub(crate) fn container(name: &str, attempt: u32, sandbox: u32, state: State) ->
         image_ref: String::new(),
         spec_hash: String::new(),
         // Those of a container without requests and limits.
-        resources: super::runtime_spec::resources(None, "", 1),
+        resources: pods::runtime_spec::resources(None, "", 1),
         created: Some(at(0)),
     }
 }

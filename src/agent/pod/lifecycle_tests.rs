@@ -2,7 +2,6 @@
 
 use super::backoff::RetryState;
 use super::fixtures::*;
-use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord};
 use super::status::previous_instances;
 use super::status_tests::{condition, status_of};
@@ -10,6 +9,7 @@ use super::sync_tests::{decide, short};
 use super::termination::{Stop, StopReason};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pods::observed::ObservedPod;
 use runtime::{Container, State};
 use serde_json::{Value, json};
 

@@ -9,8 +9,6 @@ pub(crate) mod status;
 pub(crate) mod sync;
 pub(crate) mod termination;
 
-pub(crate) use pods::{app_armor, dns, env, failure, observed, runtime_spec, view};
-
 #[cfg(test)]
 pub(crate) mod fixtures;
 #[cfg(test)]

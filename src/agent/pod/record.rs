@@ -2,12 +2,12 @@
 //! `status` read.
 
 use super::backoff::{CrashLoopBackoff, RetryState};
-use super::failure::Failure;
 use super::resize::Allocation;
 use super::termination::{self, Stop, StopReason};
-use super::view::RestartPolicy;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container as Wanted;
+use pods::failure::Failure;
+use pods::view::RestartPolicy;
 use runtime::Container;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};

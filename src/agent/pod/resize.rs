@@ -4,10 +4,10 @@
 //! keep what they have.
 
 use super::admission::admit;
-use super::failure::Failure;
-use super::{runtime_spec, view};
 use fit::Amounts;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use pods::failure::Failure;
+use pods::{runtime_spec, view};
 use std::collections::BTreeMap;
 
 /// The requests and limits of a pod's containers, by name.

@@ -1,8 +1,8 @@
 //! The environment variables by which a pod finds Services, as upstream's `pkg/kubelet/envvars` makes them. Pure.
 
-use super::view;
 use k8s_openapi::api::core::v1::Pod;
 use network::{Port, Service};
+use pods::view;
 use runtime::EnvVar;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

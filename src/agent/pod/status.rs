@@ -2,14 +2,14 @@
 //!
 //! Restart counts never decrease, a pod that has succeeded or failed stays so, and conditions of other owners are kept.
 
-use super::observed::ObservedPod;
 use super::record::{ContainerRecord, ImageState, PodRecord};
 use super::resize;
 use super::sync;
-use super::view::{self, RestartPolicy};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod, VolumeMount};
 use objects::time;
+use pods::observed::ObservedPod;
+use pods::view::{self, RestartPolicy};
 use runtime::{Container, State};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;

@@ -1,12 +1,12 @@
 //! Tests of `status`.
 
 use super::backoff::RetryState;
-use super::failure::Failure;
 use super::fixtures::*;
-use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord};
 use super::status::{StatusInput, equal_except_times, status};
 use k8s_openapi::api::core::v1::Pod;
+use pods::failure::Failure;
+use pods::observed::ObservedPod;
 use serde_json::{Value, json};
 
 pub(super) fn status_of(pod: &Pod, observed: &ObservedPod, record: &PodRecord, backing_off: &[&str]) -> Value {

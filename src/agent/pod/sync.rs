@@ -2,15 +2,15 @@
 //!
 //! The worker calls it after every event, so it plans only the next step.
 
-use super::failure::Failure;
-use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord, SANDBOX, start_key};
 use super::resize;
 use super::termination::{self, Stop, StopReason};
-use super::view::{self, RestartPolicy};
 use crate::limits::{FORCED_GRACE_SECONDS, INSTANCES_MAX};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, EphemeralContainer, Pod};
+use pods::failure::Failure;
+use pods::observed::ObservedPod;
+use pods::view::{self, RestartPolicy};
 use runtime::{Container, State};
 
 /// One action. Actions run concurrently, except those with the same [`Action::key`].

@@ -1,13 +1,13 @@
 //! Tests of `sync`.
 
 use super::backoff::RetryState;
-use super::failure::Failure;
 use super::fixtures::*;
-use super::observed::ObservedPod;
 use super::record::{ImageState, PodRecord};
 use super::sync::{Action, Plan, SyncInput, sync};
 use super::termination::{Stop, StopReason};
 use k8s_openapi::api::core::v1::Pod;
+use pods::failure::Failure;
+use pods::observed::ObservedPod;
 use serde_json::json;
 
 pub(super) fn decide(pod: Option<&Pod>, gone: bool, observed: &ObservedPod, record: &PodRecord, second: i64) -> Plan {

@@ -1,9 +1,9 @@
 //! The rules for stopping containers: why, with which grace period, in which order, and whether they are restarted.
 //! Pure.
 
-use super::observed::ObservedPod;
-use super::view::{self, RestartPolicy};
 use k8s_openapi::api::core::v1::{Container as Wanted, Pod};
+use pods::observed::ObservedPod;
+use pods::view::{self, RestartPolicy};
 use runtime::Container;
 
 /// Why a container is stopped.

@@ -3,14 +3,14 @@
 use super::volume_files::FilesLock;
 use crate::context::Context;
 use crate::images;
-use crate::pod::dns::{self, RESOLV_CONF};
-use crate::pod::env::{DownwardValues, environment};
-use crate::pod::runtime_spec::{self, LaunchContext};
 use crate::pod::service_env::service_environment;
-use crate::pod::view;
 use base::blocking;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use pods::config::{Freshness, env_references};
+use pods::dns::{self, RESOLV_CONF};
+use pods::env::{DownwardValues, environment};
+use pods::runtime_spec::{self, LaunchContext};
+use pods::view;
 use runtime::{ContainerSpec, EnvVar, Image, Mount};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,10 +1,10 @@
 //! The termination messages of ended containers: from the file that the container wrote, or from the end of its log.
 
 use crate::context::Context;
-use crate::pod::view;
 use base::blocking;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
+use pods::view;
 use runtime::{Container, LogOptions};
 
 /// The lines and bytes that are read from the end of a log, as upstream.

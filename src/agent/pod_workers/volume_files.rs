@@ -1,12 +1,12 @@
 //! Updates of a running pod's configMap, secret, downwardAPI and projected volumes.
 
 use crate::context::Context;
-use crate::pod::view;
 use base::blocking;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pods::CONFIG_AGE;
 use pods::config::{Freshness, volume_references};
+use pods::view;
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 

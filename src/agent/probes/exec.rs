@@ -2,10 +2,10 @@
 
 use super::target::{CheckError, Target};
 use crate::limits::{PROBE_BYTES_MAX, RELIST_PAUSE};
-use crate::pod::env::expand;
 use base::Backoff;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Container, ExecAction};
+use pods::env::expand;
 use runtime::{ExecSpec, OutputStream, Session};
 use std::collections::BTreeMap;
 use std::time::Duration;

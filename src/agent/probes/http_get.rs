@@ -2,12 +2,12 @@
 
 use super::target::{CheckError, Target, error_text, port_number};
 use crate::limits::{PROBE_BYTES_MAX, PROBE_REDIRECTS_MAX};
-use crate::pod::view;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use identity::handshake::HANDSHAKE_DEADLINE;
 use k8s_openapi::api::core::v1::{HTTPGetAction, HTTPHeader};
+use pods::view;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use url::{Position, Url};

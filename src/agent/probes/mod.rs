@@ -11,11 +11,11 @@ pub(crate) use http_get::http_hook;
 pub(crate) use target::Target;
 
 use crate::context::Context;
-use crate::pod::observed::ObservedPod;
 use crate::pod::record::PodRecord;
-use crate::pod::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe, TCPSocketAction};
+use pods::observed::ObservedPod;
+use pods::view;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,12 +4,12 @@ use super::query::{Query, is_set};
 use super::state::{ContainerPath, ServerState, error_response, find_container, runtime_status};
 use crate::Decoders;
 use crate::context::Context;
-use crate::pod::view;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
 use futures::StreamExt;
 use objects::Status;
+use pods::view;
 use runtime::LogOptions;
 
 pub(super) async fn handle(

@@ -2,13 +2,13 @@
 //! responses.
 
 use crate::context::Context;
-use crate::pod::view;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
 use base::Stopping;
 use k8s_openapi::api::core::v1::Pod;
 use objects::Status;
+use pods::view;
 use runtime::Container;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,0 +1,31 @@
+//! What the pulls of a node share.
+
+use super::under_way::PrivatePulls;
+use crate::data_folder::PulledImages;
+use crate::limits::PULLS_PARALLEL;
+use std::sync::Mutex;
+use tokio::sync::Semaphore;
+
+/// The images of a node.
+pub(crate) struct Images {
+    /// The images that this node has pulled, and for whom.
+    pub(super) pulled: Mutex<PulledImages>,
+    /// What was saved of them. Locked while it is.
+    pub(super) saved: tokio::sync::Mutex<PulledImages>,
+    /// The pulls with a login that are under way.
+    pub(super) private_pulls: PrivatePulls,
+    /// Permits for pulling.
+    pub(super) permits: Semaphore,
+}
+
+impl Images {
+    /// Starts from the record in the data folder.
+    pub fn new(saved: PulledImages) -> Self {
+        Self {
+            pulled: Mutex::new(saved.clone()),
+            saved: tokio::sync::Mutex::new(saved),
+            private_pulls: PrivatePulls::default(),
+            permits: Semaphore::new(PULLS_PARALLEL),
+        }
+    }
+}
