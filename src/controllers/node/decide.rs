@@ -50,6 +50,14 @@ pub(super) fn has_returned(node: &Value) -> bool {
     matches!(ready(node), "True" | "False") && taints.any(|taint| taint["key"] == UNREACHABLE)
 }
 
+/// Whether the node was marked as unreachable while evictions were held.
+pub(super) fn is_held(node: &Value) -> bool {
+    let taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    let effects: Vec<&Value> =
+        taints.filter(|taint| taint["key"] == UNREACHABLE).map(|taint| &taint["effect"]).collect();
+    ready(node) == "Unknown" && matches!(effects[..], [effect] if effect == "NoSchedule")
+}
+
 /// Sets the reported conditions of an unreachable node to `Unknown`, and the reason of `Ready` to the verdict.
 pub(super) fn mark_unreachable(node: &mut Value, router: Router, now: Timestamp) {
     let (reason, message) = outage::verdict(ready_reason(node), router, unknown_for(node, now));

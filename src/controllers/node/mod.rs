@@ -79,7 +79,9 @@ impl NodeLifecycle {
         if check.unreachable {
             decide::mark_unreachable(&mut after, check.router, now);
         }
-        decide::taint(&mut after, check.evictions_held, now);
+        // A new leader cannot see a mass failure before the grace period ends, so it keeps the previous leader's hold.
+        let is_held = check.evictions_held || !check.unreachable && decide::is_held(&before);
+        decide::taint(&mut after, is_held, now);
         if after != before {
             let mut draft = Draft::new();
             draft.edit(stored, |value| *value = after.clone())?;
@@ -94,7 +96,7 @@ impl NodeLifecycle {
         let pods_are_down = match (decide::ready(&after), Outage::of(decide::ready_reason(&after))) {
             ("True" | "", _) | (_, Outage::Serving) => false,
             (_, Outage::Rebooting) => true,
-            (_, Outage::Down) => !check.evictions_held,
+            (_, Outage::Down) => !is_held,
         };
         if pods_are_down {
             self.mark_pods_not_ready(&state, stored, now).await?;

@@ -8,6 +8,9 @@ use state::Stored;
 
 use crate::Error;
 
+/// Name, protocol and number of a port.
+type NamedPort = (Box<str>, Box<str>, i32);
+
 /// A pod as the Services that select it see it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EndpointPod {
@@ -15,8 +18,8 @@ pub(super) struct EndpointPod {
     name: Box<str>,
     /// Its IP addresses.
     addresses: Box<[Box<str>]>,
-    /// Name, protocol and number of the named ports of its containers and sidecars.
-    ports: Box<[(Box<str>, Box<str>, i32)]>,
+    /// The named ports of its containers and sidecars.
+    ports: Box<[NamedPort]>,
     /// Its node, if it has one.
     pub node: Option<Box<str>>,
     pub hostname: Option<Box<str>>,

@@ -391,3 +391,19 @@ async fn the_lease_of_an_agent_does_not_delay_its_detection_by_a_new_leader() {
     assert_eq!(scene.ready(), ["Unknown", "NodeStatusUnknown"]);
     scene.world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn evictions_stay_held_across_a_change_of_leader() {
+    let scene = Scene::start().await;
+    for name in ["n1", "n2"] {
+        let key = Key::new("nodes", "", name);
+        scene.write(&key, |node| node["status"]["nodeInfo"]["kubeletVersion"] = json!("kwok-v0.7.0"));
+    }
+    pass(60).await;
+    assert_eq!(scene.ready()[0], "Unknown");
+    assert!(scene.has_event("EvictionsHeld", "Too many nodes"));
+    let scene = scene.change_leader().await;
+    pass(60).await;
+    assert_eq!(scene.state(&scene.web), "ready");
+    scene.world.stop().await;
+}
