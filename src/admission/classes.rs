@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::pod::amounts;
 use crate::request::{Operation, Request};
-use crate::values::{cluster_object, list, text, value_of};
+use crate::values::{cached, cluster_object, list, text};
 
 /// The former annotation for the class of a claim.
 const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
@@ -44,7 +44,7 @@ pub fn ingress(request: &Request<'_>, object: &mut Value) {
 
 /// The newest class that is marked as default; of equally old ones the first by name.
 fn default_class(request: &Request<'_>, resource: &str, marks: &[&str]) -> Option<String> {
-    let classes = request.state.list(&resource.into()).filter_map(|stored| value_of(stored));
+    let classes = request.state.list(&resource.into()).filter_map(|stored| cached::<Value>(stored));
     let marked = classes.filter(|class| marks.iter().any(|mark| class["metadata"]["annotations"][*mark] == "true"));
     let order = |class: &Value| text(&class["metadata"]["creationTimestamp"]).to_owned();
     // Classes are sorted by name, and of equals the first is kept.

@@ -6,7 +6,7 @@ use objects::Status;
 use serde_json::{Value, json};
 
 use crate::request::{Operation, Request};
-use crate::values::{cluster_object, text, value_of};
+use crate::values::{cached, cluster_object, text};
 
 const CLASSES: &str = "priorityclasses.scheduling.k8s.io";
 /// The default preemption policy.
@@ -85,7 +85,8 @@ pub fn validate(request: &Request<'_>, object: &Value) -> Result<(), Status> {
 fn default_class(request: &Request<'_>, but: Option<&str>) -> Option<Value> {
     let classes = request.state.list(&CLASSES.into()).filter(|stored| but != Some(&*stored.key.name));
     classes
-        .filter_map(|stored| value_of(stored))
+        .filter_map(|stored| cached::<Value>(stored))
         .filter(|class| class["globalDefault"] == true)
         .min_by_key(|class| class["value"].as_i64().unwrap_or(0))
+        .map(|class| Value::clone(&class))
 }

@@ -1,5 +1,8 @@
 //! Objects of the state as JSON values, and parts of such values.
 
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use state::{State, Stored};
 
@@ -22,6 +25,13 @@ pub(crate) fn definitions_of<'a>(state: &'a State, group: &'a str) -> impl Itera
 /// A stored object as a value.
 pub(crate) fn value_of(stored: &Stored) -> Option<Value> {
     objects::json::parse(stored.content().ok()?.bytes()).ok()
+}
+
+/// A stored object as `T`, decoded once per revision. For the few objects that every request reads: policies, webhook
+/// configurations and classes.
+pub(crate) fn cached<T: DeserializeOwned + Send + Sync + 'static>(stored: &Stored) -> Option<Arc<T>> {
+    struct Cached<T>(Option<Arc<T>>);
+    stored.summary(|stored| Cached(stored.decode::<T>().ok().map(Arc::new))).0.clone()
 }
 
 /// A cluster-scoped object, by resource and name.

@@ -5,28 +5,32 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base::{LogLimit, Stopping};
 use identity::{Caller, names};
 use objects::{Kind, Status, kind};
-use registry::Registry;
+use registry::{Registry, Target};
 use store::Store;
 use tokio::time::Instant;
 
 use crate::access::authentication::Authenticator;
 use crate::access::authorization::Authorizer;
+use crate::access::backlog::Backlog;
 use crate::access::limiter::{Limiter, Permit};
 use crate::access::signing_keys::SigningKeys;
 use crate::cluster::Cluster;
 use crate::describe::openapi::custom::{DescribedKinds, DocumentCache};
 use crate::errors;
 use crate::metrics::Metrics;
-use crate::options::Options;
+use crate::options::{NODES_FACTOR, Options};
 use crate::outbound::Outbound;
 use crate::outbound::aggregation::Aggregation;
+use crate::verbs::paged_states::PagedStates;
 
 /// Join requests per second in the long run, and in a burst: enough for a rack that starts, too few to guess tokens.
 const JOINS_PER_SECOND: f64 = 10.0;
 const JOINS_BURST: f64 = 50.0;
 
 /// Most concurrent heartbeats. They have a limit of their own: a busy API must not make nodes look dead.
-const HEARTBEATS_MAX: usize = 1024;
+const HEARTBEATS_MAX: usize = 8192;
+/// Most concurrent heartbeats of one node.
+const HEARTBEATS_PER_NODE_MAX: usize = 16;
 
 /// One API server.
 pub struct Api {
@@ -51,6 +55,11 @@ pub struct Api {
     pub aggregation: Aggregation,
     /// The interval that responses to heartbeats ask for.
     pub heartbeat_interval: store::HeartbeatInterval,
+    /// The states of lists that are being read in pages.
+    pub paged_states: PagedStates,
+    /// When the last successful quorum check of a watch began.
+    quorum_checked: Mutex<Option<Instant>>,
+    backlog: Backlog,
     documents: DocumentCache,
     users: RequestLimits,
     /// Agents have limits of their own: load from users cannot keep pods from starting, or their status from being
@@ -72,9 +81,19 @@ struct RequestLimits {
 impl RequestLimits {
     fn new(options: &Options) -> Self {
         Self {
-            reads: Limiter::new(options.reads_max),
-            writes: Limiter::new(options.writes_max),
+            reads: Limiter::new(options.reads_max).with_queue(),
+            writes: Limiter::new(options.writes_max).with_queue(),
             longrunning: Limiter::new(options.longrunning_max),
+        }
+    }
+
+    fn for_nodes(options: &Options) -> Self {
+        let Self { reads, writes, .. } = Self::new(options);
+        let longrunning = Limiter::new(options.longrunning_max * NODES_FACTOR);
+        Self {
+            reads: reads.for_nodes(options.reads_max),
+            writes: writes.for_nodes(options.writes_max),
+            longrunning: longrunning.for_nodes(options.longrunning_max.div_ceil(2)),
         }
     }
 }
@@ -100,6 +119,9 @@ impl Api {
         Arc::new(Self {
             aggregation: Aggregation::new(outbound.clone()),
             outbound,
+            paged_states: PagedStates::default(),
+            quorum_checked: Mutex::new(None),
+            backlog: Backlog::new(store.clone(), options.backlog_max),
             documents: DocumentCache::default(),
             authenticator: Authenticator::new(store.clone(), SigningKeys::new(cluster.signing_seal())),
             authorizer: Authorizer::new(store.clone()),
@@ -111,10 +133,10 @@ impl Api {
             refused_requests: LogLimit::default(),
             refused_joins: LogLimit::default(),
             users: RequestLimits::new(&options),
-            nodes: RequestLimits::new(&options),
+            nodes: RequestLimits::for_nodes(&options),
             administrators: RequestLimits::new(&options),
             heartbeat_interval: store::HeartbeatInterval::default(),
-            heartbeats: Limiter::new(HEARTBEATS_MAX),
+            heartbeats: Limiter::new(HEARTBEATS_MAX).for_nodes(HEARTBEATS_PER_NODE_MAX),
             joins: Mutex::new(TokenBucket { tokens: JOINS_BURST, at: Instant::now() }),
             options,
             cluster,
@@ -133,11 +155,11 @@ impl Api {
         self.documents.of(self.registry.custom_kinds.current())
     }
 
-    /// A permit for one request of a caller.
+    /// A permit for one request of a caller. Reads and writes wait a while for one.
     ///
     /// # Errors
     /// 429 when none is free, or the caller has too many.
-    pub fn acquire(&self, class: RequestClass, caller: &Caller) -> Result<Permit, Status> {
+    pub async fn acquire(&self, class: RequestClass, caller: &Caller) -> Result<Permit, Status> {
         let is_node = caller.node().is_some();
         let limits = match is_node {
             true => &self.nodes,
@@ -155,10 +177,32 @@ impl Api {
             Some((namespace, _)) => &names::service_accounts_of(namespace),
             None => &caller.user,
         };
-        limiter.try_acquire(holder).ok_or_else(|| {
+        limiter.acquire(holder, self.options.queue_wait).await.ok_or_else(|| {
             self.metrics.refused();
             errors::too_many()
         })
+    }
+
+    /// Limits the creation of pods and workloads.
+    ///
+    /// # Errors
+    /// As [`Backlog::admit`].
+    pub fn limit_creation(&self, target: &Target) -> Result<(), Status> {
+        self.backlog.admit(&target.kind.resource(), &target.namespace).inspect_err(|_| self.metrics.refused())
+    }
+
+    /// Whether this master has a quorum, for the periodic check of watches. They share a recent positive answer.
+    pub async fn has_quorum(&self) -> bool {
+        let last = || self.quorum_checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        if last().is_some_and(|at| now.duration_since(at) < self.options.bookmark_every / 60) {
+            return true;
+        }
+        let confirmed = self.store.fresh(now + store::DEADLINE).await.is_ok();
+        if confirmed {
+            *last() = Some(now);
+        }
+        confirmed
     }
 
     /// Limits the rate of join requests.

@@ -66,9 +66,10 @@ impl RequestContext {
     /// Checks that the caller may create the target, for an update or patch of an object that does not exist.
     ///
     /// # Errors
-    /// As [`Self::authorize`].
+    /// As [`Self::authorize`] and [`Api::limit_creation`].
     pub async fn authorize_creation(&self, target: &Target) -> Result<(), Status> {
-        self.authorize(&Attributes::new(Verb::Create.as_str(), authorized_target(target, Verb::Create, None))).await
+        self.authorize(&Attributes::new(Verb::Create.as_str(), authorized_target(target, Verb::Create, None))).await?;
+        self.api.limit_creation(target)
     }
 
     /// Adds an annotation to the audit log; the first of a key counts.

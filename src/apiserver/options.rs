@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use objects::allocation::{AddressRange, NODE_PORT_RANGE, SERVICE_RANGE};
 
+/// How many times the limits on connections and watches all agents have together: enough for 5,000 nodes on one master.
+pub(crate) const NODES_FACTOR: usize = 8;
+
 /// The options of an API server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Most open connections, for agents, for users with certificates, and for all others.
+    /// Most open connections, for users with certificates and for all others; agents have several times as many.
     pub connections_max: usize,
     /// How long a client may take to send the head of a request; also how long an idle HTTP/1.1 connection is kept.
     pub head_deadline: Duration,
@@ -24,8 +27,12 @@ pub struct Options {
     pub reads_max: usize,
     /// The same for writes; upstream's default.
     pub writes_max: usize,
-    /// The same for watches and streams.
+    /// The same for watches and streams; agents have several times as many.
     pub longrunning_max: usize,
+    /// How long a read or write waits for a permit before it gets 429.
+    pub queue_wait: Duration,
+    /// Most pods and workloads that wait for the scheduler or their controller before new ones get 429.
+    pub backlog_max: usize,
     /// The shortest life of a watch without `timeoutSeconds`; a random one up to twice as long, so that watches do not
     /// end together.
     pub watch_min: Duration,
@@ -54,6 +61,8 @@ impl Default for Options {
             reads_max: 400,
             writes_max: 200,
             longrunning_max: 16_384,
+            queue_wait: Duration::from_secs(1),
+            backlog_max: 20_000,
             watch_min: Duration::from_secs(30 * 60),
             bookmark_every: Duration::from_secs(60),
             future_wait: Duration::from_secs(3),

@@ -1,6 +1,7 @@
 //! Dispatch of requests: authentication, limits, authorization and deadline, then the handler of the verb.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -42,13 +43,16 @@ use registry::custom_resources::crd;
 
 /// What a handler gets beyond its deadline, so that the clearer error of the store comes first.
 const MARGIN: Duration = Duration::from_millis(500);
+/// Size from which a request body is decoded off the worker threads.
+const LARGE_BODY_BYTES: usize = 128 * 1024;
 /// The verb of join requests, for logs and metrics.
 const JOIN: &str = "join";
 
 /// Answers one request. Errors are responses too.
 pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Request<Incoming>) -> Response {
     let started = Instant::now();
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let path = uri.path();
     let mut summary =
         Summary { user: caller.user.clone(), verb: "other", resource: String::new(), impersonated: String::new() };
     let _inflight = api.metrics.inflight();
@@ -60,7 +64,7 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
             audit.record_error(&status);
             // A refused join has a log line of its own, with more details.
             if matches!(status.code, 401 | 403) && summary.verb != JOIN {
-                let (user, path, reason, code) = (&summary.user, for_log(&path), for_log(&status.message), status.code);
+                let (user, path, reason, code) = (&summary.user, for_log(path), for_log(&status.message), status.code);
                 let impersonated = for_log(&summary.impersonated);
                 api.refused_requests.line(|left_out| {
                     warn!(%from, %user, impersonated, %method, path, code, reason, left_out, "request denied");
@@ -217,7 +221,7 @@ async fn dispatch(
         }
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
-            let _permit = api.acquire(class, &context.caller)?;
+            let _permit = api.acquire(class, &context.caller).await?;
             within(deadline, barque_api::answer(&context, which, body)).await
         }
         Route::OpenId(which) => {
@@ -226,7 +230,7 @@ async fn dispatch(
         }
         Route::Document => {
             require_read(&context.method)?;
-            let _permit = api.acquire(RequestClass::Read, &context.caller)?;
+            let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
             within(deadline, document(&context)).await
         }
         Route::Delegated(delegate) => {
@@ -235,7 +239,7 @@ async fn dispatch(
             if let Delegate::Server(server) = &delegate {
                 summary.resource = format!("*.{}", server.group);
             }
-            let permit = api.acquire(RequestClass::Longrunning, &context.caller)?;
+            let permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
             aggregated::answer(&context, &request, &delegate, ClientStream { body, upgrade, permit }).await
         }
         Route::Review(group, plural, namespace) => {
@@ -250,11 +254,12 @@ async fn dispatch(
             // A client that asks for protobuf alone gets JSON, which it decodes by its content type.
             context.form = negotiate::form_without_table(&context.headers)
                 .or_else(|_| negotiate::refuse_conversions_only(&context.headers).map(|()| Form::Object))?;
-            let _permit = api.acquire(RequestClass::Read, &context.caller)?;
+            let permit = api.acquire(RequestClass::Read, &context.caller).await?;
             within(deadline, async {
                 let bytes = body::read(body, options.body_bytes_max).await?;
                 context.audit.record_request(&context.headers, &bytes);
-                reviews::answer(&context, group, plural, &namespace, &bytes).await
+                let handler = pin!(reviews::answer(&context, group, plural, &namespace, &bytes));
+                permit.pacer.run(handler, bytes.len() >= LARGE_BODY_BYTES).await
             })
             .await
         }
@@ -296,7 +301,7 @@ async fn resource(
         Verb::Get | Verb::List | Verb::Watch => RequestClass::Read,
         _ => RequestClass::Write,
     };
-    let permit = context.api.acquire(class, &context.caller)?;
+    let permit = context.api.acquire(class, &context.caller).await?;
     if sub == Some(Subresource::Proxy) {
         return Box::pin(subresource::proxy::proxy(context, target, ClientStream { body, upgrade, permit })).await;
     }
@@ -314,6 +319,8 @@ async fn resource(
             _ if streams => Default::default(),
             _ => body::read(body, context.api.options.body_bytes_max).await?,
         };
+        let (pacer, large) = (Arc::clone(&permit.pacer), bytes.len() >= LARGE_BODY_BYTES);
+        let handler = pin!(async {
         context.audit.record_request(&context.headers, &bytes);
         match (sub, verb) {
             (Some(sub), _) => subresource::answer(context, target, sub, verb, &bytes, permit, upgrade).await,
@@ -331,6 +338,8 @@ async fn resource(
             (None, Verb::DeleteCollection) => delete::collection(context, target, &bytes).await,
             (None, Verb::Options) => Err(errors::method_not_allowed()),
         }
+        });
+        pacer.run(handler, large).await
     });
     let response = within(deadline, handled).await?;
     context.warn(target.kind.deprecation_warning().map(str::to_owned));

@@ -30,7 +30,7 @@ use crate::access::limiter::{Limiter, Permit};
 use crate::api::Api;
 use crate::cluster::Cluster;
 use crate::http::{body, reply};
-use crate::options::Options;
+use crate::options::{NODES_FACTOR, Options};
 use crate::router;
 
 /// Most bytes of a request's headers.
@@ -148,9 +148,10 @@ struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// With `most` connections in each group.
+    /// With `most` connections in each group, and more for agents.
     fn new(most: usize) -> Self {
-        Self { agents: Limiter::new(most), certified: Limiter::new(most), others: Limiter::new(most) }
+        let agents = Limiter::new(most * NODES_FACTOR).for_nodes(most.div_ceil(2));
+        Self { agents, certified: Limiter::new(most), others: Limiter::new(most) }
     }
 
     /// A permit for a connection of `caller`; `None` when there are too many.

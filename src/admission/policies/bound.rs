@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::compiler::CommonSpec;
 use super::matching;
 use crate::request::Request;
-use crate::values::text;
+use crate::values::{cached, text};
 
 /// The API group of policies and their bindings.
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
@@ -44,11 +44,11 @@ pub(super) fn bound_policies<P: Policy>(
     }
     let (policies, bindings) = P::RESOURCES;
     let mut of: BTreeMap<String, Vec<Arc<Value>>> = BTreeMap::new();
-    for binding in request.state.list(&bindings.into()).filter_map(|stored| stored.typed::<Value>().ok()) {
+    for binding in request.state.list(&bindings.into()).filter_map(|stored| cached::<Value>(stored)) {
         of.entry(text(&binding["spec"]["policyName"]).to_owned()).or_default().push(binding);
     }
     let bound = of.into_iter().filter_map(|(name, mut bindings)| {
-        let policy = request.state.get(&Key::new(policies, "", &name))?.typed::<P>().ok()?;
+        let policy = cached::<P>(request.state.get(&Key::new(policies, "", &name))?)?;
         if !matching::matches(&policy.common().constraints, request, object, namespace) {
             return None;
         }
@@ -60,7 +60,7 @@ pub(super) fn bound_policies<P: Policy>(
 
 /// Whether there are any bindings of such policies. Most clusters have none, which saves the other steps.
 pub(super) fn has_bindings<P: Policy>(request: &Request<'_>) -> bool {
-    request.state.list(&P::RESOURCES.1.into()).next().is_some()
+    request.state.count(&P::RESOURCES.1.into()) > 0
 }
 
 /// The name of a binding.

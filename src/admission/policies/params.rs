@@ -86,10 +86,7 @@ pub fn of(request: &Request<'_>, kind: &Value, reference: &Value) -> Result<Vec<
     let name = text(&reference["name"]);
     let found: Vec<Value> = if name.is_empty() {
         let selector = Labels::from_value(&reference["selector"]).map_err(|status| status.message)?;
-        let all = request.state.list_in(&resource, namespace);
-        all.filter(|stored| selector.matches(&stored.meta().labels))
-            .map(|stored| read(stored))
-            .collect::<Result<_, _>>()?
+        request.state.select(&resource, namespace, &selector).map(|stored| read(stored)).collect::<Result<_, _>>()?
     } else {
         let one = request.state.get(&Key::new(resource, namespace, name));
         one.map(|stored| read(stored)).transpose()?.into_iter().collect()

@@ -19,7 +19,7 @@ use crate::policies::compiler::MatchConditions;
 use crate::policies::matching::{in_namespace, resource, selects};
 use crate::policies::{activation, declarations};
 use crate::request::Request;
-use crate::values::{list, text, value_of};
+use crate::values::{cached, list, text, value_of};
 
 pub use review::{AdmissionResponse, Invocation};
 
@@ -76,7 +76,7 @@ pub struct Webhook {
 /// All configurations of mutating or of validating webhooks, in the order of the calls, which is that of their names.
 pub fn configurations(state: &State, mutating: bool) -> Vec<Arc<Configuration>> {
     let resource = if mutating { MUTATING } else { VALIDATING };
-    state.list(&resource.into()).filter_map(|stored| stored.typed::<Configuration>().ok()).collect()
+    state.list(&resource.into()).filter_map(|stored| cached::<Configuration>(stored)).collect()
 }
 
 /// Whether webhooks are called for objects of this kind.

@@ -106,7 +106,7 @@ impl Bearer {
 
 /// Whether the caller is a master that was removed. Its certificate is valid until it expires.
 pub fn is_removed_master(store: &Store, caller: &Caller) -> bool {
-    caller.master().is_some_and(|id| store.current().get(&removed_masters::record_key(id)).is_some())
+    caller.master().is_some_and(|id| store.shared().get(&removed_masters::record_key(id)).is_some())
 }
 
 /// Authenticates callers by the state of this master.
@@ -164,7 +164,7 @@ impl Authenticator {
         audiences: &[&str],
         deadline: Instant,
     ) -> Result<Authenticated, Rejection> {
-        let (text, now, state) = (bearer.0.as_str(), base::clock::now(), self.store.current());
+        let (text, now, state) = (bearer.0.as_str(), base::clock::now(), self.store.shared());
         if let Some(token) = BootstrapToken::parse(text) {
             return bootstrap(&state, &token, audiences, now);
         }

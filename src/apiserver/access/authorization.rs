@@ -9,6 +9,7 @@ use std::sync::Arc;
 use identity::{Caller, names};
 use objects::{Key, Resource, Status};
 use rbac::{Index, Target, User};
+use state::Stored;
 use store::Store;
 use tokio::time::Instant;
 
@@ -71,9 +72,15 @@ impl Authorizer {
         caller: &Caller,
         wanted: &Attributes<'_>,
     ) -> Result<Decision, Status> {
-        if caller.node().is_some_and(|node| node_decision(node, wanted) == NodeDecision::IfRelated)
+        if let Some(node) = caller.node()
+            && node_decision(node, wanted) == NodeDecision::IfRelated
             && let Some(key) = key_of(wanted)
         {
+            // The most frequent write needs no round trip to the leader: admission checks the pod that it replaces.
+            let is_own = |pod: &Arc<Stored>| pod.meta().field("spec.nodeName") == node;
+            if is_pod_status_write(wanted) && self.store.shared().get(&key).is_some_and(is_own) {
+                return Ok(Decision::Allow(String::new()));
+            }
             let state = self.store.fresh(deadline).await.map_err(|error| errors::status(error, &key))?;
             return Ok(self.judge(caller, wanted, |node, key| node_access::related(&state, node, key)));
         }
@@ -82,7 +89,7 @@ impl Authorizer {
 
     /// Decides by the current state of this master, without waiting for a fresher one.
     pub fn decide_now(&self, caller: &Caller, wanted: &Attributes<'_>) -> Decision {
-        self.judge(caller, wanted, |node, key| node_access::related(&self.store.current(), node, key))
+        self.judge(caller, wanted, |node, key| node_access::related(&self.store.shared(), node, key))
     }
 
     /// `related` says whether an object belongs to a node.
@@ -119,6 +126,11 @@ impl Authorizer {
     pub async fn authorize(&self, deadline: Instant, caller: &Caller, wanted: &Attributes<'_>) -> Result<(), Status> {
         enforce(caller, wanted, &self.decide(deadline, caller, wanted).await?)
     }
+}
+
+fn is_pod_status_write(wanted: &Attributes<'_>) -> bool {
+    matches!(wanted.target, Target::Resource { group: "", resource: "pods", subresource: "status", .. })
+        && matches!(wanted.verb, "update" | "patch")
 }
 
 fn key_of(wanted: &Attributes<'_>) -> Option<Key> {

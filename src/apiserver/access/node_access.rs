@@ -1,9 +1,13 @@
 //! Which objects belong to a node: its pods, and the objects that they refer to. Pure.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::{Key, Resource, references};
+use serde::Deserialize;
 use serde_json::Value;
-use state::State;
+use state::{State, Stored, Term};
 
 /// Whether `node` may touch the object `key` according to `state`.
 ///
@@ -21,44 +25,74 @@ pub fn related(state: &State, node: &str, key: &Key) -> bool {
         let attachment = state.get(key).and_then(|stored| stored.to_value().ok());
         return attachment.is_none_or(|attachment| attachment["spec"]["nodeName"] == node);
     }
-    if key.resource.as_str() == "secrets" && is_secret_of_volume(state, node, key) {
-        return true;
-    }
-    let own =
-        state.list_in(&Resource::from("pods"), &key.namespace).filter(|pod| pod.meta().field("spec.nodeName") == node);
+    let mut own = state.find(&Resource::from("pods"), &key.namespace, Term::node(node));
     if key.resource.as_str() == "persistentvolumeclaims" {
-        let mut own = own.filter_map(|pod| pod.typed::<Pod>().ok());
-        return own.any(|pod| claims::of_pod(&pod).any(|claim| claim.name == *key.name));
+        return own.any(|pod| claims_of(pod).0.iter().any(|claim| **claim == *key.name));
     }
-    own.filter_map(|pod| pod.to_value().ok()).any(|pod| names(&pod["spec"], key.resource.as_str(), &key.name))
+    own.any(|pod| references_of(pod).contains(key.resource.as_str(), &key.name))
+        || (key.resource.as_str() == "secrets" && is_secret_of_volume(state, node, key))
+}
+
+/// The Secrets, config maps and service account that a pod refers to, by resource and name.
+struct References(Box<[(&'static str, Box<str>)]>);
+
+impl References {
+    fn of(spec: &Value) -> Self {
+        let account = spec["serviceAccountName"].as_str().map(|name| ("serviceaccounts", name));
+        let all = references::of_pod(spec).map(|reference| (reference.resource, reference.name)).chain(account);
+        let distinct: BTreeSet<(&'static str, &str)> = all.collect();
+        Self(distinct.into_iter().map(|(resource, name)| (resource, name.into())).collect())
+    }
+
+    fn contains(&self, resource: &str, name: &str) -> bool {
+        self.0.iter().any(|(of, named)| *of == resource && **named == *name)
+    }
+}
+
+fn references_of(pod: &Stored) -> Arc<References> {
+    #[derive(Deserialize)]
+    struct WithSpec {
+        spec: Value,
+    }
+    pod.summary(|pod| References::of(&pod.decode::<WithSpec>().map(|pod| pod.spec).unwrap_or_default()))
+}
+
+/// The names of the claims that a pod uses.
+struct Claims(Box<[Box<str>]>);
+
+fn claims_of(pod: &Stored) -> Arc<Claims> {
+    pod.summary(|pod| {
+        let pod = pod.decode::<Pod>().unwrap_or_default();
+        Claims(claims::of_pod(&pod).map(|claim| Box::from(&*claim.name)).collect())
+    })
 }
 
 /// Whether a storage driver needs the Secret on this node, for the volume of a claim that one of its pods uses.
 fn is_secret_of_volume(state: &State, node: &str, secret: &Key) -> bool {
-    let volumes =
-        state.list(&Resource::from("persistentvolumes")).filter_map(|stored| stored.typed::<PersistentVolume>().ok());
-    let mut needing = volumes.filter(|volume| {
-        let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
-        let secrets = source.map(|source| {
-            [&source.node_stage_secret_ref, &source.node_publish_secret_ref, &source.node_expand_secret_ref]
-        });
-        secrets.into_iter().flatten().flatten().any(|one| {
-            one.namespace.as_deref() == Some(&*secret.namespace) && one.name.as_deref() == Some(&*secret.name)
-        })
-    });
-    needing.any(|volume| {
-        let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-        let claim = claim.and_then(|claim| Some((claim.namespace.as_deref()?, claim.name.as_deref()?)));
-        claim
-            .is_some_and(|(namespace, name)| related(state, node, &Key::new("persistentvolumeclaims", namespace, name)))
+    state.find(&Resource::from("pods"), "", Term::node(node)).any(|pod| {
+        let claims = claims_of(pod);
+        let mut volumes = claims.0.iter().filter_map(|claim| bound_volume(state, &pod.key.namespace, claim));
+        volumes.any(|volume| needs_secret(&volume, secret))
     })
 }
 
-fn names(spec: &Value, resource: &str, name: &str) -> bool {
-    if resource == "serviceaccounts" {
-        return spec["serviceAccountName"] == name;
-    }
-    references::of_pod(spec).any(|reference| reference.resource == resource && reference.name == name)
+/// The volume of a claim, if each of them names the other.
+fn bound_volume(state: &State, namespace: &str, name: &str) -> Option<Arc<PersistentVolume>> {
+    let claim = state.get(&Key::new("persistentvolumeclaims", namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
+    let key = Key::new("persistentvolumes", "", claim.spec.as_ref()?.volume_name.as_deref()?);
+    let volume = state.get(&key)?.typed::<PersistentVolume>().ok()?;
+    let claimed = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let is_bound = claimed.namespace.as_deref() == Some(namespace) && claimed.name.as_deref() == Some(name);
+    is_bound.then_some(volume)
+}
+
+fn needs_secret(volume: &PersistentVolume, secret: &Key) -> bool {
+    let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    let secrets = source
+        .map(|source| [&source.node_stage_secret_ref, &source.node_publish_secret_ref, &source.node_expand_secret_ref]);
+    secrets.into_iter().flatten().flatten().any(|one| {
+        one.namespace.as_deref() == Some(&*secret.namespace) && one.name.as_deref() == Some(&*secret.name)
+    })
 }
 
 #[cfg(test)]
@@ -76,7 +110,7 @@ mod tests {
         let named = [("serviceaccounts", "robot"), ("secrets", "pull"), ("configmaps", "map")];
         for (resource, _) in named {
             for (own, name) in named {
-                assert_eq!(names(&spec, resource, name), resource == own, "{resource} {name}");
+                assert_eq!(References::of(&spec).contains(resource, name), resource == own, "{resource} {name}");
             }
         }
     }

@@ -29,7 +29,7 @@ impl Default for Roles {
 impl Roles {
     /// The index as of this master's newest state, or a newer one.
     pub fn index(&self, store: &Store) -> Arc<Index> {
-        let state = store.current();
+        let state = store.shared();
         {
             let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
             let at = Revision(self.at.load(Ordering::Acquire));

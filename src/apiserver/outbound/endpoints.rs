@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{self as discovery, EndpointSlice};
 use objects::{Key, Resource};
-use state::State;
+use state::{State, Term};
 
 use super::fault::Fault;
 
@@ -55,9 +55,9 @@ pub fn of(state: &State, namespace: &str, name: &str, port: &Port) -> Result<Vec
             name_of(found.ok_or_else(none)?)
         }
     };
-    let slices = state.list_in(&Resource::new("discovery.k8s.io", "endpointslices"), namespace);
+    let slices = state.find(&Resource::new("discovery.k8s.io", "endpointslices"), namespace, Term::Label(SERVICE_NAME, name));
     let mut found = Vec::new();
-    for slice in slices.filter(|slice| slice.meta().label(SERVICE_NAME) == Some(name)) {
+    for slice in slices {
         let slice = slice.typed::<EndpointSlice>().map_err(Fault::new)?;
         let Some(port) = number(&slice, &port_name) else { continue };
         let ready = slice

@@ -11,8 +11,9 @@ use registry::Target;
 /// Answers a POST to a collection.
 ///
 /// # Errors
-/// 400 for bodies that do not fit the path; and as [`registry::create`].
+/// 400 for bodies that do not fit the path, 429 for too many pods and workloads; and as [`registry::create`].
 pub async fn create(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
+    context.api.limit_creation(target)?;
     let options = write_options::parse(context, "CreateOptions")?;
     let (value, warnings) = body::object(&target.kind, &context.headers, bytes)?;
     let warnings = options.check(&target.kind, &warnings)?;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use state::Stored;
 
 use super::revision::{self, Consistency};
-use super::selection::Selection;
+use super::selection::{Selection, Start};
 use super::write_options;
 use crate::context::RequestContext;
 use crate::describe::{object, table};
@@ -50,7 +50,7 @@ pub async fn collection(context: &RequestContext, target: &Target, bytes: &[u8])
     let selection = Selection::parse(target, &context.query)?;
     let kind: &Kind = &target.kind;
     let state = revision::state(context, Consistency::Latest, &kind.resource()).await?;
-    let (selected, _) = selection.shown(context, &state, None, usize::MAX).await?;
+    let (selected, _) = selection.shown(context, &state, Start::default(), usize::MAX).await?;
     let mut deletions: Vec<BoxFuture<'_, Result<(), Status>>> = Vec::with_capacity(selected.len());
     for stored in &selected {
         deletions.push(Box::pin(delete_selected(context, target, &options, stored)));

@@ -11,7 +11,7 @@ use state::Revision;
 
 use super::page::Page;
 use super::revision::{self, Consistency};
-use super::selection::{Rest, Selection};
+use super::selection::{Rest, Selection, Start};
 use crate::access::limiter::Permit;
 use crate::context::RequestContext;
 use crate::describe::table::Include;
@@ -27,6 +27,9 @@ struct Token {
     rv: i64,
     namespace: String,
     name: String,
+    /// How many objects remain, so that only the first page counts them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    remaining: Option<usize>,
 }
 
 const TOKEN_VERSION: &str = "meta.k8s.io/v1";
@@ -62,26 +65,37 @@ pub async fn list(context: &RequestContext, target: &Target, permit: Permit) -> 
     let limit = usize::try_from(limit).map_err(|_| Status::bad_request("limit must not be negative"))?;
     let include = Include::parse(&context.query)?;
     let mut wanted = revision::of_list(&context.query)?;
-    let mut from = None;
+    let mut start = Start::default();
     if let Some(text) = context.query.get("continue") {
         let token = Token::decode(text)?;
         if !target.namespace.is_empty() && token.namespace != target.namespace {
             return Err(Status::bad_request("continue key is not valid: it belongs to another namespace"));
         }
-        from = Some(Key::new(target.kind.resource(), &token.namespace, &token.name));
+        let from = Some(Key::new(target.kind.resource(), &token.namespace, &token.name));
+        start = Start { from, remaining: token.remaining };
         wanted = u64::try_from(token.rv).map_or(Consistency::Latest, Consistency::Exact);
     }
-    let state = match revision::state(context, wanted, &target.kind.resource()).await {
-        Err(status) if status.code == 410 => return Ok(expired(status, from)),
-        other => other?,
-    };
+    let (resource, from) = (target.kind.resource(), start.from.clone());
+    let mut state = revision::state(context, wanted, &resource).await?;
+    if let Consistency::Exact(revision) = wanted {
+        state = match revision::rewind(context, &permit.pacer, state, resource.clone(), Revision(revision)).await {
+            Err(status) if status.code == 410 => return Ok(expired(status, from)),
+            other => other?,
+        };
+    }
     let limit = if limit == 0 { usize::MAX } else { limit };
     let (converted, rest) = if conversion::is_needed(&target.kind) {
-        let (objects, rest) = selection.shown(context, &state, from.clone(), limit).await?;
+        let (objects, rest) = selection.shown(context, &state, start, limit).await?;
         (Some(objects), rest)
+    } else if selection.is_rest_cheap(&state, &start, limit) {
+        (None, selection.rest(&state, start, limit))
     } else {
-        (None, selection.rest(&state, from.clone(), limit))
+        let (selection, state) = (selection.clone(), state.clone());
+        (None, permit.pacer.spawn_blocking(move || selection.rest(&state, start, limit)).await?)
     };
+    if rest.is_some() {
+        context.api.paged_states.keep(resource, state.clone());
+    }
     let metadata = metadata(state.revision(), rest);
     let page = Page { kind: Arc::clone(&target.kind), selection, state, converted, form: context.form, include };
     page.answer(&metadata, from, limit, context.deadline, permit).await
@@ -91,7 +105,7 @@ pub async fn list(context: &RequestContext, target: &Target, permit: Permit) -> 
 fn expired(mut status: Status, from: Option<Key>) -> Response {
     let Some(from) = from else { return reply::status(&status) };
     let token =
-        Token { v: TOKEN_VERSION.into(), rv: -1, namespace: from.namespace.to_string(), name: from.name.to_string() };
+        Token { v: TOKEN_VERSION.into(), rv: -1, namespace: from.namespace.to_string(), name: from.name.to_string(), remaining: None };
     status.message = "The provided continue parameter is too old to display a consistent list result. You can start a \
                       new list without the continue parameter, or use the continue token in this response to retrieve \
                       the remainder of the results. Continuing with the provided token results in an inconsistent list \
@@ -109,7 +123,7 @@ fn metadata(revision: Revision, rest: Option<Rest>) -> Value {
     let Some((next, remaining)) = rest else { return metadata };
     if let Ok(rv) = i64::try_from(revision.0) {
         let (namespace, name) = (next.namespace.to_string(), next.name.to_string());
-        metadata["continue"] = json!(Token { v: TOKEN_VERSION.into(), rv, namespace, name }.encode());
+        metadata["continue"] = json!(Token { v: TOKEN_VERSION.into(), rv, namespace, name, remaining }.encode());
     }
     if let Some(remaining) = remaining {
         metadata["remainingItemCount"] = json!(remaining);

@@ -5,6 +5,7 @@ pub mod delete;
 pub mod get;
 pub mod list;
 mod page;
+pub mod paged_states;
 pub mod patch;
 pub mod revision;
 pub mod selection;

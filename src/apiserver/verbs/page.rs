@@ -2,6 +2,7 @@
 //! take the memory of twenty chunks.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,8 +15,9 @@ use state::{State, Stored};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::selection::Selection;
+use super::selection::{SCAN_MAX, Selection};
 use crate::access::limiter::Permit;
+use crate::access::pacer::Pacer;
 use crate::describe::object;
 use crate::describe::table::{self, Include};
 use crate::http::negotiate::Form;
@@ -67,19 +69,24 @@ impl Page {
         if sealing::is_sealed(&page.kind.resource()) {
             // A list that breaks off at an object that cannot be decrypted would have no error message.
             let (page, from) = (Arc::clone(&page), from.clone());
-            tokio::task::spawn_blocking(move || page.check_sealed(from, limit)).await.map_err(Status::internal)??;
+            permit.pacer.spawn_blocking(move || page.check_sealed(from, limit)).await??;
         }
         let mut out = page.head(metadata);
-        let (first, next) = page.chunk(Position { from, before: 0 }, limit).await?;
+        let (first, next) = page.chunk(&permit.pacer, Position { from, before: 0 }, limit).await?;
         out.extend_from_slice(&first);
         let Some(mut position) = next else { return Ok(reply::json(200, out.freeze())) };
 
         // One chunk waits while the next is rendered.
         let (chunks, read) = mpsc::channel(1);
         tokio::spawn(async move {
-            let _permit = permit;
+            let permit = permit;
             loop {
-                let (chunk, next) = match page.chunk(position, limit).await {
+                let rendered = permit.pacer.run_stream(pin!(page.chunk(&permit.pacer, position, limit))).await;
+                let (chunk, next) = match rendered {
+                    Ok((chunk, Some(next))) if chunk.is_empty() => {
+                        position = next;
+                        continue;
+                    }
                     Ok((chunk, next)) => (Ok(chunk), next),
                     Err(status) => (Err(io::Error::other(status.message)), None),
                 };
@@ -139,29 +146,37 @@ impl Page {
     }
 
     /// The chunk at a position, and the position of the next one; the last chunk closes the list.
-    async fn chunk(self: &Arc<Self>, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
+    async fn chunk(self: &Arc<Self>, pacer: &Pacer, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
         // Copying stored bytes is cheap; anything else is done on a thread for blocking work.
         if self.form == Form::Object && self.kind.is_served_as_stored() {
             return self.render(position, limit);
         }
         let page = Arc::clone(self);
-        tokio::task::spawn_blocking(move || page.render(position, limit)).await.map_err(Status::internal)?
+        pacer.spawn_blocking(move || page.render(position, limit)).await?
     }
 
     fn render(&self, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
         let mut out = BytesMut::new();
         let objects: Box<dyn Iterator<Item = &Arc<Stored>> + '_> = match &self.converted {
             Some(converted) => Box::new(converted.iter().skip(position.before)),
-            None => Box::new(self.selection.of(&self.state, position.from).take(limit - position.before)),
+            None => self.selection.candidates(&self.state, position.from),
         };
-        for (before, stored) in (position.before..).zip(objects) {
-            if out.len() >= CHUNK_BYTES {
+        let mut before = position.before;
+        for (examined, stored) in objects.enumerate() {
+            if before == limit {
+                break;
+            }
+            if out.len() >= CHUNK_BYTES || examined == SCAN_MAX {
                 return Ok((out.freeze(), Some(Position { from: Some(stored.key.clone()), before })));
+            }
+            if self.converted.is_none() && !self.selection.matches(stored) {
+                continue;
             }
             if before > 0 {
                 out.put_u8(b',');
             }
             self.put(stored, &mut out)?;
+            before += 1;
         }
         out.put_slice(b"]}");
         Ok((out.freeze(), None))

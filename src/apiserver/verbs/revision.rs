@@ -4,10 +4,14 @@ use objects::{Resource, Status};
 use state::{Revision, State};
 use tokio::time::Instant;
 
+use crate::access::pacer::Pacer;
 use crate::context::RequestContext;
 use crate::errors::{self, invalid_option};
 use crate::http::query::Query;
 use registry::parse_revision;
+
+/// Most changes that are undone on a worker thread.
+const UNDONE_IN_PLACE_MAX: u64 = 256;
 
 /// The consistency that a read asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,10 +88,10 @@ pub fn unsupported_match(given: &str, supported: &str) -> Status {
     invalid_option("ListOptions", "resourceVersionMatch", "FieldValueNotSupported", message)
 }
 
-/// The state for a read.
+/// The state for a read. For an exact revision it may be a later one: see [`rewind`].
 ///
 /// # Errors
-/// 503 without a quorum, 504 for a revision that this master does not reach in time, 410 for one that is compacted.
+/// 503 without a quorum, 504 for a revision that this master does not reach in time.
 pub async fn state(context: &RequestContext, wanted: Consistency, resource: &Resource) -> Result<State, Status> {
     let store = &context.api.store;
     let soon = context.deadline.min(Instant::now() + context.api.options.future_wait);
@@ -102,13 +106,31 @@ pub async fn state(context: &RequestContext, wanted: Consistency, resource: &Res
             store.not_older_than(Revision(revision), soon).await
         }
     };
-    let state = outcome.map_err(|error| errors::read(error, resource))?;
-    match wanted {
-        Consistency::Exact(revision) => state
-            .at(resource, Revision(revision))
-            .ok_or_else(|| Status::expired("The resourceVersion for the provided list is too old.")),
-        _ => Ok(state),
+    outcome.map_err(|error| errors::read(error, resource))
+}
+
+/// The state of a resource at exactly `revision`, from a `state` that is not older.
+///
+/// # Errors
+/// 410 when the revision is compacted.
+pub async fn rewind(
+    context: &RequestContext,
+    pacer: &Pacer,
+    state: State,
+    resource: Resource,
+    revision: Revision,
+) -> Result<State, Status> {
+    let expired = || Status::expired("The resourceVersion for the provided list is too old.");
+    if revision < state.compacted() {
+        return Err(expired());
     }
+    if let Some(kept) = context.api.paged_states.get(&resource, revision) {
+        return Ok(kept);
+    }
+    let is_recent = state.revision().0.saturating_sub(revision.0) <= UNDONE_IN_PLACE_MAX;
+    let undo = move || state.at(&resource, revision);
+    let then = if is_recent { undo() } else { pacer.spawn_blocking(undo).await? };
+    then.ok_or_else(expired)
 }
 
 #[cfg(test)]

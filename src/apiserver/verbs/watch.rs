@@ -1,5 +1,6 @@
-//! WATCH: changes as a stream of JSON lines. A watch has no queue: it is a position in the history and a wake-up.
+//! WATCH: changes as a stream of JSON lines. A watch queues no events: it reads them from the history.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use hyper::body::Frame;
 use objects::{Key, Kind, Resource, Status};
 use serde_json::{Value, json};
 use state::{Event, EventKind, Revision, State, Stored};
-use store::Store;
+use store::{Filter, Property, Store};
 use tokio::time::{Instant, sleep_until};
 
 use super::revision::{self, Consistency};
-use super::selection::Selection;
+use super::selection::{SCAN_MAX, Selection};
 use crate::access::limiter::Permit;
 use crate::api::Api;
 use crate::context::RequestContext;
@@ -31,6 +32,9 @@ use registry::custom_resources::{conversion, crd};
 
 /// Bytes of initial events that are rendered at once, before other requests get the thread.
 const CHUNK_BYTES: usize = 256 * 1024;
+
+/// Room for what a line has beside the stored object: its type and the resource version.
+const LINE_OVERHEAD_BYTES: usize = 96;
 
 /// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,11 +71,11 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
     let feed = Feed {
         api: Arc::clone(&context.api),
         kind: Arc::clone(&target.kind),
-        selection,
         form: context.form,
         include,
         definition: definition_watch(&context.api.store, &target.kind, state.revision()),
-        watch: context.api.store.watch(resource, from),
+        watch: context.api.store.watch_filtered(resource, selection.filter(), from),
+        selection,
         initial: start.initial.then_some((state, None)),
         end_bookmark: start.end_bookmark,
         bookmarks,
@@ -83,7 +87,7 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
         columns_sent: false,
         over: false,
         _counted: context.api.metrics.longrunning(),
-        _permit: longrunning,
+        permit: longrunning,
     };
     let mut response = reply::of(200, "application/json", Bytes::new());
     *response.body_mut() = StreamBody::new(frames(feed)).boxed_unsync();
@@ -103,7 +107,8 @@ async fn begin(context: &RequestContext, consistency: Consistency, resource: &Re
 /// The frames that a client receives. This stream is the memory of an idle watch.
 fn frames(feed: Feed) -> impl Stream<Item = std::io::Result<Frame<Bytes>>> {
     stream::unfold(feed, |mut feed| async move {
-        let bytes = feed.next().await?;
+        let pacer = Arc::clone(&feed.permit.pacer);
+        let bytes = pacer.run_stream(pin!(feed.next())).await?;
         Some((Ok(Frame::data(bytes)), feed))
     })
 }
@@ -143,7 +148,7 @@ struct Feed {
     include: Include,
     watch: store::Watch,
     /// The watch on the definition of a custom resource.
-    definition: Option<(store::Watch, Key)>,
+    definition: Option<store::Watch>,
     /// The state whose objects are still to be sent, and the next key.
     initial: Option<(State, Option<Key>)>,
     end_bookmark: bool,
@@ -156,7 +161,7 @@ struct Feed {
     columns_sent: bool,
     over: bool,
     _counted: Counted,
-    _permit: Permit,
+    permit: Permit,
 }
 
 /// The next thing to do for a feed.
@@ -170,14 +175,15 @@ enum Wake {
 }
 
 /// A watch on the definition of a custom resource; `None` for built-in kinds.
-fn definition_watch(store: &Store, kind: &Kind, from: Revision) -> Option<(store::Watch, Key)> {
+fn definition_watch(store: &Store, kind: &Kind, from: Revision) -> Option<store::Watch> {
     let (name, _) = kind.custom.as_ref()?.definition();
-    Some((store.watch(crd::resource(), from), Key::new(crd::resource(), "", name)))
+    let filter = Filter { property: Property::Name(name.to_string()), ..Filter::default() };
+    Some(store.watch_filtered(crd::resource(), filter, from))
 }
 
 /// Waits until the spec of the definition is changed, or the definition is deleted; for ever for built-in kinds.
-async fn redefined(definition: &mut Option<(store::Watch, Key)>) {
-    let Some((watch, key)) = definition else { return std::future::pending().await };
+async fn redefined(definition: &mut Option<store::Watch>) {
+    let Some(watch) = definition else { return std::future::pending().await };
     // A compacted position ends the watch too, and the client starts a new one.
     while let Ok(events) = watch.next().await {
         let generation = |stored: &Stored| stored.meta().generation;
@@ -185,7 +191,7 @@ async fn redefined(definition: &mut Option<(store::Watch, Key)>) {
             event.kind == EventKind::Deleted
                 || event.previous.as_ref().is_none_or(|old| generation(old) != generation(&event.current))
         };
-        if events.iter().any(|event| event.key() == key && other(event)) {
+        if events.iter().any(|event| other(event)) {
             return;
         }
     }
@@ -202,6 +208,9 @@ impl Feed {
             && let Some((state, from)) = self.initial.take()
         {
             self.write_initial(&mut out, state, from).await;
+            if out.is_empty() {
+                tokio::task::yield_now().await;
+            }
         }
         while out.is_empty() && !self.over {
             match self.wake().await {
@@ -223,11 +232,11 @@ impl Feed {
     }
 
     async fn wake(&mut self) -> Wake {
+        let (due, timer) = if self.until <= self.check_at { (self.until, Wake::End) } else { (self.check_at, Wake::Check) };
         tokio::select! {
             biased;
             () = self.stopping.stopped() => Wake::Drain,
-            () = sleep_until(self.until) => Wake::End,
-            () = sleep_until(self.check_at) => Wake::Check,
+            () = sleep_until(due) => timer,
             events = self.watch.next() => Wake::Events(events),
             () = redefined(&mut self.definition) => Wake::Redefined,
         }
@@ -236,11 +245,10 @@ impl Feed {
     /// Ends the watch on a master without a quorum, so that its client resumes it at another one. Else sends a
     /// bookmark, if the client allows them.
     async fn check_quorum(&mut self, out: &mut BytesMut) {
-        let fresh = self.api.store.fresh(Instant::now() + store::DEADLINE);
-        match self.stopping.unless(fresh).await {
-            Some(Ok(_)) if self.bookmarks => self.catch_up(out).await,
-            Some(Ok(_)) => {}
-            Some(Err(_)) | None => self.over = true,
+        match self.stopping.unless(Box::pin(self.api.has_quorum())).await {
+            Some(true) if self.bookmarks => self.catch_up(out).await,
+            Some(true) => {}
+            Some(false) | None => self.over = true,
         }
     }
 
@@ -268,15 +276,17 @@ impl Feed {
             }
             let Some(shown) = self.converted(out, chunk).await else { return };
             for stored in shown.iter().filter(|stored| selection.matches(stored)) {
-                self.write_stored(out, "ADDED", stored, None);
+                self.write_stored(out, "ADDED", stored);
             }
         } else {
-            for stored in selection.of(&state, from) {
-                if out.len() >= CHUNK_BYTES {
+            for (examined, stored) in selection.candidates(&state, from).enumerate() {
+                if out.len() >= CHUNK_BYTES || examined == SCAN_MAX {
                     resume = Some(stored.key.clone());
                     break;
                 }
-                self.write_stored(out, "ADDED", stored, None);
+                if selection.matches(stored) {
+                    self.write_stored(out, "ADDED", stored);
+                }
             }
         }
         if resume.is_some() {
@@ -313,7 +323,7 @@ impl Feed {
         };
         if !conversion::is_needed(&self.kind) {
             for event in &events {
-                self.write_event(out, event.kind, &event.current, event.previous.as_ref(), Some(event));
+                self.write_event(out, event.kind, &event.current, event.previous.as_ref());
             }
             return;
         }
@@ -324,51 +334,47 @@ impl Feed {
         for event in &events {
             let (current, previous) = (shown.next(), event.previous.as_ref().and_then(|_| shown.next()));
             if let Some(current) = current {
-                self.write_event(out, event.kind, current, previous, None);
+                self.write_event(out, event.kind, current, previous);
             }
         }
     }
 
-    /// Writes one change, as the selectors see it; `event` holds the JSON that all watches share, where it is sent
-    /// unchanged.
+    /// Writes one change, as the selectors see it.
     fn write_event(
         &mut self,
         out: &mut BytesMut,
         kind: EventKind,
         current: &Stored,
         previous: Option<&Arc<Stored>>,
-        event: Option<&Event>,
     ) {
         let before = previous.filter(|previous| self.selection.matches(previous));
         let after = kind != EventKind::Deleted && self.selection.matches(current);
         match (before, after) {
             (None, false) => {}
-            (None, true) => self.write_stored(out, "ADDED", current, event),
-            (Some(_), true) => self.write_stored(out, "MODIFIED", current, event),
-            (Some(_), false) if kind == EventKind::Deleted => self.write_stored(out, "DELETED", current, event),
+            (None, true) => self.write_stored(out, "ADDED", current),
+            (Some(_), true) => self.write_stored(out, "MODIFIED", current),
+            (Some(_), false) if kind == EventKind::Deleted => self.write_stored(out, "DELETED", current),
             // It is no longer selected: its last selected form, at the revision of the change.
-            (Some(previous), false) => self.write_stored(out, "DELETED", &previous.at(current.revision), None),
+            (Some(previous), false) => self.write_stored(out, "DELETED", &previous.at(current.revision)),
         }
     }
 
-    /// Writes an object; `event` where its JSON is made once for all watches.
-    fn write_stored(&mut self, out: &mut BytesMut, ty: &str, stored: &Stored, event: Option<&Event>) {
+    /// Writes an object.
+    fn write_stored(&mut self, out: &mut BytesMut, ty: &str, stored: &Stored) {
         if self.over {
             return;
         }
-        let written = match event {
-            _ if self.form != Form::Object || !self.kind.is_served_as_stored() => {
-                stored.to_value().map(|value| self.write_value(out, ty, &value))
+        let written = if self.form != Form::Object || !self.kind.is_served_as_stored() {
+            stored.to_value().map(|value| self.write_value(out, ty, &value))
+        } else {
+            let start = out.len();
+            out.reserve(stored.object.bytes().len() + LINE_OVERHEAD_BYTES);
+            put_head(out, ty);
+            let written = stored.write_json(out).map(|()| out.put_slice(b"}\n"));
+            if written.is_err() {
+                out.truncate(start);
             }
-            _ => {
-                let start = out.len();
-                put_head(out, ty);
-                let written = stored.write_json(out).map(|()| out.put_slice(b"}\n"));
-                if written.is_err() {
-                    out.truncate(start);
-                }
-                written
-            }
+            written
         };
         if let Err(error) = written {
             // The client must not miss this change.
@@ -418,7 +424,7 @@ fn put_head(out: &mut BytesMut, ty: &str) {
 }
 
 fn put_line(out: &mut BytesMut, ty: &str, object: &[u8]) {
-    out.reserve(object.len() + 40);
+    out.reserve(object.len() + LINE_OVERHEAD_BYTES);
     put_head(out, ty);
     out.put_slice(object);
     out.put_slice(b"}\n");

@@ -59,6 +59,10 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
     let differs = |path: &str| old.pointer(path) != new.pointer(path);
     let why = match kind.kind.as_str() {
         "Node" => of_node(node, Some(old), new),
+        // The authorizer has seen an earlier state, which may have had another pod of this name.
+        "Pod" if old["spec"]["nodeName"] != node => {
+            Some(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"))
+        }
         // Agents update pods through the subresource status only, which includes metadata.
         "Pod" if differs("/metadata/labels") => Some(format!("node {node:?} cannot update labels through pod status")),
         "Pod" if differs("/status/resourceClaimStatuses") || differs("/status/extendedResourceClaimStatus") => {

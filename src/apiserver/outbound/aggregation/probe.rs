@@ -9,6 +9,7 @@ use http::header::ACCEPT;
 use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource, Status};
 use serde_json::Value;
+use state::Term;
 
 use super::discovery;
 use super::server::Server;
@@ -67,8 +68,8 @@ fn reachable(outbound: &Outbound, namespace: &str, name: &str, port: u16) -> Res
     let found = ports.find(|one| one.port == i32::from(port)).ok_or_else(|| {
         ("ServicePortError", format!("service/{name} in {namespace:?} is not listening on port {port}"))
     })?;
-    let mut slices = state.list_in(&Resource::new("discovery.k8s.io", "endpointslices"), namespace);
-    if !slices.any(|slice| slice.meta().label("kubernetes.io/service-name") == Some(name)) {
+    let of_service = Term::Label("kubernetes.io/service-name", name);
+    if state.find(&Resource::new("discovery.k8s.io", "endpointslices"), namespace, of_service).next().is_none() {
         let message = format!("cannot find endpointslices for service/{name} in {namespace:?}");
         return Err(("EndpointsNotFound", message));
     }
