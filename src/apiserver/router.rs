@@ -321,23 +321,23 @@ async fn resource(
         };
         let (pacer, large) = (Arc::clone(&permit.pacer), bytes.len() >= LARGE_BODY_BYTES);
         let handler = pin!(async {
-        context.audit.record_request(&context.headers, &bytes);
-        match (sub, verb) {
-            (Some(sub), _) => subresource::answer(context, target, sub, verb, &bytes, permit, upgrade).await,
-            (None, Verb::Get) => get::get(context, target).await,
-            (None, Verb::List) => list::list(context, target, permit).await,
-            (None, Verb::Watch) => {
-                let events = watch::watch(context, target, permit).await?;
-                let (method, headers, stopping) = (&context.method, &context.headers, &context.api.stopping);
-                websocket::upgrade_if_asked(method, headers, stopping, events, upgrade, Framing::Events).await
+            context.audit.record_request(&context.headers, &bytes);
+            match (sub, verb) {
+                (Some(sub), _) => subresource::answer(context, target, sub, verb, &bytes, permit, upgrade).await,
+                (None, Verb::Get) => get::get(context, target).await,
+                (None, Verb::List) => list::list(context, target, permit).await,
+                (None, Verb::Watch) => {
+                    let events = watch::watch(context, target, permit).await?;
+                    let (method, headers, stopping) = (&context.method, &context.headers, &context.api.stopping);
+                    websocket::upgrade_if_asked(method, headers, stopping, events, upgrade, Framing::Events).await
+                }
+                (None, Verb::Create) => create::create(context, target, &bytes).await,
+                (None, Verb::Update) => update::update(context, target, &bytes).await,
+                (None, Verb::Patch) => patch::patch(context, target, &bytes).await,
+                (None, Verb::Delete) => delete::delete(context, target, &bytes).await,
+                (None, Verb::DeleteCollection) => delete::collection(context, target, &bytes).await,
+                (None, Verb::Options) => Err(errors::method_not_allowed()),
             }
-            (None, Verb::Create) => create::create(context, target, &bytes).await,
-            (None, Verb::Update) => update::update(context, target, &bytes).await,
-            (None, Verb::Patch) => patch::patch(context, target, &bytes).await,
-            (None, Verb::Delete) => delete::delete(context, target, &bytes).await,
-            (None, Verb::DeleteCollection) => delete::collection(context, target, &bytes).await,
-            (None, Verb::Options) => Err(errors::method_not_allowed()),
-        }
         });
         pacer.run(handler, large).await
     });

@@ -54,7 +54,8 @@ impl Backlog {
     /// # Errors
     /// 429 for a pod or workload in a namespace that has more.
     pub fn admit(&self, resource: &Resource, namespace: &str) -> Result<(), Status> {
-        let makes_pods = *resource == self.pods || self.workloads.contains(resource) || resource.as_str() == "jobs.batch";
+        let makes_pods =
+            *resource == self.pods || self.workloads.contains(resource) || resource.as_str() == "jobs.batch";
         if !makes_pods {
             return Ok(());
         }

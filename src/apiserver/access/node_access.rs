@@ -78,7 +78,8 @@ fn is_secret_of_volume(state: &State, node: &str, secret: &Key) -> bool {
 
 /// The volume of a claim, if each of them names the other.
 fn bound_volume(state: &State, namespace: &str, name: &str) -> Option<Arc<PersistentVolume>> {
-    let claim = state.get(&Key::new("persistentvolumeclaims", namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
+    let claim =
+        state.get(&Key::new("persistentvolumeclaims", namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
     let key = Key::new("persistentvolumes", "", claim.spec.as_ref()?.volume_name.as_deref()?);
     let volume = state.get(&key)?.typed::<PersistentVolume>().ok()?;
     let claimed = volume.spec.as_ref()?.claim_ref.as_ref()?;
@@ -90,9 +91,11 @@ fn needs_secret(volume: &PersistentVolume, secret: &Key) -> bool {
     let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
     let secrets = source
         .map(|source| [&source.node_stage_secret_ref, &source.node_publish_secret_ref, &source.node_expand_secret_ref]);
-    secrets.into_iter().flatten().flatten().any(|one| {
-        one.namespace.as_deref() == Some(&*secret.namespace) && one.name.as_deref() == Some(&*secret.name)
-    })
+    secrets
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|one| one.namespace.as_deref() == Some(&*secret.namespace) && one.name.as_deref() == Some(&*secret.name))
 }
 
 #[cfg(test)]

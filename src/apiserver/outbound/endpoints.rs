@@ -55,7 +55,8 @@ pub fn of(state: &State, namespace: &str, name: &str, port: &Port) -> Result<Vec
             name_of(found.ok_or_else(none)?)
         }
     };
-    let slices = state.find(&Resource::new("discovery.k8s.io", "endpointslices"), namespace, Term::Label(SERVICE_NAME, name));
+    let slices =
+        state.find(&Resource::new("discovery.k8s.io", "endpointslices"), namespace, Term::Label(SERVICE_NAME, name));
     let mut found = Vec::new();
     for slice in slices {
         let slice = slice.typed::<EndpointSlice>().map_err(Fault::new)?;

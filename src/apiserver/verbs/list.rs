@@ -104,8 +104,13 @@ pub async fn list(context: &RequestContext, target: &Target, permit: Permit) -> 
 /// 410. A later page brings a token with which the list can be continued at the current revision.
 fn expired(mut status: Status, from: Option<Key>) -> Response {
     let Some(from) = from else { return reply::status(&status) };
-    let token =
-        Token { v: TOKEN_VERSION.into(), rv: -1, namespace: from.namespace.to_string(), name: from.name.to_string(), remaining: None };
+    let token = Token {
+        v: TOKEN_VERSION.into(),
+        rv: -1,
+        namespace: from.namespace.to_string(),
+        name: from.name.to_string(),
+        remaining: None,
+    };
     status.message = "The provided continue parameter is too old to display a consistent list result. You can start a \
                       new list without the continue parameter, or use the continue token in this response to retrieve \
                       the remainder of the results. Continuing with the provided token results in an inconsistent list \

@@ -146,7 +146,12 @@ impl Page {
     }
 
     /// The chunk at a position, and the position of the next one; the last chunk closes the list.
-    async fn chunk(self: &Arc<Self>, pacer: &Pacer, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
+    async fn chunk(
+        self: &Arc<Self>,
+        pacer: &Pacer,
+        position: Position,
+        limit: usize,
+    ) -> Result<(Bytes, Option<Position>), Status> {
         // Copying stored bytes is cheap; anything else is done on a thread for blocking work.
         if self.form == Form::Object && self.kind.is_served_as_stored() {
             return self.render(position, limit);

@@ -155,7 +155,8 @@ impl Selection {
         };
         let name = self.fields.exact("metadata.name").map(|name| Property::Name(name.to_owned()));
         let node = || fields.iter().filter(|term| matches!(term, Term::Field("spec.nodeName", _))).find_map(field);
-        let label = || self.indexed_labels().first().map(|(key, values)| Property::Label((*key).to_owned(), values.to_vec()));
+        let label =
+            || self.indexed_labels().first().map(|(key, values)| Property::Label((*key).to_owned(), values.to_vec()));
         let property = name.or_else(node).or_else(label).or_else(|| fields.iter().find_map(field));
         Filter { namespace: self.namespace().into(), property: property.unwrap_or_default() }
     }

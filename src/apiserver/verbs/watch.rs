@@ -232,7 +232,8 @@ impl Feed {
     }
 
     async fn wake(&mut self) -> Wake {
-        let (due, timer) = if self.until <= self.check_at { (self.until, Wake::End) } else { (self.check_at, Wake::Check) };
+        let (due, timer) =
+            if self.until <= self.check_at { (self.until, Wake::End) } else { (self.check_at, Wake::Check) };
         tokio::select! {
             biased;
             () = self.stopping.stopped() => Wake::Drain,
@@ -340,13 +341,7 @@ impl Feed {
     }
 
     /// Writes one change, as the selectors see it.
-    fn write_event(
-        &mut self,
-        out: &mut BytesMut,
-        kind: EventKind,
-        current: &Stored,
-        previous: Option<&Arc<Stored>>,
-    ) {
+    fn write_event(&mut self, out: &mut BytesMut, kind: EventKind, current: &Stored, previous: Option<&Arc<Stored>>) {
         let before = previous.filter(|previous| self.selection.matches(previous));
         let after = kind != EventKind::Deleted && self.selection.matches(current);
         match (before, after) {
