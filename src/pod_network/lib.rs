@@ -251,7 +251,10 @@ impl PodNetwork {
         let address = address.ok_or_else(missing)?;
         (spec.address, spec.ipv6) = (Some(address), routed.settings.ipv6_of(address));
         let hosts = routed.settings.hosts();
-        if let Some(port) = busy(&spec.ports, &listeners::busy(&hosts, self.host_ipv6())) {
+        // Reading the kernel's socket tables takes milliseconds.
+        if !spec.ports.is_empty()
+            && let Some(port) = busy(&spec.ports, &listeners::busy(&hosts, self.host_ipv6()))
+        {
             let (number, protocol) = (port.host_port, port.protocol.as_str());
             return Err(format!("host port {number}/{protocol} is in use by a host process"));
         }

@@ -41,8 +41,11 @@ pub(super) async fn attach(
         let mtu = plan::mtu(setup, &State::default(), &outside);
         settings::pod(pod).await?;
         // What a former pod at this address, or a former router, has left.
-        try_ip(Some(router), &format!("link delete dev {link}\n")).await?;
-        try_ip(Some(pod), &format!("link delete dev {INTERFACE}\n")).await?;
+        for (namespace, state, name) in [(router, &outside, link.as_str()), (pod, &within, INTERFACE)] {
+            if state.link(name).is_some() {
+                try_ip(Some(namespace), &format!("link delete dev {name}\n")).await?;
+            }
+        }
         let pair = format!(
             "link add name {link} mtu {mtu} type veth peer name {INTERFACE} mtu {mtu} netns {}\n",
             pod.display()
