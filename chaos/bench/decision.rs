@@ -44,7 +44,7 @@ const CASES: [(&str, Constraints); 3] = [
 
 pub fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
     let pods = arguments.deployments * arguments.replicas;
-    for _ in 0..options.runs.unwrap_or(3) {
+    for _ in options.runs(3) {
         for (case, constraints) in CASES {
             let rate = pods as f64 / schedule(arguments, constraints)?.as_secs_f64();
             results.record(Key::new("decision", case, arguments.nodes, System::Barque), &[("per_second", rate)])?;
