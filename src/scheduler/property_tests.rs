@@ -229,7 +229,7 @@ impl Random {
         let owner =
             json!({"apiVersion": "v1", "kind": "K", "name": "o", "uid": self.pick(&["1", "2"]), "controller": true});
         let metadata = json!({"namespace": self.pick(&["d", "d", "e"]), "labels": {"app": self.pick(&["x", "y", "z"])},
-            "ownerReferences": self.one_in(2).then(|| [owner])});
+            "ownerReferences": self.one_in(2).then_some([owner])});
         json!({"metadata": metadata, "spec": spec})
     }
 
