@@ -148,12 +148,15 @@ async fn dispatch(
     }
     let store_deadline = Instant::now() + store::DEADLINE.min(api.options.request_deadline);
     audit_attributes(audit, &route, &parts, query.as_ref().ok());
+    let has_certificate = !caller.is_anonymous();
     let real = api.authenticator.caller(from, caller, &mut parts.headers, store_deadline).await?;
     if real.is_anonymous() || authentication::is_removed_master(&api.store, &real) {
         return Err(Status::unauthorized());
     }
-    summary.user.clone_from(&real.user);
-    audit.set_user(&real);
+    if !has_certificate {
+        summary.user.clone_from(&real.user);
+        audit.set_user(&real);
+    }
     let (caller, impersonated_by) = match impersonation::take(&mut parts.headers)? {
         None => (real, None),
         Some(wanted) => {

@@ -13,6 +13,8 @@ use crate::{Level, RequestAuditConfig, Stage};
 /// Most bytes of a line. A longer one is written without the bodies and marked as truncated, as upstream does for
 /// webhooks.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
+/// Enough for most lines without bodies.
+const LINE_BYTES_TYPICAL: usize = 1024;
 /// Most bytes of a text that the client chooses: the URI, the user agent.
 const TEXT_BYTES_MAX: usize = 8 * 1024;
 /// Most annotations of one request, and bytes of one.
@@ -133,8 +135,9 @@ struct Event<'a> {
 
 impl Event<'_> {
     fn to_json(&self) -> Vec<u8> {
-        // Texts, and values that were JSON already: nothing in it can fail.
-        serde_json::to_vec(self).unwrap_or_default()
+        let mut line = Vec::with_capacity(LINE_BYTES_TYPICAL);
+        // Strings, and values that were JSON already: this cannot fail.
+        serde_json::to_writer(&mut line, self).map(|()| line).unwrap_or_default()
     }
 
     /// Leaves the bodies out, as upstream's truncating backend does.
