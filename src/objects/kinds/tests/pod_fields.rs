@@ -251,7 +251,12 @@ fn implemented_fields_are_read_by_their_component() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let (mut known, mut unread) = (BTreeMap::new(), Vec::new());
     for (folder, message, fields) in IMPLEMENTED {
-        let words = known.entry(folder).or_insert_with(|| words(&sources.join(folder)));
+        let words = known.entry(folder).or_insert_with(|| {
+            // The agent's code for pods is spread over several crates.
+            let libraries: &[&str] = if folder == "agent" { &["pods", "pod_network", "volumes"] } else { &[] };
+            let folders = std::iter::once(folder).chain(libraries.iter().copied());
+            folders.flat_map(|folder| words(&sources.join(folder))).collect::<BTreeSet<_>>()
+        });
         let missing = fields.split(' ').filter(|field| !words.contains(&field.to_lowercase()));
         unread.extend(missing.map(|field| format!("{message}.{field} in src/{folder}")));
     }
