@@ -32,6 +32,11 @@ struct Inner {
 }
 
 impl Indexes {
+    /// Brings the index up to date. The first call reads all objects, and blocks every lookup meanwhile.
+    pub fn update(&self, state: &State) {
+        drop(self.current(state));
+    }
+
     /// The objects that have a relation, oldest first. Objects that have changed since `state` may be missing or surplus.
     pub fn find<'a>(&self, state: &'a State, relation: &Relation) -> Vec<&'a Arc<Stored>> {
         self.oldest(state, relation, |count| count)
@@ -112,7 +117,7 @@ impl Controller for Indexes {
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
-        drop(self.current(state));
+        self.update(state);
         Vec::new()
     }
 

@@ -58,6 +58,7 @@ use std::sync::Arc;
 
 use base::{Stopping, TaskGroup};
 use events::{Note, Recorder, Regarding};
+use futures::FutureExt;
 use registry::Registry;
 use state::Stored;
 use store::{FencedStore, Liveness};
@@ -125,7 +126,6 @@ pub async fn run(
     let health = Arc::new(node::NodeHealth::new(liveness, &context.options));
     let indexes = Arc::new(indexes::Indexes::default());
     let controllers: Vec<Arc<dyn runner::Controller>> = vec![
-        Arc::clone(&indexes) as Arc<dyn runner::Controller>,
         Arc::new(system_namespaces::SystemNamespaces::new(context.clone())),
         Arc::new(bootstrap_policy::BootstrapPolicy::new(context.clone())),
         Arc::new(cluster_role_aggregation::ClusterRoleAggregation::new(context.clone())),
@@ -142,8 +142,6 @@ pub async fn run(
         Arc::new(daemonset::DaemonSets::new(context.clone())),
         Arc::new(node::NodeLifecycle::new(context.clone(), Arc::clone(&health))),
         Arc::new(node::TaintEviction::new(context.clone(), Arc::clone(&health))),
-        Arc::new(node::PodGc::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(node::NodeRanges::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(token_cleaner::TokenCleaner::new(context.clone())),
         Arc::new(job::Jobs::new(context.clone())),
         Arc::new(cronjob::CronJobs::new(context.clone())),
@@ -154,16 +152,9 @@ pub async fn run(
         Arc::new(service::AllocationRepair::new(context.clone())),
         Arc::new(service::EndpointSlices::new(context.clone())),
         Arc::new(service::LegacyEndpoints::new(context.clone())),
-        Arc::new(service::LoadBalancers::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(service::EndpointSliceMirroring::new(context.clone())),
         Arc::new(volumes::StorageClasses::new(context.clone())),
-        Arc::new(volumes::Claims::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::Volumes::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::EphemeralClaims::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(volumes::SnapshotKinds::new(context.clone())),
-        Arc::new(volumes::Snapshots::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::VolumeMoves::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::VolumeAttachments::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(priority_classes::PriorityClasses::new(context.clone())),
         Arc::new(resource_quota::ResourceQuotas::new(context.clone())),
         Arc::new(data_keys::DataKeyRotation::new(context.clone())),
@@ -172,11 +163,33 @@ pub async fn run(
         Arc::new(service_account_tokens::ServiceAccountTokens::new(context.clone())),
         Arc::new(validating_policy_status::ValidatingPolicyStatus::new(context.clone())),
     ];
+    let indexed: Vec<Arc<dyn runner::Controller>> = vec![
+        Arc::clone(&indexes) as Arc<dyn runner::Controller>,
+        Arc::new(node::PodGc::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(node::NodeRanges::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(service::LoadBalancers::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::Claims::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::Volumes::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::EphemeralClaims::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::Snapshots::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::VolumeMoves::new(context.clone(), Arc::clone(&indexes))),
+        Arc::new(volumes::VolumeAttachments::new(context.clone(), Arc::clone(&indexes))),
+    ];
     let activities = backlog::Activities::new(context.store.clone());
     for controller in controllers {
         let reporter = activities.add(controller.name());
         group.spawn(controller.name(), runner::supervise(controller, context.clone(), reporter, tenure.clone()));
     }
+    // These start once the index is built, so that no lookup blocks an async worker meanwhile.
+    let building = reads::scan(context.store.current(), move |state| indexes.update(state));
+    // After a panic they start all the same, and their supervisors retry.
+    let built = std::panic::AssertUnwindSafe(building).catch_unwind().map(drop).boxed().shared();
+    for controller in indexed {
+        let (name, built) = (controller.name(), built.clone());
+        let running = runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
+        group.spawn(name, built.then(|()| running));
+    }
+    drop(built);
     context.options.status.set_activities(&activities);
     group.spawn("suspension-detector", node::detect_suspensions(health, tenure.stopping()));
     group.spawn("retention", retention::supervise(context, tenure.clone()));

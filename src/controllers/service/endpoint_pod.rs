@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use state::Stored;
 
-use crate::Error;
+use crate::{Error, reads};
 
 /// Name, protocol and number of a port.
 type NamedPort = (Box<str>, Box<str>, i32);
@@ -34,13 +34,7 @@ pub(super) struct EndpointPod {
 impl EndpointPod {
     /// The summary of a stored pod.
     pub fn of(stored: &Stored) -> Result<Arc<Self>, Error> {
-        struct Decoded(Option<Arc<EndpointPod>>);
-        let decode = |stored: &Stored| stored.typed::<Pod>().map(|pod| Arc::new(Self::new(&pod)));
-        match &stored.summary(|stored| Decoded(decode(stored).ok())).0 {
-            Some(pod) => Ok(Arc::clone(pod)),
-            // The error is not cached.
-            None => Ok(decode(stored)?),
-        }
+        reads::summary(stored, |stored| stored.typed::<Pod>().map(|pod| Arc::new(Self::new(&pod))))
     }
 
     pub fn new(pod: &Pod) -> Self {

@@ -140,6 +140,10 @@ impl Controller for LegacyEndpoints {
         "endpoint-controller"
     }
 
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn resources(&self) -> Vec<Resource> {
         vec![services(), pods(), endpoints()]
     }

@@ -182,6 +182,10 @@ impl Controller for LoadBalancers {
         COMPONENT
     }
 
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn resources(&self) -> Vec<Resource> {
         vec![services(), "nodes".into(), endpoint_slices()]
     }

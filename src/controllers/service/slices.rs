@@ -93,6 +93,10 @@ impl Controller for EndpointSlices {
         "endpointslice-controller"
     }
 
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     fn resources(&self) -> Vec<Resource> {
         vec![services(), pods(), endpoint_slices(), "nodes".into()]
     }
