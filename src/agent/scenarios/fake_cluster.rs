@@ -42,6 +42,8 @@ pub(super) struct Cluster {
     pub heartbeats: Mutex<Vec<Value>>,
     /// The masters in the response to a heartbeat.
     pub masters: Mutex<Vec<String>>,
+    /// The interval in the response to a heartbeat.
+    pub interval_ms: Mutex<Option<u64>>,
     /// Requests for tokens, by path; the n-th is answered with `token-n`.
     pub token_requests: Mutex<Vec<(String, Value)>>,
     /// How long tokens are valid, whatever is requested.
@@ -62,6 +64,7 @@ impl Cluster {
             changes: broadcast::Sender::new(1024),
             heartbeats: Mutex::default(),
             masters: Mutex::default(),
+            interval_ms: Mutex::default(),
             token_requests: Mutex::default(),
             token_seconds: Mutex::new(3607),
             status_write: Mutex::default(),
@@ -191,7 +194,8 @@ impl Cluster {
         match method {
             "POST" if path == "/barque/v1/heartbeat" => {
                 self.heartbeats.lock().unwrap().push(body);
-                reply(200, &json!({"masters": *self.masters.lock().unwrap()}))
+                let interval = *self.interval_ms.lock().unwrap();
+                reply(200, &json!({"masters": *self.masters.lock().unwrap(), "intervalMs": interval}))
             }
             "GET" if path == "/readyz" => reply(200, &json!("ok")),
             "GET" if query.contains("watch=true") => {

@@ -101,3 +101,22 @@ async fn a_configured_master_is_used_when_all_learned_ones_are_gone() {
     serves(&cluster, "after").await;
     agent.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lease_follows_the_interval_that_the_masters_ask_for() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    for (pod, interval, seconds) in [("slow", Some(2_000), 80), ("fast", None, 40)] {
+        *cluster.interval_ms.lock().unwrap() = interval;
+        heartbeats(&cluster, 2).await;
+        // A new pod causes a renewal.
+        serves(&cluster, pod).await;
+        eventually("the Lease has the new duration", async || {
+            let lease = cluster.get("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n")?;
+            (lease["spec"]["leaseDurationSeconds"] == seconds).then_some(())
+        })
+        .await;
+    }
+    agent.stop().await;
+}

@@ -256,3 +256,18 @@ async fn a_node_evicts_only_its_pods_and_deletes_its_node_only_without_gain() {
     }
     world.get(OWN).await.expect(404);
 }
+
+#[tokio::test]
+async fn a_large_cluster_asks_for_fewer_heartbeats() {
+    let world = World::new().await;
+    let node = |number: usize| {
+        let name = format!("agent-{number}");
+        let value = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": name},
+            "status": {"nodeInfo": {"kubeletVersion": "v1.37.0+barque.0.3.0"}}});
+        let object = objects::Object::new(objects::kind::by_kind("v1", "Node").unwrap(), &value).unwrap();
+        Change::Put { key: objects::Key::new("nodes", "", &name), object: object.into() }
+    };
+    world.direct.write((0..750).map(node).collect());
+    let answer = world.agent("POST", "/barque/v1/heartbeat", &json!({"node": "n1", "uid": "u"})).await.expect(200);
+    assert_eq!(answer["intervalMs"], 2_000);
+}
