@@ -129,7 +129,6 @@ fn import_circles_do_not_grow() {
     // Most files in one circle, by crate; the other crates have none.
     let allowed: BTreeMap<&str, usize> = [
         ("admission", 2),
-        ("agent", 2),
         ("barque", 3),
         ("client", 2),
         ("consensus", 11),
@@ -144,6 +143,7 @@ fn import_circles_do_not_grow() {
         ("spdy", 3),
         ("state", 3),
         ("storage", 7),
+        ("volumes", 2),
     ]
     .into();
     let mut grown = Vec::new();

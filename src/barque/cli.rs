@@ -9,7 +9,7 @@ use configuration::RuntimeChoice;
 
 use crate::doctor::args::DoctorArgs;
 use crate::flags;
-use crate::hollow::HollowArgs;
+use crate::hollow_args::HollowArgs;
 use crate::logging::LogArgs;
 use crate::setup::args::{InitArgs, JoinArgs};
 

@@ -9,6 +9,7 @@ mod flags;
 mod gateway;
 mod gateway_epoch;
 mod hollow;
+mod hollow_args;
 mod key_replacement;
 mod keys;
 mod kubeconfig;
