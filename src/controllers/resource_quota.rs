@@ -188,11 +188,8 @@ mod tests {
             }
             let object = Arc::new(Object::new(kind, &value).unwrap());
             let before = store.current().revision();
-            direct.write(vec![if roll(4) == 0 {
-                Change::Delete { key: pod }
-            } else {
-                Change::Put { key: pod, object }
-            }]);
+            let deletes = roll(4) == 0 && store.current().get(&pod).is_some();
+            direct.write(vec![if deletes { Change::Delete { key: pod } } else { Change::Put { key: pod, object } }]);
             let state = store.current();
             let deliver = |tallies: &mut Tallies| {
                 state.events_after(&kind.resource(), before).unwrap().for_each(|event| tallies.observe(event));

@@ -20,7 +20,7 @@ use crate::{Target, Writer, admission, allocation, certificates, errors, escalat
 /// How often another random suffix is drawn when the name is taken; upstream's.
 const NAMES_MAX: usize = 8;
 /// Length of the random end of generated names; upstream's.
-const SUFFIX_LENGTH: usize = 5;
+pub(crate) const SUFFIX_LENGTH: usize = 5;
 /// Pauses of a creation after a conflict about a quota: from about one commit up to those of many writers.
 const QUOTA_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(50));
 

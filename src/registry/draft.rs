@@ -20,6 +20,7 @@ use crate::admission::Write;
 use crate::control_plane::{ControlPlane, validates};
 use crate::custom_resources::crd;
 use crate::object::refuse_invalid;
+use crate::replicas::Replica;
 use crate::{Registry, Target, create, service_account};
 
 /// Why an object cannot be written.
@@ -54,6 +55,8 @@ pub struct Draft {
     changes: Vec<Change>,
     /// The usage that created objects add to quotas.
     charges: QuotaCharges,
+    /// The pod that was created last, if an equal one need not be admitted again.
+    replica: Option<Replica>,
 }
 
 impl Draft {
@@ -105,17 +108,32 @@ impl Draft {
         let namespace = value["metadata"]["namespace"].as_str().unwrap_or("").to_owned();
         let target = Target { kind: Arc::clone(kind), namespace, name: None, subresource: None };
         let writer = ControlPlane::new(registry, state);
+        let write = Write { writer: &writer, target: &target, state, old: None, subresource: None, dry_run: false };
+        let is_equal = |last: &Replica| last.revision == state.revision() && last.requested == value;
+        if let Some(mut replica) = self.replica.take().filter(is_equal) {
+            replica.renew();
+            let created = self.add_admitted(&write, &replica.admitted);
+            self.replica = Some(replica);
+            return created;
+        }
+        let requested = Replica::is_possible(state, kind, &value).then(|| value.clone());
         canonical::canonicalize(kind, &mut value)?;
         service_account::add(state, &target, &mut value)?;
-        let write = Write { writer: &writer, target: &target, state, old: None, subresource: None, dry_run: false };
-        let value = create::prepare(&write, value).await?;
-        write.charge(&value, &mut self.charges)?;
-        let name = value["metadata"]["name"].as_str().unwrap_or("");
-        let key = Key::new(kind.resource(), &target.namespace, name);
-        if !target.namespace.is_empty() {
-            self.require(Precondition::Active(Key::new("namespaces", "", &target.namespace)));
+        let admitted = create::prepare(&write, value).await?;
+        let created = self.add_admitted(&write, &admitted);
+        self.replica = requested.map(|requested| Replica { requested, admitted, revision: state.revision() });
+        created
+    }
+
+    /// Charges an admitted object to quotas, and creates it.
+    fn add_admitted(&mut self, write: &Write<'_>, value: &Value) -> Result<Key, Error> {
+        let Target { kind, namespace, .. } = write.target;
+        write.charge(value, &mut self.charges)?;
+        let key = Key::new(kind.resource(), namespace, value["metadata"]["name"].as_str().unwrap_or(""));
+        if !namespace.is_empty() {
+            self.require(Precondition::Active(Key::new("namespaces", "", namespace)));
         }
-        self.record(key.clone(), Object::new(kind, &value)?);
+        self.record(key.clone(), Object::new(kind, value)?);
         Ok(key)
     }
 

@@ -28,6 +28,7 @@ mod extensions;
 mod object;
 mod options;
 mod pod_ranges;
+mod replicas;
 mod service_account;
 mod target;
 mod transaction;

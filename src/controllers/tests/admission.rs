@@ -150,6 +150,27 @@ async fn policies_are_type_checked_and_apply_to_controllers() {
     world.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn equal_pods_get_their_own_identity_and_policies_see_each() {
+    let world = world().await;
+    let key = world.create(deployment(3, "a"));
+    world.rolled_out(&key, 3).await;
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
+    let label = "Object{metadata: Object.metadata{labels: {'name': object.metadata.name}}}";
+    world.create(json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingAdmissionPolicy",
+        "metadata": {"name": "p"}, "spec": {"matchConstraints": {"resourceRules": [rule]}, "reinvocationPolicy": "Never",
+            "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": label}}]}}));
+    world.create(json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingAdmissionPolicyBinding",
+        "metadata": {"name": "b"}, "spec": {"policyName": "p"}}));
+    world.edit(&key, |value| value["spec"]["replicas"] = json!(6));
+    world.rolled_out(&key, 6).await;
+    let pods = world.live_pods();
+    let uids: std::collections::HashSet<_> = pods.iter().map(|pod| pod["metadata"]["uid"].as_str()).collect();
+    let labelled = pods.iter().filter(|pod| pod["metadata"]["labels"]["name"] == pod["metadata"]["name"]);
+    assert_eq!((uids.len(), labelled.count()), (6, 3));
+    world.stop().await;
+}
+
 /// A webhook that annotates every object.
 struct Annotating;
 
