@@ -176,7 +176,8 @@ mod tests {
     async fn a_burst_of_notes_is_written_completely() {
         let (store, direct) = store::testing::DirectProposer::start();
         let kind = kind::by_kind("v1", "Namespace").unwrap();
-        let namespace = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
+        let namespace =
+            serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "n"}});
         let object = Arc::new(Object::new(kind, &namespace).unwrap());
         direct.write(vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]);
         let shutdown = base::Shutdown::new();

@@ -85,7 +85,9 @@ impl Reference {
             }
             let least =
                 if (domains.len() as i64) < constraint.domains_min { 0 } else { *domains.values().min().unwrap() };
-            if domains[domain] + i64::from(is_spread(constraint, pod, pod)) - least > constraint.skew_max {
+            if domains.get(domain).unwrap_or(&0) + i64::from(is_spread(constraint, pod, pod)) - least
+                > constraint.skew_max
+            {
                 return Some("node(s) didn't match pod topology spread constraints");
             }
         }

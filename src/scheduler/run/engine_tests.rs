@@ -62,7 +62,7 @@ async fn one_more_pod_costs_the_same_in_a_cluster_ten_times_as_large() {
         let mut stepper = Stepper::new();
         for number in 0..nodes {
             put(&stepper.store, node(&format!("n{number}"), "64")).await;
-            let metadata = json!({"name": format!("c{number}"), "namespace": "d"});
+            let metadata = json!({"name": format!("c{number}"), "namespace": "d", "uid": format!("c{number}")});
             put(&stepper.store, json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}))
                 .await;
             put(&stepper.store, pod(&format!("huge{number}"), "65")).await;
@@ -94,8 +94,7 @@ async fn unschedulable_pods_are_retried_only_after_changes_that_can_help() {
     running["status"]["phase"] = json!("Running");
     let mut heartbeat = node("n1", "1");
     heartbeat["status"]["conditions"][0]["lastHeartbeatTime"] = json!("2026-01-01T00:00:00Z");
-    let claim =
-        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c", "namespace": "d"}});
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c", "namespace": "d", "uid": "c"}});
     for change in [running, heartbeat, claim, on("n1", pod("other", "1m"))] {
         put(&stepper.store, change.clone()).await;
         assert!(!stepper.settle().await, "{change}");
