@@ -45,7 +45,8 @@ impl Options {
     /// [`Error::Options`].
     pub fn check(&self) -> Result<(), Error> {
         // The name is also the value of the hostname label.
-        if !names::is_dns_label(&self.prefix) || !names::is_dns_label(&self.name(self.nodes.saturating_sub(1))) {
+        let longest = self.name(self.nodes.saturating_sub(1));
+        if [&self.prefix, &longest].iter().any(|name| !names::dns_label(name).is_empty()) {
             return Err(Error::Options(format!(
                 "--prefix {:?} is invalid: use lower-case letters, digits and '-', for names of at most 63 characters",
                 self.prefix
