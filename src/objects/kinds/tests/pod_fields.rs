@@ -253,8 +253,8 @@ fn implemented_fields_are_read_by_their_component() {
     for (folder, message, fields) in IMPLEMENTED {
         let words = known.entry(folder).or_insert_with(|| {
             // The agent's code for pods is spread over several crates.
-            let libraries: &[&str] = if folder == "agent" { &["pods", "pod_network", "volumes"] } else { &[] };
-            let folders = std::iter::once(folder).chain(libraries.iter().copied());
+            let libraries: &[&str] = if *folder == "agent" { &["pods", "pod_network", "volumes"] } else { &[] };
+            let folders = std::iter::once(*folder).chain(libraries.iter().copied());
             folders.flat_map(|folder| words(&sources.join(folder))).collect::<BTreeSet<_>>()
         });
         let missing = fields.split(' ').filter(|field| !words.contains(&field.to_lowercase()));
