@@ -100,9 +100,38 @@ fn needs_secret(volume: &PersistentVolume, secret: &Key) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use objects::{Object, kind};
     use serde_json::json;
+    use state::Change;
+    use store::testing::DirectProposer;
 
     use super::*;
+
+    #[test]
+    fn a_node_reads_the_driver_secrets_of_its_pods_volumes() {
+        let (store, direct) = DirectProposer::start();
+        let put = |kind: &str, namespace: &str, name: &str, spec: Value| {
+            let kind = kind::by_kind("v1", kind).unwrap();
+            let value = json!({"metadata": {"name": name, "namespace": namespace, "uid": name}, "spec": spec});
+            let object = Arc::new(Object::new(kind, &value).unwrap());
+            direct.write(vec![Change::Put { key: Key::new(kind.resource(), namespace, name), object }]);
+        };
+        let csi =
+            json!({"driver": "x", "volumeHandle": "h", "nodeStageSecretRef": {"namespace": "csi", "name": "key"}});
+        put("PersistentVolume", "", "v", json!({"csi": csi, "claimRef": {"namespace": "d", "name": "data"}}));
+        // Any claim can name the volume; only one is bound to it.
+        for (claim, node) in [("data", "n1"), ("other", "n2")] {
+            put("PersistentVolumeClaim", "d", claim, json!({"volumeName": "v"}));
+            let volumes = json!([{"name": "a", "persistentVolumeClaim": {"claimName": claim}}]);
+            put("Pod", "d", claim, json!({"nodeName": node, "containers": [], "volumes": volumes}));
+        }
+        let state = store.current();
+        let reads = |node, name| related(&state, node, &Key::new("secrets", "csi", name));
+        assert_eq!(
+            [reads("n1", "key"), reads("n1", "x"), reads("n2", "key"), reads("n3", "key")],
+            [true, false, false, false]
+        );
+    }
 
     #[test]
     fn a_name_counts_for_its_own_kind_only() {
