@@ -9,6 +9,12 @@ pub(crate) const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(1);
 /// The most that masters can add to the interval of heartbeats: three times what they ask for in the largest clusters.
 pub(crate) const HEARTBEAT_SLOWDOWN_MAX: Duration = Duration::from_secs(29);
 
+/// How long after its deadline a heartbeat may still reach a slow master before it is cancelled.
+pub(crate) const HEARTBEAT_LATENESS_MAX: Duration = Duration::from_secs(5);
+
+/// Concurrent writes of pod statuses. Statuses that wait are replaced by newer ones, so slow masters get fewer writes.
+pub(crate) const STATUS_WRITES_PARALLEL: usize = 4;
+
 /// How long a stopping agent tries to announce its stop: enough for a change of leader, since the leader often runs on the
 /// same machine and stops too.
 pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);
@@ -49,6 +55,9 @@ pub(crate) const HOLLOW_RESYNC_INTERVAL: Duration = Duration::from_secs(1800);
 /// How long the first status of a pod waits for the start of its containers. A pod that starts within it needs one write
 /// instead of three.
 pub(crate) const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
+
+/// The same on a hollow node, where a start only waits for its turn to call the API.
+pub(crate) const HOLLOW_FIRST_STATUS_DELAY: Duration = Duration::from_secs(120);
 
 /// The interval in which a pending resize is checked again: other pods may have freed resources.
 pub(crate) const RESIZE_RETRY: Duration = Duration::from_secs(2);

@@ -22,7 +22,8 @@ pub async fn run(args: HollowArgs) -> Result<(), Error> {
         tainted: !args.no_taint,
     };
     options.check().map_err(|error| Error::Usage(error.to_string()))?;
-    logging::init(&args.log, None)?;
+    // Otherwise every node logs each switch to another master.
+    logging::init(&args.log, Some(&LogFile { level: Some("info,client=warn".to_owned()), format: None }))?;
     let selector = options.selector();
     let open_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(limit, _)| limit);
     let fleet = Fleet::new(options, connect(args.kubeconfig).await?, open_files)?;

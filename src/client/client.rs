@@ -24,6 +24,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 const PRODUCT: &str = concat!("barque/", env!("CARGO_PKG_VERSION"));
@@ -44,6 +45,9 @@ pub struct Options {
     /// Whether watches use the connection of calls instead of their own. Only for callers that read all their watches
     /// without delay, as reflectors do.
     pub single_connection: bool,
+    /// Limits the concurrent calls of all clients that share it; a call's deadline starts when it has its permit.
+    /// Watches and calls to one master need none.
+    pub permits: Option<Arc<Semaphore>>,
 }
 
 impl Default for Options {
@@ -55,6 +59,7 @@ impl Default for Options {
             epoch: NewestEpoch::default(),
             pings: Pings::default(),
             single_connection: false,
+            permits: None,
         }
     }
 }
@@ -171,6 +176,10 @@ impl Client {
     /// [`Error::Answer`] when the answer is too large, [`Error::Request`] for a malformed call.
     pub async fn request(&self, call: Call) -> Result<Response, Error> {
         build(&call)?;
+        let _permit = match &self.shared.options.permits {
+            Some(permits) => permits.acquire().await.ok(),
+            None => None,
+        };
         let end = Instant::now() + self.deadline(&call);
         let progress = Progress::default();
         match timeout_at(end, self.rounds(&call, &progress, end)).await {

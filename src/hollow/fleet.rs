@@ -13,7 +13,7 @@ use identity::{CaBundle, ReloadableCert, tls};
 use runtime::Scope;
 use runtime::sim::{Sim, SimOptions};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::{Error, Options, checks};
@@ -22,6 +22,9 @@ const NODES: &str = "/api/v1/nodes";
 /// The nodes that are started or stopped at a time: enough to fill the masters' batches, and few enough to leave them
 /// time for other clients.
 const PARALLEL: usize = 32;
+/// The concurrent requests of all nodes, without heartbeats and watches. Real nodes have their own CPUs; here the
+/// retries of thousands of pods would delay the heartbeats of all nodes.
+const CALLS_PARALLEL: usize = 128;
 /// How long a node may take to register.
 const REGISTRATION_DEADLINE: Duration = Duration::from_secs(120);
 /// How long the nodes of a killed process may stay Ready: longer than the grace period of a large cluster.
@@ -46,6 +49,7 @@ pub struct Cluster {
 pub struct Fleet {
     options: Options,
     cluster: Cluster,
+    calls: Arc<Semaphore>,
     started: Mutex<Vec<Node>>,
     /// The first node whose agent has failed, and why.
     failure: watch::Sender<Option<(String, String)>>,
@@ -67,7 +71,8 @@ impl Fleet {
     pub fn new(options: Options, cluster: Cluster, open_files: u64) -> Result<Self, Error> {
         options.check()?;
         checks::open_files(options.nodes, cluster.masters.len(), open_files)?;
-        Ok(Self { options, cluster, started: Mutex::default(), failure: watch::Sender::new(None) })
+        let calls = Arc::new(Semaphore::new(CALLS_PARALLEL));
+        Ok(Self { options, cluster, calls, started: Mutex::default(), failure: watch::Sender::new(None) })
     }
 
     /// Checks that the cluster has room for the nodes, and adopts the Nodes that an earlier process has left. Calls
@@ -163,7 +168,8 @@ impl Fleet {
         masters.rotate_left(first);
         // The kubeconfig's addresses stay as a fallback: the masters may be reachable only through a gateway.
         let endpoints = Endpoints::restore(masters, self.cluster.administrator.endpoints().addresses());
-        let options = client::Options { pings: PINGS, single_connection: true, ..client::Options::default() };
+        let permits = Some(self.calls.clone());
+        let options = client::Options { pings: PINGS, single_connection: true, permits, ..client::Options::default() };
         Ok(Client::with_options(endpoints.map_err(|error| Error::node(&name, error))?, tls, options))
     }
 

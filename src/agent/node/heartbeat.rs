@@ -3,9 +3,9 @@
 
 use super::authorities;
 use crate::context::Context;
-use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_SLOWDOWN_MAX};
+use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_LATENESS_MAX, HEARTBEAT_SLOWDOWN_MAX};
 use base::Stopping;
-use client::{Address, Call};
+use client::{Address, Call, Response};
 use http::{Method, StatusCode};
 use pod_network::{ClusterRanges, RouterProbes};
 use serde_json::{Value, json};
@@ -103,7 +103,7 @@ fn call(body: &Value, deadline: Duration) -> Call {
 async fn send(context: &Context, body: &Value, deadline: Duration) -> Outcome {
     let endpoints = context.client.endpoints();
     for master in endpoints.candidates() {
-        match context.client.request_to(&master, call(body, deadline)).await {
+        match send_to(context, &master, body, deadline).await {
             Ok(response) if response.status.is_success() => {
                 endpoints.succeeded(&master);
                 let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -121,10 +121,24 @@ async fn send(context: &Context, body: &Value, deadline: Duration) -> Outcome {
                 tracing::warn!(%master, status = %response.status, "heartbeat rejected");
                 return Outcome::Rejected;
             }
-            Err(error) => endpoints.failed(&master, &error.to_string()),
+            Err(reason) => endpoints.failed(&master, &reason),
         }
     }
     Outcome::Unanswered
+}
+
+/// Sends one heartbeat to a master. After `deadline` it is no longer waited for, but not cancelled: an overloaded master
+/// would otherwise record none at all, and evict the pods of healthy nodes.
+async fn send_to(context: &Context, master: &Address, body: &Value, deadline: Duration) -> Result<Response, String> {
+    let (client, master, call) =
+        (context.client.clone(), master.clone(), call(body, deadline + HEARTBEAT_LATENESS_MAX));
+    let (sender, response) = tokio::sync::oneshot::channel();
+    let sending = async move { drop(sender.send(client.request_to(&master, call).await)) };
+    base::task::spawn("heartbeat request", Box::pin(sending));
+    match tokio::time::timeout(deadline, response).await {
+        Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
+        Ok(Err(_)) | Err(_) => Err(format!("heartbeat timed out after {deadline:?}")),
+    }
 }
 
 /// How much longer than a second the interval in a response is. Small clusters and older masters name none.

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// Writes the status of one pod until it is dropped.
 #[derive(Debug)]
@@ -106,10 +106,13 @@ fn revision(pod: &Pod) -> Option<u64> {
 
 impl StatusWriter {
     /// Starts the writer of a pod.
-    pub fn start(client: Arc<Client>, floor: RevisionFloor, pod: PodRef) -> Self {
+    pub fn start(client: Arc<Client>, floor: RevisionFloor, permits: Arc<Semaphore>, pod: PodRef) -> Self {
         let (newest, wanted) = watch::channel(Encoded::default());
         let (done, written) = watch::channel(WrittenStatus::default());
-        let task = base::task::spawn(format!("status of {pod}"), Box::pin(write_all(client, floor, pod, wanted, done)));
+        let task = base::task::spawn(
+            format!("status of {pod}"),
+            Box::pin(write_all(client, floor, permits, pod, wanted, done)),
+        );
         Self { newest, written, corrected: 0, task }
     }
 
@@ -178,6 +181,7 @@ impl StatusWriter {
 async fn write_all(
     client: Arc<Client>,
     floor: RevisionFloor,
+    permits: Arc<Semaphore>,
     pod: PodRef,
     mut wanted: watch::Receiver<Encoded>,
     done: watch::Sender<WrittenStatus>,
@@ -192,6 +196,7 @@ async fn write_all(
     loop {
         let generation = floor.generation();
         loop {
+            let Ok(permit) = permits.acquire().await else { return };
             let status = wanted.borrow_and_update().clone();
             let patch = format!(r#"{{"metadata":{{"uid":{}}},"status":{}}}"#, json!(pod.uid), status.0);
             // Repeatable: only this agent writes these fields.
@@ -201,6 +206,7 @@ async fn write_all(
                 .repeatable();
             // Boxed, so that an idle writer does not keep the memory of a call.
             let response = Box::pin(client.request(call)).await;
+            drop(permit);
             match response.and_then(|it| if it.status.is_success() { Ok(it.body) } else { Err(it.refusal()) }) {
                 Ok(body) => {
                     pause.reset();

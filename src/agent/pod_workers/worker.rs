@@ -7,8 +7,8 @@ use super::termination_message;
 use super::volume_files::{FilesLock, stamp};
 use crate::context::Context;
 use crate::limits::{
-    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, FIRST_STATUS_DELAY, HOLLOW_RESYNC_INTERVAL,
-    PULL_SECONDS, RESIZE_RETRY, RETRY_SECONDS, WORKER_QUEUE_MAX,
+    AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, FIRST_STATUS_DELAY, HOLLOW_FIRST_STATUS_DELAY,
+    HOLLOW_RESYNC_INTERVAL, PULL_SECONDS, RESIZE_RETRY, RETRY_SECONDS, WORKER_QUEUE_MAX,
 };
 use crate::pod::admission::{check_affinity, selects_nodes};
 use crate::pod::backoff::RetryState;
@@ -60,7 +60,13 @@ struct FinishedAction {
 pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: watch::Receiver<DesiredPod>) {
     let (finished, finished_actions) = mpsc::channel(WORKER_QUEUE_MAX);
     let (probe_results, results) = mpsc::channel(WORKER_QUEUE_MAX);
-    let status_writer = StatusWriter::start(context.client.clone(), context.floor.clone(), pod_ref.clone());
+    let status_writer = StatusWriter::start(
+        context.client.clone(),
+        context.floor.clone(),
+        context.status_writes.clone(),
+        pod_ref.clone(),
+    );
+    let first_status_delay = if context.options.hollow { HOLLOW_FIRST_STATUS_DELAY } else { FIRST_STATUS_DELAY };
     let worker = Worker {
         relisted: context.runtime_cache.subscribe_pod(&pod_ref.uid),
         context,
@@ -72,7 +78,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         finished,
         probe_results,
         needed: RuntimeCache::FIRST_LIST,
-        first_status_due: Some(Instant::now() + FIRST_STATUS_DELAY),
+        first_status_due: Some(Instant::now() + first_status_delay),
         restored: false,
         volumes_refreshed: Instant::now(),
         volumes_pod: None,
