@@ -208,7 +208,17 @@ pub fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> E
 
 fn refused(method: &Method, path: &str, status: StatusCode, body: &[u8]) -> Error {
     let body = String::from_utf8_lossy(&body[..body.len().min(500)]);
-    Error::Aborted(format!("{method} {path} returned {status}: {body}"))
+    Error::Client(client::Error::Api {
+        code: status.as_u16(),
+        reason: status.canonical_reason().unwrap_or_default().to_owned(),
+        message: format!("{method} {path} failed: {body}"),
+        retry_after: None,
+    })
+}
+
+/// Whether a request failed with this status.
+pub fn has_status(error: &Error, status: StatusCode) -> bool {
+    matches!(error, Error::Client(error) if error.code() == Some(status.as_u16()))
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chaos::Error;
+use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::api::failed;
+use crate::api::{Api, JSON, failed, has_status};
 use crate::manifests::{self, Constraint, DEPLOYMENTS, PODS};
 use crate::options::Options;
 use crate::plane::{Plane, Settings};
@@ -18,8 +19,6 @@ use crate::{failover, usage};
 
 /// Pods of the Deployment per node.
 const PODS_PER_NODE: usize = 10;
-/// Interval at which the Deployment's status is read.
-const POLL: Duration = Duration::from_millis(25);
 /// Deadline for creating and updating the Deployment.
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -77,30 +76,37 @@ pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Res
 async fn update(plane: &Plane, replicas: usize) -> Result<[(&'static str, f64); 3], Error> {
     let bound = Tracker::start(&plane.apis, Subject::BoundPods).await?;
     let (api, path) = (plane.api(0), format!("{DEPLOYMENTS}/web"));
-    let complete = async |generation: u64| {
-        while !is_complete(&api.get(&path).await?, generation) {
-            sleep(POLL).await;
-        }
-        Ok::<_, Error>(())
-    };
     let rollouts = async {
         let mut deployment = manifests::deployment("web", replicas, Constraint::Plain);
         // No agent would confirm a graceful deletion.
         deployment["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(0);
         let began = Instant::now();
         api.create(DEPLOYMENTS, &deployment).await?;
-        complete(1).await?;
+        complete(api, 1).await?;
         let created = began.elapsed().as_secs_f64();
         plane.settle().await;
         let (cpu, began) = (usage::cpu_seconds(&plane.pids()), Instant::now());
         api.patch(&path, &json!({"spec": {"template": {"metadata": {"annotations": {"version": "2"}}}}})).await?;
-        complete(2).await?;
+        complete(api, 2).await?;
         let (updated, cpu) = (began.elapsed().as_secs_f64(), usage::cpu_seconds(&plane.pids()) - cpu);
         Ok([("create_s", created), ("update_s", updated), ("update_cpu_s", cpu)])
     };
     tokio::select! {
         times = timeout(DEADLINE, rollouts) => times.map_err(failed("complete the rolling update"))?,
         error = mark_ready(plane, &bound) => Err(error),
+    }
+}
+
+/// Watches the Deployment until this generation is rolled out.
+async fn complete(api: &Api, generation: u64) -> Result<(), Error> {
+    loop {
+        let mut lines = api.watch(&format!("{DEPLOYMENTS}?watch=true&resourceVersion=0"), JSON).await?;
+        while let Some(batch) = lines.next().await {
+            let mut events = batch.filter_map(|line| serde_json::from_slice::<Value>(line).ok());
+            if events.any(|event| is_complete(&event["object"], generation)) {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -123,7 +129,7 @@ async fn mark_ready(plane: &Plane, bound: &Tracker) -> Error {
         let patched = plane.for_each(names.len(), async |api, number| {
             let patched = api.patch(&format!("{PODS}/{}/status", names[number]), &status).await;
             // A rolling update may delete a pod before it is ready.
-            patched.or_else(|error| if error.to_string().contains("returned 404") { Ok(()) } else { Err(error) })
+            patched.or_else(|error| if has_status(&error, StatusCode::NOT_FOUND) { Ok(()) } else { Err(error) })
         });
         if let Err(error) = patched.await {
             return error;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chaos::Error;
-use http::Method;
+use http::{Method, StatusCode};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::api::{Api, JSON, failed};
+use crate::api::{Api, JSON, failed, has_status};
 use crate::manifests::{NODES, PODS};
 
 /// Interval between progress lines.
@@ -22,6 +22,8 @@ const STALLED: Duration = Duration::from_secs(120);
 const RECONNECT: Duration = Duration::from_millis(50);
 /// Interval at which [`Tracker::wait_for_matching`] counts.
 const RECOUNT: Duration = Duration::from_millis(100);
+/// Objects per page of a list.
+const PAGE: usize = 2_000;
 
 /// Which objects are tracked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,8 +219,10 @@ async fn watch_once(
         None => list(api, subject, sender).await?,
     };
     let path = format!("{}watch=true&allowWatchBookmarks=true&resourceVersion={from}", subject.path());
-    let mut lines = api.watch(&path, subject.accept().1).await?;
-    *version = Some(from);
+    let opened = api.watch(&path, subject.accept().1).await;
+    let expired = opened.as_ref().is_err_and(|error| has_status(error, StatusCode::GONE));
+    *version = Some(from).filter(|_| !expired);
+    let mut lines = opened?;
     while let Some(batch) = lines.next().await {
         sender.send_modify(|tracked| {
             for line in batch {
@@ -239,13 +243,19 @@ async fn watch_once(
 
 /// Replaces the tracked objects and returns the list's resourceVersion.
 async fn list(api: &Api, subject: Subject, sender: &watch::Sender<Tracked>) -> Result<String, Error> {
-    let body =
-        api.call(Method::GET, subject.path().trim_end_matches(['?', '&']), subject.accept().0, Bytes::new()).await?;
-    let list: List = serde_json::from_slice(&body).map_err(failed("parse a list"))?;
-    let included = list.items.into_iter().flatten().filter(|object| subject.includes(object));
-    let members = included.map(|object| (object.metadata.name, object.spec.node_name)).collect();
-    sender.send_modify(|tracked| tracked.replace(members));
-    Ok(list.metadata.resource_version)
+    let (mut members, mut position) = (HashMap::new(), String::new());
+    loop {
+        let path = format!("{}limit={PAGE}{position}", subject.path());
+        let body = api.call(Method::GET, &path, subject.accept().0, Bytes::new()).await?;
+        let page: List = serde_json::from_slice(&body).map_err(failed("parse a list"))?;
+        let included = page.items.into_iter().flatten().filter(|object| subject.includes(object));
+        members.extend(included.map(|object| (object.metadata.name, object.spec.node_name)));
+        if page.metadata.r#continue.is_empty() {
+            sender.send_modify(|tracked| tracked.replace(members));
+            return Ok(page.metadata.resource_version);
+        }
+        position = format!("&continue={}", base::percent::encode(&page.metadata.r#continue));
+    }
 }
 
 #[derive(Deserialize)]
@@ -275,6 +285,8 @@ pub struct Metadata {
     name: String,
     pub resource_version: String,
     deletion_timestamp: Option<String>,
+    /// Of a list.
+    r#continue: String,
 }
 
 #[derive(Default, Deserialize)]

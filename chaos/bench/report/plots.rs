@@ -54,7 +54,7 @@ const BY_SIZE: &[BySize] = &[
         benchmark: "scheduling",
         size: "pods in the cluster",
         lines: &[("plain", "memory_mb", "")],
-        logarithmic: false,
+        logarithmic: true,
     },
     BySize {
         file: "creates",
