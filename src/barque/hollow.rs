@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use configuration::LogFile;
 use hollow::{Cluster, Fleet};
 use nix::sys::resource::{Resource, getrlimit};
 
