@@ -159,7 +159,7 @@ pub struct TimersFile {
     pub election_ms_max: u64,
     /// Time without a heartbeat after which a node is marked NotReady, in milliseconds.
     pub node_grace_ms: u64,
-    /// Number of Raft log entries between snapshots.
+    /// Minimum number of Raft log entries between snapshots.
     pub snapshot_every: u64,
     /// Timeout for joining the cluster at the first start, in milliseconds.
     pub join_ms: u64,

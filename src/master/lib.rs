@@ -106,7 +106,7 @@ pub struct Options {
     pub network: Network,
     /// Heartbeat and election timers.
     pub timers: Timers,
-    /// Log entries between two snapshots.
+    /// Minimum number of log entries between two snapshots.
     pub snapshot_every: u64,
     /// Time without a heartbeat after which a node is NotReady.
     pub node_grace: Duration,
