@@ -90,8 +90,8 @@ impl RuntimeCache {
         let _ = snapshots.wait_for(exited).await;
     }
 
-    /// Lists without end, everything at least once in `interval`. The runtime counts as down when it refuses connections
-    /// for `timeout`; one that is only slow gets much longer.
+    /// Lists without end, everything after each pause of `interval`. The runtime counts as down when it refuses
+    /// connections for `timeout`; one that is only slow gets much longer.
     pub async fn run(&self, runtime: &dyn Runtime, interval: Duration, timeout: Duration) {
         let mut events = runtime.events();
         let mut pause = Backoff::doubling(RELIST_PAUSE.0, RELIST_PAUSE.1);
@@ -106,11 +106,12 @@ impl RuntimeCache {
             }
             let mut requests = self.take_requests();
             requests.everything |= Instant::now() >= due;
-            if requests.everything {
-                due = Instant::now() + interval;
-            }
             match self.relist(runtime, &requests).await {
                 Ok(()) => {
+                    // Counted from the end of the list, so that a slow engine gets a pause.
+                    if requests.everything {
+                        due = Instant::now() + interval;
+                    }
                     pause.reset();
                     health = Health::listed(Instant::now());
                 }
