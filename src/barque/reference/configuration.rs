@@ -37,7 +37,7 @@ Masters, agents and gateways log to standard error. The flags `--log-level` and 
 `BARQUE_LOG_LEVEL` and `BARQUE_LOG_FORMAT`, which override `log.level` and `log.format`.
 
 - The levels are `off`, `error`, `warn`, `info` (default), `debug` and `trace`. A level can be set per [crate](architecture.md#crates) or
-  module: `info,consensus=debug,agent::volumes=debug`.
+  module: `info,consensus=debug,volumes::csi=debug`.
 - `debug` and `trace` apply to Barque's own code. Libraries stay at `info` unless you name them (`bollard=debug`); their output can contain
   Secrets.
 - The formats are `text` (default) and `json`. A JSON line has `timestamp`, `level`, `target`, `message` and the record's own fields. The
