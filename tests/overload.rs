@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use chaos::{Cluster, Shape};
@@ -27,10 +27,10 @@ fn create_as(user: &'static str, path: &str, bytes: usize) -> Call {
     call.header(HeaderName::from_static("impersonate-user"), HeaderValue::from_static(user))
 }
 
-/// Creates objects without end, and counts the 429s.
-async fn flood(client: Client, large: bool, refused: Arc<AtomicU32>) {
+/// Creates objects until `stop` is set, and counts the 429s.
+async fn flood(client: Client, large: bool, refused: Arc<AtomicU32>, stop: Arc<AtomicBool>) {
     let (path, bytes) = if large { (format!("{CONFIG_MAPS}?dryRun=All"), 500_000) } else { (CONFIG_MAPS.into(), 100) };
-    loop {
+    while !stop.load(Ordering::Relaxed) {
         let answer = client.request_to(&client.endpoints().current(), create_as("flood", &path, bytes)).await;
         match answer {
             Ok(answer) if answer.status == 201 => continue,
@@ -68,11 +68,12 @@ async fn a_flood_gets_429_and_starves_nobody() {
     let (term, nodes) = (cluster.term().expect("a term"), readiness(&quiet).await);
     assert!(nodes.len() == 2 && nodes.iter().all(|(status, _)| status == "True"), "{nodes:?}");
 
-    let (refused, mut flooding) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    let (refused, stop) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicBool::new(false)));
+    let mut flooding = JoinSet::new();
     for _ in 0..CONNECTIONS {
         let client = connect();
         for stream in 0..STREAMS {
-            flooding.spawn(flood(client.clone(), stream % 90 == 0, Arc::clone(&refused)));
+            flooding.spawn(flood(client.clone(), stream % 90 == 0, Arc::clone(&refused), Arc::clone(&stop)));
         }
     }
     let started = Instant::now();
@@ -81,8 +82,9 @@ async fn a_flood_gets_429_and_starves_nobody() {
         let answer = quiet.request_to(&quiet.endpoints().current(), create_as("quiet", CONFIG_MAPS, 100)).await;
         assert_eq!(answer.expect("an answer").status, 201, "the quiet caller is served at its first attempt");
     }
-    assert!(flooding.try_join_next().is_none(), "a 429 had no Retry-After");
-    flooding.shutdown().await;
+    stop.store(true, Ordering::Relaxed);
+    // Passes on the panic of a 429 without Retry-After.
+    flooding.join_all().await;
 
     assert_eq!(cluster.term().expect("a term"), term);
     assert_eq!(readiness(&quiet).await, nodes);
