@@ -25,6 +25,10 @@ pub fn related(state: &State, node: &str, key: &Key) -> bool {
         let attachment = state.get(key).and_then(|stored| stored.to_value().ok());
         return attachment.is_none_or(|attachment| attachment["spec"]["nodeName"] == node);
     }
+    // An access review can omit the namespace, which `find` would read as all namespaces.
+    if key.namespace.is_empty() {
+        return false;
+    }
     let mut own = state.find(&Resource::from("pods"), &key.namespace, Term::node(node));
     if key.resource.as_str() == "persistentvolumeclaims" {
         return own.any(|pod| claims_of(pod).0.iter().any(|claim| **claim == *key.name));
@@ -131,6 +135,8 @@ mod tests {
             [reads("n1", "key"), reads("n1", "x"), reads("n2", "key"), reads("n3", "key")],
             [true, false, false, false]
         );
+        let uses = |namespace| related(&state, "n1", &Key::new("persistentvolumeclaims", namespace, "data"));
+        assert_eq!([uses("d"), uses("e"), uses("")], [true, false, false]);
     }
 
     #[test]
