@@ -209,6 +209,11 @@ impl NodeHealth {
         inner.evictions_held = is_failure || now < inner.held_until;
     }
 
+    /// The names of the nodes that were checked and not forgotten since.
+    pub(super) fn known_nodes(&self) -> Vec<Arc<str>> {
+        self.lock().nodes.keys().cloned().collect()
+    }
+
     /// Removes the data of a deleted node.
     pub(super) fn forget(&self, node: &str) {
         self.liveness.forget(node);

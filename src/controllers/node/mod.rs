@@ -163,6 +163,14 @@ impl Controller for NodeLifecycle {
         vec!["nodes".into(), LEASES.into()]
     }
 
+    /// Includes the nodes that were deleted while the watch was lost, which would otherwise count as silent forever.
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        let known = self.health.known_nodes().into_iter().map(|name| Key::new("nodes", "", &name));
+        let mut keys = keys_of(state.list(&"nodes".into()));
+        keys.extend(known.filter(|key| state.get(key).is_none()));
+        keys
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         if key.resource.as_str() == LEASES {
@@ -181,4 +189,31 @@ impl Controller for NodeLifecycle {
 fn has_taint(node: &Value, key: &str) -> bool {
     let taints = node["spec"]["taints"].as_array();
     taints.into_iter().flatten().any(|taint| taint["key"] == key && taint["effect"] == "NoExecute")
+}
+
+#[cfg(test)]
+mod tests {
+    use store::FencedStore;
+    use store::testing::DirectProposer;
+
+    use super::*;
+    use crate::Options;
+
+    #[tokio::test]
+    async fn a_relist_forgets_nodes_whose_deletion_was_missed() {
+        let (store, direct) = DirectProposer::start();
+        let fenced = FencedStore::new(store.clone(), direct.lead(1));
+        let (recorder, _events) = events::Recorder::to_channel(16);
+        let options = Options::new("PEM", crate::tests::seal(), Arc::new(|_| Box::pin(async { Ok(()) })));
+        let health = Arc::new(NodeHealth::new(Arc::clone(&direct.liveness), &options));
+        let context =
+            Context { store: fenced, registry: crate::tests::registry(&store), recorder, options: Arc::new(options) };
+        let controller = NodeLifecycle::new(context, Arc::clone(&health));
+        health.check(&"deleted".into(), "u", Signs::Agent, Instant::now());
+        assert_eq!(health.known_nodes().len(), 1);
+        for key in controller.all_keys(&store.current()) {
+            controller.sync(&key).await.unwrap();
+        }
+        assert!(health.known_nodes().is_empty());
+    }
 }

@@ -121,6 +121,8 @@ impl Controller for PodGc {
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
         let nodes: HashSet<&str> = state.list(&"nodes".into()).map(|node| &*node.key.name).chain([""]).collect();
+        // A node may have returned while the watch was lost.
+        self.missing().retain(|name, _| !nodes.contains(name.as_str()));
         let is_due = |pod: &&Arc<Stored>| pod.meta().deleting || !nodes.contains(pod.meta().field("spec.nodeName"));
         let mut keys = keys_of(state.list(&"pods".into()).filter(is_due));
         keys.push(terminated_pods());
