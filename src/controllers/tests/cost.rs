@@ -86,18 +86,18 @@ impl Cluster {
 
     /// Acts as the scheduler and the agents until the controllers are idle. Pods that are not pinned run on `n0`.
     async fn settle(&self) {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
+        let round = async || {
             let before = self.world.store.current().revision();
             // The paused clock advances only when every task waits.
             tokio::time::sleep(Duration::from_millis(20)).await;
             self.run_pods();
-            let backlog = self.status.backlog();
-            if backlog.as_ref().is_some_and(|backlog| backlog.busy.is_empty() && backlog.revision == before) {
-                return;
+            match self.status.backlog() {
+                Some(backlog) if backlog.busy.is_empty() && backlog.revision == before => Ok(()),
+                other => Err(format!("{other:?}")),
             }
-            assert!(Instant::now() < deadline, "the controllers do not settle: {backlog:?}");
-        }
+        };
+        let wait = testkit::Wait::new("idle controllers").within(Duration::from_secs(30)).every(Duration::ZERO);
+        wait.poll_async(round).await.unwrap();
     }
 
     fn run_pods(&self) {
