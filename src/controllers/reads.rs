@@ -5,7 +5,7 @@ use state::{State, Stored};
 use crate::Error;
 
 /// A state with up to this many objects is scanned on the calling thread.
-const INLINE_MAX: usize = 5000;
+pub(crate) const INLINE_MAX: usize = 5000;
 
 /// Runs a scan. That of a large state runs on a blocking thread, because the async workers also serve Raft and heartbeats.
 pub(crate) async fn scan<T: Send + 'static>(state: State, read: impl FnOnce(&State) -> T + Send + 'static) -> T {

@@ -145,7 +145,8 @@ async fn list_and_watch(controller: &Arc<dyn Controller>, context: &Context, rep
     }
     let listing = Arc::clone(controller);
     let queue = reads::scan(state, move |state| Queue::with_initial(listing.all_keys(state))).await;
-    let mut worker = Worker { controller: &**controller, context, watches, queue, running: FuturesUnordered::new() };
+    let running = FuturesUnordered::new();
+    let mut worker = Worker { controller: &**controller, context, watches, queue, running, batches: 0 };
     let mut spent = Duration::ZERO;
     loop {
         let (flow, busy) = timed(worker.step(reporter)).await;
@@ -169,11 +170,20 @@ struct Worker<'a> {
     queue: Queue,
     /// Each sync ends with its CPU time.
     running: FuturesUnordered<BoxFuture<'a, ((Key, Outcome), Duration)>>,
+    /// Batches of events that were read since the running syncs last had a turn of their own.
+    batches: usize,
 }
 
 impl Worker<'_> {
     /// Starts at most one sync, and handles the next events or the next outcome.
     async fn step(&mut self, reporter: &Reporter) -> ControlFlow<Ended> {
+        // Events that never pause must not starve the syncs. The watches get one round first, so that a lost one is noticed.
+        if self.batches > self.watches.positions().len() {
+            self.batches = 0;
+            while let Some(((key, outcome), busy)) = self.running.next().now_or_never().flatten() {
+                self.finish(key, outcome, busy)?;
+            }
+        }
         self.queue.advance(Instant::now());
         let next = if self.running.len() < self.controller.concurrency() { self.queue.take() } else { None };
         let has_started = next.is_some();
@@ -207,6 +217,7 @@ impl Worker<'_> {
                 return ControlFlow::Break(Ended::WatchLost);
             }
         };
+        self.batches += 1;
         let state = self.context.store.current();
         if events.first().is_some_and(|event| event.key().resource == crds()) {
             for (resource, since) in self.controller.dynamic_resources(&state) {

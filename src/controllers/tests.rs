@@ -11,6 +11,7 @@ mod namespaces;
 mod node_costs;
 mod node_outages;
 mod nodes;
+mod runner;
 mod services;
 mod sets;
 mod volumes;
