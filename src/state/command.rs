@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bincode::enc::write::SizeWriter;
+use bincode::error::EncodeError;
 use objects::{Key, Object, level as records};
 use serde::{Deserialize, Serialize};
 
@@ -302,9 +304,13 @@ pub(crate) fn format(sealed: bool) -> u8 {
 
 /// A version byte, then bincode.
 pub(crate) fn encode<T: Serialize>(format: u8, what: &'static str, value: &T) -> Result<Vec<u8>, Error> {
-    let mut bytes = vec![format];
-    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
-        .map_err(|error| Error::Damaged { what, reason: error.to_string() })?;
+    let (config, mut size) = (bincode::config::standard(), SizeWriter::default());
+    let damaged = |error: EncodeError| Error::Damaged { what, reason: error.to_string() };
+    // Counting first is cheaper than growing the buffer.
+    bincode::serde::encode_into_writer(value, &mut size, config).map_err(damaged)?;
+    let mut bytes = Vec::with_capacity(1 + size.bytes_written);
+    bytes.push(format);
+    bincode::serde::encode_into_std_write(value, &mut bytes, config).map_err(damaged)?;
     Ok(bytes)
 }
 

@@ -339,8 +339,8 @@ impl State {
     }
 
     fn change(&mut self, change: &Change, at_ms: u64, applied: &mut Applied) -> Result<Revision, Error> {
-        let key = change.key();
-        let previous = self.objects.get(key).cloned();
+        let (key, previous) = self.locate(change.key());
+        let key = &key;
         let revision = Revision(self.revision.0 + 1);
         let (kind, current) = match (change, &previous) {
             (Change::Put { object, .. }, Some(previous)) if previous.object == *object => return Ok(previous.revision),
@@ -366,6 +366,20 @@ impl State {
         applied.writes.push(self.history.record(Arc::clone(&event))?);
         applied.events.push(event);
         Ok(revision)
+    }
+
+    /// The object at a key, and the key with the strings that the map already has for it or its predecessor. Decoded
+    /// keys have copies of their own, which would cost memory, and a cache miss in each comparison.
+    fn locate(&self, key: &Key) -> (Key, Option<Arc<Stored>>) {
+        if let Some((found, stored)) = self.objects.get_key_value(key) {
+            return (Key::clone(found), Some(Arc::clone(stored)));
+        }
+        match self.objects.get_prev(key) {
+            Some((found, _)) if found.resource == key.resource && found.namespace == key.namespace => {
+                (Key { name: Arc::clone(&key.name), ..Key::clone(found) }, None)
+            }
+            _ => (key.clone(), None),
+        }
     }
 
     /// Stores an object, in memory and on disk.
@@ -446,7 +460,8 @@ impl State {
         for row in rows {
             match row.table {
                 Table::Objects => {
-                    let stored = command::decode::<ObjectRow>("an object row", &row.value)?.into_stored();
+                    let mut stored = command::decode::<ObjectRow>("an object row", &row.value)?.into_stored();
+                    stored.key = state.locate(&stored.key).0;
                     let stored = stored.with_sealer(state.sealer.as_ref());
                     state.learn(&stored)?;
                     state.insert(Arc::new(stored));
