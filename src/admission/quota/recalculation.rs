@@ -151,10 +151,10 @@ pub fn needs_recalculation(kind: &Kind, event: &Event) -> bool {
         EventKind::Updated => match (kind.group.as_str(), kind.kind.as_str()) {
             ("", "Pod") => event.previous.as_ref().is_some_and(|before| {
                 let (old, new) = (before.meta(), event.current.meta());
-                let has_ended = |phase: &str| matches!(phase, "Succeeded" | "Failed");
+                // Any new phase counts: a pod that was created together with its quota may not have been charged.
                 old.deleting != new.deleting
                     || old.generation != new.generation
-                    || has_ended(old.field("status.phase")) != has_ended(new.field("status.phase"))
+                    || old.field("status.phase") != new.field("status.phase")
             }),
             ("", "Service" | "PersistentVolumeClaim") => true,
             ("", "ResourceQuota") => !only_charged(event),
