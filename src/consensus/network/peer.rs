@@ -182,7 +182,8 @@ impl Peers {
     /// The round trip to the masters that complete a majority, if they are distant.
     pub fn quorum_distance(&self) -> Option<Duration> {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut distances: Vec<Option<Duration>> = peers.values().map(|peer| peer.distance()).collect();
+        let mut distances: Vec<Option<Duration>> =
+            peers.values().filter(|peer| peer.connected_since().is_some()).map(|peer| peer.distance()).collect();
         distances.sort_unstable();
         *distances.get(distances.len().checked_sub(1)? / 2)?
     }
