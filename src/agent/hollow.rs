@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::data_folder::DataFolder;
 use crate::node::NodeFacts;
 use crate::run::run_node;
-use crate::{Error, Options};
+use crate::{Error, Options, SharedLimits};
 use base::Stopping;
 use client::Client;
 use pods::events::EventRecorder;
@@ -38,6 +38,8 @@ pub struct HollowOptions {
     pub pods_max: u32,
     /// Becomes true when the Node is registered.
     pub registered: watch::Sender<bool>,
+    /// The limits that it shares with the other nodes of this process.
+    pub limits: SharedLimits,
 }
 
 /// Runs a hollow node until `stopping`. `client` must use the node's client certificate.
@@ -50,9 +52,10 @@ pub async fn run_hollow(
     client: Arc<Client>,
     stopping: Stopping,
 ) -> Result<(), Error> {
-    let HollowOptions { node, address, labels, taints, pods_max, registered } = options;
+    let HollowOptions { node, address, labels, taints, pods_max, registered, limits } = options;
     let defaults = Options::new(node, "hollow", NO_DIRECTORY, (address, 0).into(), address);
-    let options = Options { labels, taints, pods_max, registered, hollow: true, ..defaults };
+    let options =
+        Options { labels, taints, pods_max, registered, hollow: true, shared_limits: Some(limits), ..defaults };
     options.check()?;
     let info = runtime.info().await?;
     let allocatable = NodeFacts::allocatable(&options, &info, DISK_BYTES);

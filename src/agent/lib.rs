@@ -29,6 +29,7 @@ mod probes;
 mod run;
 mod runtime_cache;
 mod server;
+mod shared_limits;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issue_node_credential};
 pub use data_folder::{forget_authorities, read_authorities, read_epoch, read_masters};
@@ -40,6 +41,7 @@ pub use node::{StopCause, announce_stop};
 pub use options::{GatewayOptions, Options};
 pub use pod_network::NetworkOptions;
 pub use run::run;
+pub use shared_limits::SharedLimits;
 pub use volumes::{MemoryFolders, delete_memory_volumes};
 
 #[cfg(test)]

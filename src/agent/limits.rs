@@ -22,6 +22,10 @@ pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);
 /// The interval in which the node's Lease is renewed, as upstream's kubelet.
 pub(crate) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The shortest interval between two renewals of the Lease in a large cluster, in multiples of the heartbeats' slowdown.
+/// A rollout would otherwise cost the masters one more write for each pod.
+pub(crate) const LEASE_PAUSE_SLOWDOWNS: u32 = 4;
+
 /// The duration of the node's Lease, as upstream's kubelet.
 pub(crate) const LEASE_SECONDS: i64 = 40;
 
@@ -57,7 +61,14 @@ pub(crate) const HOLLOW_RESYNC_INTERVAL: Duration = Duration::from_secs(1800);
 pub(crate) const FIRST_STATUS_DELAY: Duration = Duration::from_secs(1);
 
 /// The same on a hollow node, where a start only waits for its turn to call the API.
-pub(crate) const HOLLOW_FIRST_STATUS_DELAY: Duration = Duration::from_secs(120);
+pub(crate) const HOLLOW_FIRST_STATUS_DELAY: Duration = Duration::from_secs(30);
+
+/// The pods that the hollow nodes of one process start at a time: enough to fill the masters' batches, and few enough
+/// that heartbeats do not wait behind them.
+pub(crate) const HOLLOW_POD_STARTS_PARALLEL: usize = 64;
+
+/// The events that the hollow nodes of one process post at a time: few, so that busy masters serve pod starts first.
+pub(crate) const HOLLOW_EVENT_POSTS_PARALLEL: usize = 8;
 
 /// The interval in which a pending resize is checked again: other pods may have freed resources.
 pub(crate) const RESIZE_RETRY: Duration = Duration::from_secs(2);

@@ -1,6 +1,6 @@
 //! The options of an agent.
 
-use crate::{Certificates, Error, MemoryFolders, Trust};
+use crate::{Certificates, Error, MemoryFolders, SharedLimits, Trust};
 use pod_network::NetworkOptions;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -73,6 +73,8 @@ pub struct Options {
     pub(crate) taints: Vec<serde_json::Value>,
     /// Whether the node is hollow: nothing on this machine is used, see [`crate::run_hollow`].
     pub(crate) hollow: bool,
+    /// The limits that a hollow node shares with the others of its process.
+    pub(crate) shared_limits: Option<SharedLimits>,
 }
 
 /// The options of the gateway.
@@ -124,6 +126,7 @@ impl Options {
             registered: watch::Sender::new(false),
             taints: Vec::new(),
             hollow: false,
+            shared_limits: None,
         }
     }
 

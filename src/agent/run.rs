@@ -126,8 +126,9 @@ pub(crate) async fn run_node(
         let interval = if listing.options.hollow { HOLLOW_RESYNC_INTERVAL } else { RELIST_INTERVAL };
         listing.runtime_cache.run(&*listing.runtime, interval, listing.options.engine_timeout).await;
     });
+    let permits = context.options.shared_limits.as_ref().map(|limits| limits.event_posts.clone());
     // Boxed, because the wrappers of a task hold several copies of its future.
-    let posting = post_events(context.client.clone(), context.options.node.clone(), queued_events);
+    let posting = post_events(context.client.clone(), context.options.node.clone(), queued_events, permits);
     tasks.spawn("events", Box::pin(posting));
     let registering = node::keep_registered(context.clone(), facts, floor.clone(), node_uid, ending.stopping());
     tasks.spawn("node", Box::pin(registering));

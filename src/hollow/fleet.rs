@@ -32,6 +32,8 @@ const ADOPTION_DEADLINE: Duration = Duration::from_secs(60);
 const ADOPTION_POLL: Duration = Duration::from_secs(1);
 /// Heartbeats detect a frozen master. Frequent pings of thousands of connections would only cost CPU.
 const PINGS: Pings = Pings { interval: Duration::from_secs(15), deadline: Duration::from_secs(15) };
+/// Thousands of nodes connect at once when a master fails, and a handshake that is given up has to be repeated.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The cluster that the nodes join.
 #[derive(Debug)]
@@ -50,6 +52,7 @@ pub struct Fleet {
     options: Options,
     cluster: Cluster,
     calls: Arc<Semaphore>,
+    limits: agent::SharedLimits,
     started: Mutex<Vec<Node>>,
     /// The first node whose agent has failed, and why.
     failure: watch::Sender<Option<(String, String)>>,
@@ -72,7 +75,8 @@ impl Fleet {
         options.check()?;
         checks::open_files(options.nodes, cluster.masters.len(), open_files)?;
         let calls = Arc::new(Semaphore::new(CALLS_PARALLEL));
-        Ok(Self { options, cluster, calls, started: Mutex::default(), failure: watch::Sender::new(None) })
+        let limits = agent::SharedLimits::default();
+        Ok(Self { options, cluster, calls, limits, started: Mutex::default(), failure: watch::Sender::new(None) })
     }
 
     /// Checks that the cluster has room for the nodes, and adopts the Nodes that an earlier process has left. Calls
@@ -169,7 +173,13 @@ impl Fleet {
         // The kubeconfig's addresses stay as a fallback: the masters may be reachable only through a gateway.
         let endpoints = Endpoints::restore(masters, self.cluster.administrator.endpoints().addresses());
         let permits = Some(self.calls.clone());
-        let options = client::Options { pings: PINGS, single_connection: true, permits, ..client::Options::default() };
+        let options = client::Options {
+            connect_deadline: CONNECT_DEADLINE,
+            pings: PINGS,
+            single_connection: true,
+            permits,
+            ..client::Options::default()
+        };
         Ok(Client::with_options(endpoints.map_err(|error| Error::node(&name, error))?, tls, options))
     }
 
@@ -188,6 +198,7 @@ impl Fleet {
             taints: self.options.taints(),
             pods_max,
             registered: watch::Sender::new(false),
+            limits: self.limits.clone(),
         };
         let (mut registered, shutdown) = (options.registered.subscribe(), Shutdown::new());
         let running = Box::pin(agent::run_hollow(options, sim, client, shutdown.stopping()));

@@ -9,7 +9,7 @@ use runtime::PodRef;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 /// The longest message that the API takes.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -69,11 +69,21 @@ impl EventRecorder {
     }
 }
 
-/// Posts the queued events until all recorders are dropped.
-pub async fn post_events(client: Arc<Client>, node: String, mut queue: mpsc::Receiver<AgentEvent>) {
+/// Posts the queued events until all recorders are dropped. `permits` limits the concurrent posts of all nodes that
+/// share it.
+pub async fn post_events(
+    client: Arc<Client>,
+    node: String,
+    mut queue: mpsc::Receiver<AgentEvent>,
+    permits: Option<Arc<Semaphore>>,
+) {
     // The name of each Event object, and its count.
     let mut posted: HashMap<AgentEvent, (String, i64)> = HashMap::new();
     while let Some(event) = queue.recv().await {
+        let _permit = match &permits {
+            Some(permits) => permits.acquire().await.ok(),
+            None => None,
+        };
         if posted.len() >= EVENT_COUNTS_MAX {
             posted.clear();
         }

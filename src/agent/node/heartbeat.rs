@@ -55,7 +55,9 @@ pub(crate) async fn send_heartbeats(
             body["authorities"] = json!(context.authorities.borrow().version);
         }
         let deadline = HEARTBEAT_DEADLINE + known / 2;
-        let Some(outcome) = stopping.unless(Box::pin(exchange(&context, body, deadline))).await else { return };
+        let Some(outcome) = stopping.unless(Box::pin(exchange(&context, body, deadline, &slowdown))).await else {
+            return;
+        };
         missed = if matches!(outcome, Outcome::Unanswered) { missed + 1 } else { 0 };
         if missed % MISSED_PER_WARNING == 1 {
             tracing::warn!(missed, reasons = context.client.endpoints().reasons(), "no master accepted the heartbeat");
@@ -76,11 +78,16 @@ pub(crate) async fn send_heartbeats(
 
 /// Sends a heartbeat, makes the probes that the leader asks for, and reports their results at once in a second heartbeat,
 /// so that they are never stale.
-async fn exchange(context: &Context, mut body: Value, deadline: Duration) -> Outcome {
+async fn exchange(
+    context: &Context,
+    mut body: Value,
+    deadline: Duration,
+    slowdown: &watch::Sender<Duration>,
+) -> Outcome {
     if context.network.can_probe() {
         body["probes"] = json!(RouterProbes::default());
     }
-    let outcome = send(context, &body, deadline).await;
+    let outcome = send(context, &body, deadline, slowdown).await;
     let Outcome::Accepted(instructions) = &outcome else { return outcome };
     let results = context.network.probe_routers(&instructions.probe).await;
     if results != RouterProbes::default() {
@@ -100,10 +107,10 @@ fn call(body: &Value, deadline: Duration) -> Call {
 }
 
 /// Sends one heartbeat to the current master, and to the next one if that fails.
-async fn send(context: &Context, body: &Value, deadline: Duration) -> Outcome {
+async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &watch::Sender<Duration>) -> Outcome {
     let endpoints = context.client.endpoints();
     for master in endpoints.candidates() {
-        match send_to(context, &master, body, deadline).await {
+        match send_to(context, &master, body, deadline, slowdown.clone()).await {
             Ok(response) if response.status.is_success() => {
                 endpoints.succeeded(&master);
                 let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -128,12 +135,28 @@ async fn send(context: &Context, body: &Value, deadline: Duration) -> Outcome {
 }
 
 /// Sends one heartbeat to a master. After `deadline` it is no longer waited for, but not cancelled: an overloaded master
-/// would otherwise record none at all, and evict the pods of healthy nodes.
-async fn send_to(context: &Context, master: &Address, body: &Value, deadline: Duration) -> Result<Response, String> {
+/// would otherwise record none at all, and evict the pods of healthy nodes. A late response still counts for the master's
+/// health and for `slowdown`.
+async fn send_to(
+    context: &Context,
+    master: &Address,
+    body: &Value,
+    deadline: Duration,
+    slowdown: watch::Sender<Duration>,
+) -> Result<Response, String> {
     let (client, master, call) =
         (context.client.clone(), master.clone(), call(body, deadline + HEARTBEAT_LATENESS_MAX));
-    let (sender, response) = tokio::sync::oneshot::channel();
-    let sending = async move { drop(sender.send(client.request_to(&master, call).await)) };
+    let (sender, response) = tokio::sync::oneshot::channel::<Result<Response, client::Error>>();
+    let sending = async move {
+        let outcome = client.request_to(&master, call).await;
+        if let Err(Ok(late)) = sender.send(outcome)
+            && late.status.is_success()
+        {
+            client.endpoints().succeeded(&master);
+            let answer: Value = serde_json::from_slice(&late.body).unwrap_or_default();
+            slowdown.send_replace(slowdown_of(&answer));
+        }
+    };
     base::task::spawn("heartbeat request", Box::pin(sending));
     match tokio::time::timeout(deadline, response).await {
         Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),

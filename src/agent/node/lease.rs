@@ -3,7 +3,7 @@
 //! Only this agent writes it, so it is also the marker that shows a rollback of the cluster ([`client::RevisionFloor`]).
 
 use crate::context::Context;
-use crate::limits::{LEASE_INTERVAL, LEASE_SECONDS, WRITE_PAUSE};
+use crate::limits::{LEASE_INTERVAL, LEASE_PAUSE_SLOWDOWNS, LEASE_SECONDS, WRITE_PAUSE};
 use base::Stopping;
 use client::{Call, Error};
 use http::{Method, StatusCode};
@@ -37,7 +37,7 @@ pub(crate) async fn renew_lease(
             Some(Err(error)) => tracing::debug!(%error, "failed to renew node lease, retrying"),
         }
         // Pods that come in a burst share a renewal.
-        if !stopping.sleep(WRITE_PAUSE.0 + slowdown).await {
+        if !stopping.sleep(WRITE_PAUSE.0 + slowdown * LEASE_PAUSE_SLOWDOWNS).await {
             return;
         }
         tokio::select! {

@@ -74,6 +74,8 @@ pub(crate) struct Executor {
     pub ipv6: Option<Ipv6Addr>,
     /// The time for the names of updated volumes' folders.
     pub stamp: String,
+    /// How old the ConfigMaps and Secrets may be from which volumes are set up.
+    pub volume_freshness: Freshness,
     /// Ends when the image that the action pulls is not needed any longer.
     pub image_needless: images::Needless,
     /// Set once the preStop hook of the instance that the action stops has run.
@@ -136,7 +138,7 @@ impl Executor {
         let references = volume_references(pod);
         let bundle = async {
             let mut bundle =
-                self.context.configs.bundle(&self.pod_ref.namespace, &references, Freshness::Current).await?;
+                self.context.configs.bundle(&self.pod_ref.namespace, &references, self.volume_freshness).await?;
             self.context.tokens.add_to(&mut bundle, pod).await?;
             Ok::<_, String>(bundle)
         }

@@ -126,10 +126,14 @@ impl StatusWriter {
         let overwritten = written.overwritten(pod).filter(|seen| idle && *seen != self.corrected);
         drop(written);
         self.corrected = overwritten.unwrap_or(self.corrected);
+        let encoded = Encoded::new(&status);
         self.newest.send_if_modified(|newest| {
-            let changed = overwritten.is_some() || !equal_except_times(&newest.decode(), &status);
+            // Comparing the text first spares most calls the decoding.
+            let changed = overwritten.is_some()
+                || newest.0.is_empty()
+                || (*newest != encoded && !equal_except_times(&newest.decode(), &status));
             if changed {
-                *newest = Encoded::new(&status);
+                *newest = encoded;
             }
             changed
         });

@@ -31,7 +31,7 @@ use runtime::{PodRef, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, OnceCell, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 /// The prefix of the keys of recorded `BackOff` events. No id of a container begins with it.
@@ -58,6 +58,11 @@ struct FinishedAction {
 
 /// Runs the worker of a pod until nothing of the pod is left.
 pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: watch::Receiver<DesiredPod>) {
+    let received = Instant::now();
+    let start_permit = match &context.options.shared_limits {
+        Some(limits) => acquire_start_permit(limits.pod_starts.clone(), desired.clone()).await,
+        None => None,
+    };
     let (finished, finished_actions) = mpsc::channel(WORKER_QUEUE_MAX);
     let (probe_results, results) = mpsc::channel(WORKER_QUEUE_MAX);
     let status_writer = StatusWriter::start(
@@ -79,6 +84,8 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         probe_results,
         needed: RuntimeCache::FIRST_LIST,
         first_status_due: Some(Instant::now() + first_status_delay),
+        start_permit,
+        received,
         restored: false,
         volumes_refreshed: Instant::now(),
         volumes_pod: None,
@@ -86,6 +93,22 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         pre_stops: BTreeMap::new(),
     };
     worker.run(finished_actions, results).await;
+}
+
+/// Waits for a pod's turn to start. A pod that is deleted meanwhile goes on without a permit.
+async fn acquire_start_permit(
+    permits: Arc<Semaphore>,
+    mut desired: watch::Receiver<DesiredPod>,
+) -> Option<OwnedSemaphorePermit> {
+    let deleted = async move {
+        // An error means that the agent ends.
+        let _ = desired.wait_for(|desired| desired.gone || desired.pod.as_deref().is_none_or(view::is_deleted)).await;
+    };
+    tokio::select! {
+        biased;
+        () = deleted => None,
+        permit = permits.acquire_owned() => permit.ok(),
+    }
 }
 
 struct Worker {
@@ -104,6 +127,10 @@ struct Worker {
     needed: u64,
     /// Until when the first status may wait for the start of a container; `None` once it has stopped waiting.
     first_status_due: Option<Instant>,
+    /// On a hollow node, held while the first status waits.
+    start_permit: Option<OwnedSemaphorePermit>,
+    /// When the pod arrived on this node.
+    received: Instant,
     /// Whether the record was restored from the pod's status in the API.
     restored: bool,
     volumes_refreshed: Instant,
@@ -127,6 +154,9 @@ impl Worker {
                 let plan = self.sync(&observed).await;
                 if plan.finished {
                     return;
+                }
+                if self.first_status_due.is_none() {
+                    drop(self.start_permit.take());
                 }
                 pause = self.pause(&plan);
             }
@@ -382,6 +412,7 @@ impl Worker {
             }
             _ => std::future::pending().boxed(),
         };
+        let is_retry = self.record.volumes_retry.is_some();
         let executor = Executor {
             context: self.context.clone(),
             pod_ref: self.pod_ref.clone(),
@@ -389,6 +420,7 @@ impl Worker {
             address: self.record.address,
             ipv6: self.record.ipv6,
             stamp: stamp(now),
+            volume_freshness: if is_retry { Freshness::Current } else { Freshness::Since(self.received) },
             image_needless: needless.shared(),
             pre_stop,
         };
@@ -412,7 +444,7 @@ impl Worker {
 
     fn record_outcome(&mut self, action: FinishedAction) {
         self.record.in_progress.remove(&action.key);
-        if !matches!(action.outcome, Outcome::VolumesReady | Outcome::ImageReady { .. }) {
+        if !matches!(action.outcome, Outcome::VolumesReady | Outcome::VolumesFailed(_) | Outcome::ImageReady { .. }) {
             self.needed = self.context.runtime_cache.request_relist(&self.pod_ref.uid);
         }
         let now = base::clock::now();
@@ -552,4 +584,29 @@ async fn until_image_is_needless(mut desired: watch::Receiver<DesiredPod>, conta
     let needs = |pod: &Pod| !view::is_deleted(pod) && !view::is_terminal(pod) && view::image(pod, &container) == image;
     // An error means that the agent ends.
     let _ = desired.wait_for(|desired| desired.gone || !desired.pod.as_deref().is_some_and(needs)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn pods_start_in_order_and_deleted_ones_do_not_wait() {
+        let permits = Arc::new(Semaphore::new(1));
+        let pod = || watch::Sender::new(DesiredPod { pod: Some(Arc::default()), ..DesiredPod::default() });
+        let (kept, deleted) = (pod(), pod());
+        let acquire =
+            |pod: &watch::Sender<DesiredPod>| Box::pin(acquire_start_permit(permits.clone(), pod.subscribe()));
+        let first = acquire(&kept).await.unwrap();
+        let (mut second, mut third, mut fourth) = (acquire(&kept), acquire(&kept), acquire(&deleted));
+        for waiting in [&mut second, &mut third, &mut fourth] {
+            assert!(waiting.now_or_never().is_none());
+        }
+        deleted.send_modify(|desired| desired.gone = true);
+        assert!(fourth.await.is_none());
+        drop(first);
+        assert!((&mut third).now_or_never().is_none());
+        assert!(second.await.is_some());
+        assert!(third.await.is_some());
+    }
 }

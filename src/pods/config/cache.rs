@@ -21,6 +21,8 @@ type Entry = (Instant, Option<Arc<ConfigData>>);
 pub enum Freshness {
     /// As a master has it now, or an error. For new pods, whose variables and subpaths are never read again.
     Current,
+    /// From a request that began after this instant; otherwise as `Current`. Pods that arrived before it share it.
+    Since(Instant),
     /// As a master has it now; while none answers, as it was last seen.
     CurrentOrLastKnown,
     /// No older than `CONFIG_AGE`; while no master answers, as it was last seen.
@@ -70,7 +72,12 @@ impl ConfigCache {
         freshness: Freshness,
     ) -> Result<Option<Arc<ConfigData>>, String> {
         let key = (namespace.to_owned(), reference.clone());
-        let cached = self.entries().get(&key).filter(|_| freshness != Freshness::Current).cloned();
+        let entry = self.entries().get(&key).cloned();
+        let cached = match (freshness, entry) {
+            (Freshness::Since(since), Some((at, Some(data)))) if at > since => return Ok(Some(data)),
+            (Freshness::Current | Freshness::Since(_), _) => None,
+            (Freshness::CurrentOrLastKnown | Freshness::Recent, entry) => entry,
+        };
         if let Some((at, data)) = &cached {
             // An object that did not exist is always fetched again: a pod waits for it.
             let is_recent = freshness == Freshness::Recent && data.is_some() && at.elapsed() < CONFIG_AGE;
