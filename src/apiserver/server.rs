@@ -38,6 +38,9 @@ const HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// Most streams of one HTTP/2 connection; upstream's default. A client-go process has all its watches in one
 /// connection.
 const STREAMS_MAX: u32 = 250;
+/// Most unread bytes of one HTTP/2 request body. The connection's window has room for those of all streams, so that
+/// requests that wait for a permit cannot block the bodies of admitted ones, or heartbeats.
+const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// How often an HTTP/2 peer gets a ping, and how long it may take to answer.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_DEADLINE: Duration = Duration::from_secs(15);
@@ -211,6 +214,8 @@ async fn connection(
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_DEADLINE)
         .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(STREAM_WINDOW_BYTES * STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX);
     let serving = watcher.watch(builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned());
     tokio::select! {
