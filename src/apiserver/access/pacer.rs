@@ -5,17 +5,18 @@
 //! caller's requests wait until the runtime has polled its sockets and timers and run other tasks. Requests that compute
 //! for long without yielding give up their worker thread first, a few at a time.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Instant;
 
 use objects::Status;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task;
 
 /// A caller's time slice on each worker thread, in microseconds: far below Raft's heartbeat interval.
@@ -24,14 +25,13 @@ const SLICE_MICROS: u64 = 4_000;
 const SLOW_MICROS: u64 = 15_000;
 /// How many of a caller's polls are expected to be slow after a slow one.
 const SLOW_POLLS: u32 = 8;
+/// Most waiting tasks that a new slice wakes. The watches of all nodes share a pacer, so thousands may wait.
+const WOKEN_MAX: usize = 64;
 
 /// The processor time of one caller.
 pub struct Pacer {
     slice_micros: u64,
-    /// Time used of the current slice.
-    spent_micros: AtomicU64,
-    /// Number of the current slice.
-    round: AtomicU64,
+    slice: Arc<Slice>,
     /// How many more polls are expected to be slow.
     slow_polls: AtomicU32,
     /// Limits concurrent slow polls; `None` on a runtime that cannot replace a worker thread.
@@ -47,8 +47,7 @@ impl Default for Pacer {
         let threads = workers.div_ceil(2);
         Self {
             slice_micros: SLICE_MICROS * workers as u64,
-            spent_micros: AtomicU64::new(0),
-            round: AtomicU64::new(0),
+            slice: Arc::default(),
             slow_polls: AtomicU32::new(0),
             slow_threads: runtime.map(|_| Semaphore::new(threads)),
             blocking_threads: Arc::new(Semaphore::new(threads)),
@@ -102,12 +101,10 @@ impl Pacer {
 
     /// Waits for a slice with time left, and polls the future once.
     async fn step<F: Future>(&self, mut future: Pin<&mut F>, off_worker: bool) -> Poll<F::Output> {
-        while self.spent_micros.load(Relaxed) >= self.slice_micros {
-            let round = self.round.load(Relaxed);
-            task::yield_now().await;
-            // The first to come back starts the next slice.
-            if self.round.compare_exchange(round, round + 1, Relaxed, Relaxed).is_ok() {
-                self.spent_micros.store(0, Relaxed);
+        while self.slice.spent_micros.load(Relaxed) >= self.slice_micros {
+            // An error means that the runtime is shutting down.
+            if Slice::enqueue(&self.slice).await.is_err() {
+                break;
             }
         }
         poll_fn(|context| {
@@ -115,13 +112,63 @@ impl Pacer {
             let mut poll = || future.as_mut().poll(context);
             let polled = if off_worker { task::block_in_place(poll) } else { poll() };
             let micros = started.elapsed().as_micros() as u64;
-            self.spent_micros.fetch_add(micros, Relaxed);
+            self.slice.spent_micros.fetch_add(micros, Relaxed);
             if micros > SLOW_MICROS {
                 self.slow_polls.store(SLOW_POLLS, Relaxed);
             }
             Poll::Ready(polled)
         })
         .await
+    }
+}
+
+/// The current time slice, and the tasks that wait for a later one.
+#[derive(Default)]
+struct Slice {
+    spent_micros: AtomicU64,
+    /// Oldest first. `Some` while a task starts new slices.
+    waiting: Mutex<Option<VecDeque<oneshot::Sender<()>>>>,
+}
+
+impl Slice {
+    /// Joins the queue for a later slice.
+    fn enqueue(slice: &Arc<Self>) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let mut waiting = slice.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first = waiting.is_none();
+        waiting.get_or_insert_with(VecDeque::new).push_back(sender);
+        drop(waiting);
+        if is_first {
+            // A separate task: a waiting one may never be polled again, if its client does not read.
+            let slice = Arc::clone(slice);
+            tokio::spawn(async move {
+                task::yield_now().await;
+                while slice.start_next() {
+                    task::yield_now().await;
+                }
+            });
+        }
+        receiver
+    }
+
+    /// Starts a new slice and wakes the tasks that have waited longest; returns false if none is waiting.
+    fn start_next(&self) -> bool {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(queue) = waiting.as_mut().filter(|queue| !queue.is_empty()) else {
+            *waiting = None;
+            return false;
+        };
+        let count = queue.len().min(WOKEN_MAX);
+        let mut senders: Vec<_> = queue.drain(..count).collect();
+        drop(waiting);
+        self.spent_micros.store(0, Relaxed);
+        // A worker thread runs the task that it woke last before the others.
+        senders.rotate_left(1);
+        for sender in senders {
+            // The request may have been cancelled.
+            let _ = sender.send(());
+        }
+        true
     }
 }
 
@@ -160,6 +207,17 @@ mod tests {
         assert_eq!(quiet.await.unwrap(), 1, "the quiet caller came last, and waited for one slice");
         flood.join_all().await;
         assert_eq!(served.load(Relaxed), REQUESTS);
+    }
+
+    #[tokio::test]
+    async fn a_slice_wakes_a_limited_number_of_tasks() {
+        let slice = Arc::new(Slice::default());
+        let mut waiting: Vec<_> = (0..3 * WOKEN_MAX).map(|_| Slice::enqueue(&slice)).collect();
+        assert!(slice.start_next());
+        waiting.retain_mut(|receiver| receiver.try_recv().is_err());
+        assert_eq!(waiting.len(), 2 * WOKEN_MAX);
+        let last = waiting.pop().unwrap();
+        assert!(last.await.is_ok(), "tasks that are not polled do not hold up the queue");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
