@@ -8,7 +8,7 @@ use serde_json::Value;
 use state::{Change, Precondition, Refusal, Stored};
 use store::Error;
 
-use crate::admission::Write;
+use crate::admission::{Write, node};
 use crate::custom_resources::crd;
 use crate::object::{forget_revision, now, refuse_invalid};
 use crate::options::WriteOptions;
@@ -151,12 +151,14 @@ pub async fn store_change(
 /// changes nothing but the fields that it names.
 ///
 /// # Errors
-/// 404 when there is none, 503 without a quorum, 500 when it cannot be converted.
+/// 404 when there is none, 403 for the status of another node's pod, 503 without a quorum, 500 when it cannot be
+/// converted.
 pub async fn read(writer: &dyn Writer, target: &Target) -> Result<(Arc<Stored>, Value), Status> {
     let key = target.key();
     let state =
         writer.registry().store.fresh(writer.store_deadline()).await.map_err(|error| errors::status(error, &key))?;
     let stored = Arc::clone(state.get(&key).ok_or_else(|| target.not_found())?);
+    node::read_for_update(writer.caller(), target, &stored)?;
     let shown = writer.registry().conversions.read_one(&target.kind, Arc::clone(&stored), writer.deadline()).await?;
     let mut value = shown.to_value().map_err(Status::internal)?;
     if target.kind.custom.is_some() {

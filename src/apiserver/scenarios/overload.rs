@@ -81,3 +81,17 @@ async fn a_node_cannot_write_the_status_of_a_pod_that_replaced_its_own() {
     let refused = world.send(node("n1"), "PATCH", &path, &headers, patch).await.expect(403);
     assert!(refused["message"].as_str().unwrap().ends_with("spec.nodeName set to itself"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_node_cannot_test_the_fields_of_a_pod_that_replaced_its_own() {
+    let world = World::new().await;
+    world.direct.write(vec![stored_pod("a", "n1", json!({"reason": "r"}))]);
+    world.direct.before_next_proposal(|direct| drop(direct.write(vec![stored_pod("a", "n2", json!({}))])));
+    let headers = [("content-type", "application/json-patch+json")];
+    let patch = json!([
+        {"op": "test", "path": "/spec/nodeName", "value": "n1"},
+        {"op": "add", "path": "/status/message", "value": "m"},
+    ]);
+    let (path, patch) = (format!("{PODS}/a/status"), patch.to_string());
+    world.send(node("n1"), "PATCH", &path, &headers, patch.as_bytes()).await.expect(403);
+}

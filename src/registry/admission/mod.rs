@@ -5,7 +5,7 @@
 //! [`Write::validate`] (policies, then webhooks), and [`Write::charge`], whose result belongs to the transaction. That
 //! the namespace exists and is not terminating is a precondition of the transaction.
 
-mod node;
+pub(crate) mod node;
 pub mod webhooks;
 
 use std::sync::{Mutex, PoisonError};

@@ -7,6 +7,7 @@ use identity::{Caller, node_labels};
 use objects::Status;
 use objects::lifecycle::{DeleteOptions, Propagation};
 use serde_json::Value;
+use state::Stored;
 
 use crate::Target;
 
@@ -49,6 +50,24 @@ pub fn create(caller: &Caller, target: &Target, value: &Value) -> Result<(), Sta
     why.map_or(Ok(()), |why| Err(Status::forbidden(&kind.group, &kind.plural, name, why)))
 }
 
+/// Checks the object that an update has read, before any error can reveal its fields. The authorizer has seen an
+/// earlier state, which may have had another pod of this name.
+///
+/// # Errors
+/// 403 when an agent is about to write the status of a pod of another node.
+pub fn read_for_update(caller: &Caller, target: &Target, stored: &Stored) -> Result<(), Status> {
+    let Some(node) = caller.node() else { return Ok(()) };
+    let is_pod_status = stored.key.resource.as_str() == "pods" && target.subresource.as_deref() == Some("status");
+    if is_pod_status && stored.meta().field("spec.nodeName") != node {
+        return Err(Status::forbidden("", "pods", target.name.as_deref().unwrap_or(""), foreign_pod(node)));
+    }
+    Ok(())
+}
+
+fn foreign_pod(node: &str) -> String {
+    format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself")
+}
+
 /// Checks an update.
 ///
 /// # Errors
@@ -60,9 +79,7 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
     let why = match kind.kind.as_str() {
         "Node" => of_node(node, Some(old), new),
         // The authorizer has seen an earlier state, which may have had another pod of this name.
-        "Pod" if old["spec"]["nodeName"] != node => {
-            Some(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"))
-        }
+        "Pod" if old["spec"]["nodeName"] != node => Some(foreign_pod(node)),
         // Agents update pods through the subresource status only, which includes metadata.
         "Pod" if differs("/metadata/labels") => Some(format!("node {node:?} cannot update labels through pod status")),
         "Pod" if differs("/status/resourceClaimStatuses") || differs("/status/extendedResourceClaimStatus") => {
