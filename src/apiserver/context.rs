@@ -6,7 +6,7 @@ use http::{HeaderMap, Method, Uri};
 use identity::Caller;
 use objects::{Kind, Status};
 use serde_json::json;
-use state::Stored;
+use state::{State, Stored};
 use tokio::time::Instant;
 
 use crate::access::attributes::{Attributes, Verb};
@@ -42,6 +42,8 @@ pub struct RequestContext {
     pub form: Form,
     /// Until when the request has to be answered.
     pub deadline: Instant,
+    /// Whether this master is known to have every write that was acknowledged before the request arrived.
+    pub caught_up: bool,
     /// Warnings for the client, beside the result.
     pub warnings: Mutex<Vec<String>>,
     /// The audit events of the request.
@@ -53,6 +55,14 @@ impl RequestContext {
     /// without a quorum has time to ask another one.
     pub fn store_deadline(&self) -> Instant {
         self.deadline.min(Instant::now() + store::DEADLINE)
+    }
+
+    /// A state with every write that was acknowledged before the request arrived.
+    ///
+    /// # Errors
+    /// As [`store::Store::fresh`].
+    pub async fn latest(&self) -> Result<State, store::Error> {
+        if self.caught_up { Ok(self.api.store.current()) } else { self.api.store.fresh(self.store_deadline()).await }
     }
 
     /// Refuses what the caller may not do, and adds the decision to the audit log.

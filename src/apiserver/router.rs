@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 
 use crate::access::attributes::{Attributes, Verb};
 use crate::access::audit::AuditContext;
-use crate::access::{authentication, impersonation};
+use crate::access::{authentication, authorization, impersonation};
 use crate::api::{Api, RequestClass};
 use crate::barque_api::{self, openid};
 use crate::context::{RequestContext, authorize, authorized_target, for_log};
@@ -213,6 +213,7 @@ async fn dispatch(
         query,
         form: Form::Object,
         deadline,
+        caught_up: false,
         warnings: Mutex::default(),
         audit: Arc::clone(audit),
     };
@@ -297,11 +298,14 @@ async fn resource(
     };
     let deadline = context.deadline;
     within(deadline, context.authorize(&wanted)).await?;
+    context.caught_up = authorization::waits_for_latest(&context.caller, &wanted);
     let sub = target.subresource.as_deref().map(|name| Subresource::of(&target.kind, name)).transpose()?;
     let streams = verb == Verb::Watch || sub.is_some_and(Subresource::streams);
     let class = match verb {
         _ if streams => RequestClass::Longrunning,
         Verb::Get | Verb::List | Verb::Watch => RequestClass::Read,
+        // Tokens are not stored, so they need not wait behind writes.
+        _ if sub == Some(Subresource::Token) => RequestClass::Read,
         _ => RequestClass::Write,
     };
     let permit = context.api.acquire(class, &context.caller).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use identity::service_account::{Bound, Claims, ISSUER, Reference};
 use identity::signing::TOKEN_LIFE_MAX;
 use objects::{Cause, Key, Status, time};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use state::State;
 
@@ -43,6 +44,17 @@ struct BoundObject<'a> {
     uid: &'a str,
 }
 
+/// The part of a pod that names the audiences of its tokens.
+#[derive(Deserialize)]
+struct PodVolumes {
+    spec: SpecVolumes,
+}
+
+#[derive(Deserialize)]
+struct SpecVolumes {
+    volumes: Option<Vec<Value>>,
+}
+
 /// Answers a TokenRequest.
 ///
 /// # Errors
@@ -63,12 +75,7 @@ pub async fn issue(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
     }
     admission::create_subresource(context, target, message, &mut request, dry_run).await?;
     let spec = TokenSpec::read(&request["spec"])?;
-    let state = context
-        .api
-        .store
-        .fresh(context.store_deadline())
-        .await
-        .map_err(|error| errors::status(error, &target.key()))?;
+    let state = context.latest().await.map_err(|error| errors::status(error, &target.key()))?;
     let account = state.get(&target.key()).ok_or_else(|| target.not_found())?;
     let account = Reference { name: name.to_owned(), uid: account.meta().uid.to_string() };
     if let Some(node) = context.caller.node() {
@@ -201,11 +208,11 @@ fn restrict(state: &State, node: &str, namespace: &str, wanted: &TokenSpec<'_>) 
     if pod.meta().field("spec.nodeName") != node {
         return Err("node requested token bound to a pod scheduled on a different node".to_owned());
     }
-    let spec = pod.to_value().map_err(|error| error.to_string())?["spec"].take();
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let projected: Vec<Value> = list(&spec["volumes"])
+    let volumes = pod.decode::<PodVolumes>().map_err(|error| error.to_string())?.spec.volumes.unwrap_or_default();
+    let projected: Vec<&Value> = volumes
         .iter()
-        .flat_map(|volume| list(&volume["projected"]["sources"]))
+        .filter_map(|volume| volume["projected"]["sources"].as_array())
+        .flatten()
         .filter(|source| source["serviceAccountToken"].is_object())
         .collect();
     let named = |source: &Value, audience: &str| {

@@ -101,7 +101,7 @@ pub async fn state(context: &RequestContext, wanted: Consistency, resource: &Res
             context.warn(stale.map(|reason| format!("this response may be out of date: there is {reason}")));
             Ok(store.current())
         }
-        Consistency::Latest => store.fresh(context.store_deadline()).await,
+        Consistency::Latest => context.latest().await,
         Consistency::NotOlderThan(revision) | Consistency::Exact(revision) => {
             store.not_older_than(Revision(revision), soon).await
         }
