@@ -15,9 +15,10 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::ClientConfig;
 use serde_json::Value;
+use testkit::Wait;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 /// The media type of objects.
 pub const JSON: &str = "application/json";
@@ -25,7 +26,7 @@ pub const JSON: &str = "application/json";
 const DEADLINE: Duration = Duration::from_secs(30);
 /// How long [`Api::call`] retries.
 const RETRY_FOR: Duration = Duration::from_secs(60);
-/// Pause between its attempts.
+/// Longest pause between its attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A client of one API server on loopback. Clones share one connection, which is opened on demand.
@@ -67,22 +68,24 @@ impl Api {
     /// Sends a request until it succeeds or fails permanently. A create counts as successful if the object exists,
     /// because an earlier attempt may have taken effect.
     pub async fn call(&self, method: Method, path: &str, accept: &'static str, body: Bytes) -> Result<Bytes, Error> {
-        let end = Instant::now() + RETRY_FOR;
-        loop {
-            let error = match self.exchange(&method, path, accept, body.clone()).await {
-                Ok((status, answer)) if status.is_success() => return Ok(answer),
-                Ok((StatusCode::CONFLICT, answer)) if method == Method::POST => return Ok(answer),
-                Ok((status, answer)) if status.is_server_error() || matches!(status.as_u16(), 409 | 429) => {
-                    refused(&method, path, status, &answer)
-                }
-                Ok((status, answer)) => return Err(refused(&method, path, status, &answer)),
-                Err(error) => error,
-            };
-            if Instant::now() >= end {
-                return Err(error);
-            }
-            sleep(RETRY_PAUSE).await;
+        let attempt = || self.attempt(&method, path, accept, body.clone());
+        Wait::new(path).within(RETRY_FOR).every(RETRY_PAUSE).poll_async(attempt).await?
+    }
+
+    /// One attempt of [`Api::call`]. The outer error is worth another attempt.
+    async fn attempt(
+        &self,
+        method: &Method,
+        path: &str,
+        accept: &'static str,
+        body: Bytes,
+    ) -> Result<Result<Bytes, Error>, Error> {
+        let (status, answer) = self.exchange(method, path, accept, body).await?;
+        if status.is_success() || (status == StatusCode::CONFLICT && method == Method::POST) {
+            return Ok(Ok(answer));
         }
+        let error = refused(method, path, status, &answer);
+        if status.is_server_error() || matches!(status.as_u16(), 409 | 429) { Err(error) } else { Ok(Err(error)) }
     }
 
     /// Reads an object, with retries.

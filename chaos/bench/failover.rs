@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chaos::Error;
 use http::Method;
+use testkit::Wait;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, timeout};
 
 use crate::api::Api;
 use crate::manifests::{self, CONFIG_MAPS, PODS};
@@ -60,8 +61,8 @@ async fn first_write(survivors: &[Api]) -> Api {
 async fn bind_pod(api: &Api) -> Result<(), Error> {
     let name = manifests::unique(PROBE);
     api.create(PODS, &manifests::pod(&name)).await?;
-    while !api.get(&format!("{PODS}/{name}")).await?["spec"]["nodeName"].is_string() {
-        sleep(INTERVAL).await;
-    }
+    let path = format!("{PODS}/{name}");
+    let is_bound = async || api.get(&path).await.is_ok_and(|pod| pod["spec"]["nodeName"].is_string());
+    Wait::new("a bound pod").within(DEADLINE).every(INTERVAL).poll_async(is_bound).await?;
     Ok(())
 }

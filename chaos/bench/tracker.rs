@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chaos::Error;
 use http::{Method, StatusCode};
 use serde::Deserialize;
+use testkit::Wait;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -148,18 +149,19 @@ impl Tracker {
         check: impl Fn() -> Result<(), Error>,
     ) -> Result<(), Error> {
         let (mut progress, mut next) = (Progress::new(wanted), Instant::now() + PROGRESS);
-        loop {
+        let outcome = async || {
             let count = self.tracked.borrow().members.iter().filter(|(name, node)| matches(name, node)).count();
             if count >= wanted {
-                return Ok(());
+                return Some(Ok(()));
             }
-            if Instant::now() >= next {
-                next += PROGRESS;
-                check()?;
-                progress.report(self, count)?;
+            if Instant::now() < next {
+                return None;
             }
-            sleep(RECOUNT).await;
-        }
+            next += PROGRESS;
+            check().and_then(|()| progress.report(self, count)).err().map(Err)
+        };
+        // `Progress` ends a wait that stalls.
+        Wait::new("matching objects").within(Duration::MAX).every(RECOUNT).poll_async(outcome).await?
     }
 }
 
