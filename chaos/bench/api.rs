@@ -73,7 +73,7 @@ impl Api {
     }
 
     /// One attempt of [`Api::call`]. The outer error is worth another attempt.
-    async fn attempt(
+    pub async fn attempt(
         &self,
         method: &Method,
         path: &str,

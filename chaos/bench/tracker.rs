@@ -248,7 +248,7 @@ async fn list(api: &Api, subject: Subject, sender: &watch::Sender<Tracked>) -> R
     let (mut members, mut position) = (HashMap::new(), String::new());
     loop {
         let path = format!("{}limit={PAGE}{position}", subject.path());
-        let body = api.call(Method::GET, &path, subject.accept().0, Bytes::new()).await?;
+        let body = api.attempt(&Method::GET, &path, subject.accept().0, Bytes::new()).await??;
         let page: List = serde_json::from_slice(&body).map_err(failed("parse a list"))?;
         let included = page.items.into_iter().flatten().filter(|object| subject.includes(object));
         members.extend(included.map(|object| (object.metadata.name, object.spec.node_name)));
