@@ -69,6 +69,12 @@ async fn a_pod_change_costs_the_same_with_ten_times_as_many_watching_nodes() {
             watches.push(lines);
         }
         assert!(visits(&world) - before <= 3 * nodes as u64, "opening a watch scans nothing");
+        // The pacer may postpone a watch's first search of the history. One that has delivered a change is past it.
+        let pending = |at| stored_pod(&format!("p{at}"), &format!("n{at}"), json!({"phase": "Pending"}));
+        world.direct.write((0..nodes).map(pending).collect());
+        for (at, lines) in watches.iter_mut().enumerate() {
+            assert_eq!(lines.short().await, format!("MODIFIED p{at}"));
+        }
         let before = visits(&world);
         world.direct.write(vec![stored_pod("p3", "n3", json!({"phase": "Running"}))]);
         assert_eq!(watches[3].short().await, "MODIFIED p3");
