@@ -131,7 +131,7 @@ impl Authorizer {
 /// Whether [`Authorizer::decide`] always waits for a state with every acknowledged write for this request.
 pub fn waits_for_latest(caller: &Caller, wanted: &Attributes<'_>) -> bool {
     let is_related = |node: &str| node_decision(node, wanted) == NodeDecision::IfRelated;
-    caller.node().is_some_and(is_related) && !is_pod_status_write(wanted)
+    caller.node().is_some_and(is_related) && key_of(wanted).is_some() && !is_pod_status_write(wanted)
 }
 
 fn is_pod_status_write(wanted: &Attributes<'_>) -> bool {
