@@ -1,8 +1,12 @@
 //! Writer thread: the only one that writes to the disk. Jobs that wait while an fsync runs share the next one.
+//!
+//! Nobody waits for rows of the state. Those that follow a synced write do not wake the thread: they are written with
+//! the next job, or after [`ROWS_DELAY_MAX`]. The order of jobs is kept.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::Instant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use openraft::storage::LogFlushed;
 use state::{Row, Write};
@@ -19,6 +23,9 @@ use crate::types::{DiskError, Entry, LogId, TypeConfig, gone};
 const JOBS_MAX: usize = 256;
 /// Bytes in one write; further jobs go into the next one.
 const BATCH_BYTES: usize = 8 << 20;
+/// How long after a synced write rows may wait for another job. Longer than the round trip of a client that writes
+/// continuously.
+const ROWS_DELAY_MAX: Duration = Duration::from_millis(5);
 
 /// A write to disk.
 pub enum Job {
@@ -43,6 +50,13 @@ pub enum Job {
     Barrier(Done),
 }
 
+impl Job {
+    /// Whether the job must be written without delay.
+    fn is_urgent(&self) -> bool {
+        !matches!(self, Self::Rows { .. })
+    }
+}
+
 /// Notified when a job is on disk; dropped when it never will be.
 pub type Done = oneshot::Sender<()>;
 
@@ -50,6 +64,40 @@ pub type Done = oneshot::Sender<()>;
 #[derive(Clone)]
 pub struct Writer {
     jobs: mpsc::Sender<Job>,
+    /// Number of urgent jobs in the queue.
+    urgent: Arc<AtomicUsize>,
+    thread: Thread,
+}
+
+/// The receiving end of a [`Writer`].
+struct Queue {
+    jobs: mpsc::Receiver<Job>,
+    urgent: Arc<AtomicUsize>,
+}
+
+impl Queue {
+    /// Waits for a job; `None` when all senders are gone and the queue is empty.
+    fn recv(&mut self) -> Option<Job> {
+        self.jobs.blocking_recv().inspect(|job| self.count_received(job))
+    }
+
+    fn try_recv(&mut self) -> Option<Job> {
+        self.jobs.try_recv().ok().inspect(|job| self.count_received(job))
+    }
+
+    fn count_received(&self, job: &Job) {
+        self.urgent.fetch_sub(usize::from(job.is_urgent()), Ordering::SeqCst);
+    }
+
+    /// Waits until an urgent job is queued, or for `timeout`.
+    fn wait_for_urgent(&self, timeout: Duration) {
+        let began = Instant::now();
+        while self.urgent.load(Ordering::SeqCst) == 0
+            && let Some(left) = timeout.checked_sub(began.elapsed())
+        {
+            thread::park_timeout(left);
+        }
+    }
 }
 
 /// What the writer thread needs.
@@ -64,13 +112,23 @@ impl Writer {
     /// Starts the thread.
     pub fn start(context: WriterContext) -> Result<Self, std::io::Error> {
         let (jobs, received) = mpsc::channel(JOBS_MAX);
-        thread::Builder::new().name("log-writer".into()).spawn(move || run(&context, received))?;
-        Ok(Self { jobs })
+        let urgent = Arc::new(AtomicUsize::new(0));
+        let queue = Queue { jobs: received, urgent: Arc::clone(&urgent) };
+        let spawned = thread::Builder::new().name("log-writer".into()).spawn(move || run(&context, queue))?;
+        Ok(Self { jobs, urgent, thread: spawned.thread().clone() })
     }
 
     /// Queues a job; waits while the queue is full.
     pub async fn send(&self, job: Job) -> Result<(), DiskError> {
-        self.jobs.send(job).await.map_err(|_| gone("the log writer"))
+        let permit = self.jobs.reserve().await.map_err(|_| gone("the log writer"))?;
+        let is_urgent = job.is_urgent();
+        // Counted before it is sent, so that the receiver never subtracts first.
+        self.urgent.fetch_add(usize::from(is_urgent), Ordering::SeqCst);
+        permit.send(job);
+        if is_urgent {
+            self.thread.unpark();
+        }
+        Ok(())
     }
 
     /// Queues a job and waits until it is on disk.
@@ -90,16 +148,15 @@ impl Drop for Ending<'_> {
     }
 }
 
-fn run(context: &WriterContext, mut jobs: mpsc::Receiver<Job>) {
+fn run(context: &WriterContext, mut queue: Queue) {
     let _ending = Ending(&context.durability);
-    while let Some(first) = jobs.blocking_recv() {
+    while let Some(first) = queue.recv() {
         let mut step = Step::default();
         let written = step.add(first).and_then(|()| {
-            while step.bytes < BATCH_BYTES {
-                match jobs.try_recv() {
-                    Ok(job) => step.add(job)?,
-                    Err(_) => break,
-                }
+            while step.bytes < BATCH_BYTES
+                && let Some(job) = queue.try_recv()
+            {
+                step.add(job)?;
             }
             step.write(context)
         });
@@ -110,7 +167,11 @@ fn run(context: &WriterContext, mut jobs: mpsc::Receiver<Job>) {
             // The callers that wait are notified by the closed channel.
             return;
         }
+        let synced = step.synced;
         step.finish(context);
+        if synced {
+            queue.wait_for_urgent(ROWS_DELAY_MAX);
+        }
     }
 }
 
@@ -197,7 +258,7 @@ impl Step {
     }
 
     fn finish(self, context: &WriterContext) {
-        context.counters.entries.fetch_add(self.entries, std::sync::atomic::Ordering::Relaxed);
+        context.counters.entries.fetch_add(self.entries, Ordering::Relaxed);
         for effect in self.effects {
             match effect {
                 Effect::Synced(last) => context.durability.synced(last),

@@ -8,10 +8,11 @@ use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, StorageError};
 use storage::{Closed, Storage};
 
 use super::cluster::PATIENCE;
+use crate::codec;
 use crate::counters::Counters;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::LogStore;
-use crate::raft_storage::state_machine::StateMachine;
+use crate::raft_storage::state_machine::{Applied, StateMachine};
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
@@ -66,6 +67,21 @@ async fn nothing_is_applied_before_it_is_on_disk() {
         applying.await.unwrap();
     }
     assert_eq!(machine.applied_state().await.unwrap().0, Some(entry(1, 5).log_id));
+}
+
+#[tokio::test]
+async fn rows_are_written_before_the_next_job_or_without_one() {
+    let (_folder, mut log, mut machine) = Builder.build().await.unwrap();
+    let applied = |log: &LogStore| {
+        let bytes = log.storage().applied().unwrap()?;
+        codec::decode::<Applied>("the applied state", &bytes).unwrap().last
+    };
+    log.blocking_append([entry(1, 0)]).await.unwrap();
+    machine.apply([entry(1, 0)]).await.unwrap();
+    log.blocking_append([entry(1, 1)]).await.unwrap();
+    assert_eq!(applied(&log), Some(entry(1, 0).log_id));
+    machine.apply([entry(1, 1)]).await.unwrap();
+    testkit::Wait::new("the rows of the last entry").poll(|| applied(&log) == Some(entry(1, 1).log_id)).unwrap();
 }
 
 #[tokio::test]
