@@ -48,6 +48,14 @@ const WAL_BYTES_MAX: usize = 64 << 20;
 const TABLE_FILE_BYTES: u64 = 16 << 20;
 /// Input that RocksDB tries not to exceed in one compaction.
 pub(crate) const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
+/// Level-0 files of objects or history that start a compaction; RocksDB's default is 4. Each such compaction rewrites
+/// the whole next level, and rows are read only at the start, so fewer compactions cost no reads.
+const ROW_FILES_PER_COMPACTION: i32 = 16;
+/// Size of level 0 of objects or history that starts a compaction, and the largest target size of the next level. Both
+/// levels and one more flush fit into [`COMPACTION_BYTES_MAX`].
+const ROW_LEVEL_BYTES: u64 = (COMPACTION_BYTES_MAX - WRITE_BUFFER_BYTES as u64) / 2;
+/// Unit of checksums and index entries in a table file. The default of 4 KiB holds one or two objects.
+const BLOCK_BYTES: usize = 32 << 10;
 /// Each open file keeps its index in memory.
 const OPEN_FILES_MAX: i32 = 128;
 /// One flush and one compaction at a time, which leaves the disk to the log.
@@ -155,7 +163,7 @@ impl Storage {
         manifest::check(dir, &place)?;
         wal::check(dir, &place)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
-        let families = family_names().map(|name| ColumnFamilyDescriptor::new(name, family_options(&cache)));
+        let families = family_names().map(|name| ColumnFamilyDescriptor::new(name, family_options(name, &cache)));
         let db = DB::open_cf_descriptors(&database_options(), &place, families).map_err(|error| {
             corruption::name_file(Error::from_rocks(&place, "opening the database", &error), &place)
         })?;
@@ -195,7 +203,7 @@ impl Storage {
     /// # Errors
     /// [`Error::Disk`] when the disk is full or fails, [`Error::Damaged`] when the database is. The process must end.
     pub fn write(&self, batch: &Batch, durability: Durability) -> Result<(), Error> {
-        let mut writes = WriteBatch::default();
+        let mut writes = WriteBatch::with_capacity_bytes(batch.size_hint());
         for operation in &batch.operations {
             match operation {
                 Operation::Append { index, entry } => writes.put_cf(self.family(LOG)?, index.to_be_bytes(), entry),
@@ -321,6 +329,7 @@ fn database_options() -> Options {
     // Detects a closed file of the write-ahead log that is missing or shorter than what was synced; for the newest file
     // see `wal`.
     options.set_track_and_verify_wals_in_manifest(true);
+    // RocksDB reuses files only in recovery modes that silently drop everything after a damaged record.
     options.set_recycle_log_file_num(0);
     options.set_max_total_wal_size(jittered(WAL_BYTES_MAX) as u64);
     options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
@@ -333,9 +342,10 @@ fn database_options() -> Options {
     options
 }
 
-fn family_options(cache: &Cache) -> Options {
+fn family_options(name: &str, cache: &Cache) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
+    blocks.set_block_size(BLOCK_BYTES);
     blocks.set_cache_index_and_filter_blocks(true);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
@@ -343,5 +353,11 @@ fn family_options(cache: &Cache) -> Options {
     options.set_max_write_buffer_number(2);
     options.set_target_file_size_base(TABLE_FILE_BYTES);
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
+    if name == Table::Objects.name() || name == Table::History.name() {
+        options.set_level_zero_file_num_compaction_trigger(ROW_FILES_PER_COMPACTION);
+        options.set_level_zero_slowdown_writes_trigger(2 * ROW_FILES_PER_COMPACTION);
+        options.set_level_zero_stop_writes_trigger(3 * ROW_FILES_PER_COMPACTION);
+        options.set_max_bytes_for_level_base(ROW_LEVEL_BYTES);
+    }
     options
 }
