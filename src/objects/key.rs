@@ -1,5 +1,6 @@
 //! Keys of stored objects: resource, namespace and name.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ impl fmt::Debug for Resource {
 /// Names one object: resource, namespace (empty for cluster-scoped kinds), name.
 ///
 /// The order is the order of lists: by resource, then namespace, then name, as etcd orders upstream's keys.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Key {
     /// Which resource.
     pub resource: Resource,
@@ -69,6 +70,24 @@ impl Key {
     /// The key of `name` in `namespace` (empty for cluster-scoped kinds).
     pub fn new(resource: impl Into<Resource>, namespace: &str, name: &str) -> Self {
         Self { resource: resource.into(), namespace: namespace.into(), name: name.into() }
+    }
+}
+
+impl Ord for Key {
+    /// Stored keys share their strings, so most parts are equal without being read.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let compare = |a: &Arc<str>, b: &Arc<str>| if Arc::ptr_eq(a, b) { Ordering::Equal } else { a.cmp(b) };
+        compare(&self.resource.0, &other.resource.0)
+            .then_with(|| compare(&self.namespace, &other.namespace))
+            .then_with(|| compare(&self.name, &other.name))
+    }
+}
+
+impl PartialOrd for Key {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

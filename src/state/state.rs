@@ -214,7 +214,10 @@ impl State {
         let mut then = self.clone();
         for event in self.history.after(resource, revision).rev() {
             match &event.previous {
-                Some(previous) => then.insert(Arc::clone(previous)),
+                Some(previous) => {
+                    let (key, _) = then.locate(&previous.key);
+                    then.insert(&key, previous);
+                }
                 None => then.remove(event.key()),
             }
         }
@@ -346,12 +349,12 @@ impl State {
             (Change::Put { object, .. }, Some(previous)) if previous.object == *object => return Ok(previous.revision),
             (Change::Put { object, .. }, _) => {
                 let created = previous.as_ref().map_or(revision, |previous| previous.created);
-                let stored = Stored::new(key.clone(), Arc::clone(object), created, revision);
-                (if previous.is_some() { EventKind::Updated } else { EventKind::Created }, self.store(stored, applied)?)
+                let stored = Stored::new(Key::clone(key), Arc::clone(object), created, revision);
+                (if previous.is_some() { EventKind::Updated } else { EventKind::Created }, self.store(key, stored, applied)?)
             }
             (Change::Rewrite { object, .. }, Some(previous)) => {
-                let stored = Stored::new(key.clone(), Arc::clone(object), previous.created, previous.revision);
-                return Ok(self.store(stored, applied)?.revision);
+                let stored = Stored::new(Key::clone(key), Arc::clone(object), previous.created, previous.revision);
+                return Ok(self.store(key, stored, applied)?.revision);
             }
             (Change::Delete { .. }, Some(previous)) => {
                 applied.writes.push(Write::Delete { table: Table::Objects, key: rows::object_key(key) });
@@ -368,37 +371,47 @@ impl State {
         Ok(revision)
     }
 
-    /// The object at a key, and the key with the strings that the map already has for it or its predecessor. Decoded
+    /// The object at a key, and the key with the strings that the map already has for it or a neighbour. Decoded
     /// keys have copies of their own, which would cost memory, and a cache miss in each comparison.
-    fn locate(&self, key: &Key) -> (Key, Option<Arc<Stored>>) {
+    fn locate(&self, key: &Key) -> (Arc<Key>, Option<Arc<Stored>>) {
         if let Some((found, stored)) = self.objects.get_key_value(key) {
-            return (Key::clone(found), Some(Arc::clone(stored)));
+            return (Arc::clone(found), Some(Arc::clone(stored)));
         }
-        match self.objects.get_prev(key) {
-            Some((found, _)) if found.resource == key.resource && found.namespace == key.namespace => {
-                (Key { name: Arc::clone(&key.name), ..Key::clone(found) }, None)
+        let same_resource = |(found, _): (&Arc<Key>, &Arc<Stored>)| {
+            (found.resource == key.resource).then(|| Arc::clone(found))
+        };
+        let same_namespace = |found: &Arc<Key>| found.namespace == key.namespace;
+        let mut shared = key.clone();
+        let neighbour = match self.objects.get_prev(key).and_then(same_resource) {
+            Some(before) if same_namespace(&before) => Some(before),
+            before => self.objects.get_next(key).and_then(same_resource).or(before),
+        };
+        if let Some(neighbour) = neighbour {
+            shared.resource = neighbour.resource.clone();
+            if same_namespace(&neighbour) {
+                shared.namespace = Arc::clone(&neighbour.namespace);
             }
-            _ => (key.clone(), None),
         }
+        (Arc::new(shared), None)
     }
 
     /// Stores an object, in memory and on disk.
-    fn store(&mut self, stored: Stored, applied: &mut Applied) -> Result<Arc<Stored>, Error> {
+    fn store(&mut self, key: &Arc<Key>, stored: Stored, applied: &mut Applied) -> Result<Arc<Stored>, Error> {
         let stored = Arc::new(stored.with_sealer(self.sealer.as_ref()));
         let value = ObjectRow::of(&stored).encode()?;
         applied.writes.push(Write::Put(Row { table: Table::Objects, key: rows::object_key(&stored.key), value }));
         self.learn(&stored)?;
-        self.insert(Arc::clone(&stored));
+        self.insert(key, &stored);
         Ok(stored)
     }
 
-    /// Stores an object in memory, in place of an earlier version, with its size and index entries.
-    fn insert(&mut self, stored: Arc<Stored>) {
-        self.sizes.add(&stored);
-        let known = self.objects.get_key_value(&stored.key);
-        let key = known.map_or_else(|| Arc::new(stored.key.clone()), |(key, _)| Arc::clone(key));
-        self.index.update(&key, known.map(|(_, old)| &**old), Some(&stored));
-        if let Some(old) = self.objects.insert(key, stored) {
+    /// Stores an object in memory, in place of an earlier version, with its size and index entries. `key` is from
+    /// [`State::locate`].
+    fn insert(&mut self, key: &Arc<Key>, stored: &Arc<Stored>) {
+        self.sizes.add(stored);
+        let old = self.objects.insert(Arc::clone(key), Arc::clone(stored));
+        self.index.update(key, old.as_deref(), Some(stored.as_ref()));
+        if let Some(old) = old {
             self.sizes.subtract(&old);
         }
     }
@@ -461,10 +474,11 @@ impl State {
             match row.table {
                 Table::Objects => {
                     let mut stored = command::decode::<ObjectRow>("an object row", &row.value)?.into_stored();
-                    stored.key = state.locate(&stored.key).0;
+                    let (key, _) = state.locate(&stored.key);
+                    stored.key = Key::clone(&key);
                     let stored = stored.with_sealer(state.sealer.as_ref());
                     state.learn(&stored)?;
-                    state.insert(Arc::new(stored));
+                    state.insert(&key, &Arc::new(stored));
                 }
                 Table::History => history.push((row.key, row.value)),
                 Table::Requests => requests.push((row.key, row.value)),
