@@ -350,7 +350,10 @@ impl State {
             (Change::Put { object, .. }, _) => {
                 let created = previous.as_ref().map_or(revision, |previous| previous.created);
                 let stored = Stored::new(Key::clone(key), Arc::clone(object), created, revision);
-                (if previous.is_some() { EventKind::Updated } else { EventKind::Created }, self.store(key, stored, applied)?)
+                (
+                    if previous.is_some() { EventKind::Updated } else { EventKind::Created },
+                    self.store(key, stored, applied)?,
+                )
             }
             (Change::Rewrite { object, .. }, Some(previous)) => {
                 let stored = Stored::new(Key::clone(key), Arc::clone(object), previous.created, previous.revision);
@@ -377,9 +380,8 @@ impl State {
         if let Some((found, stored)) = self.objects.get_key_value(key) {
             return (Arc::clone(found), Some(Arc::clone(stored)));
         }
-        let same_resource = |(found, _): (&Arc<Key>, &Arc<Stored>)| {
-            (found.resource == key.resource).then(|| Arc::clone(found))
-        };
+        let same_resource =
+            |(found, _): (&Arc<Key>, &Arc<Stored>)| (found.resource == key.resource).then(|| Arc::clone(found));
         let same_namespace = |found: &Arc<Key>| found.namespace == key.namespace;
         let mut shared = key.clone();
         let neighbour = match self.objects.get_prev(key).and_then(same_resource) {

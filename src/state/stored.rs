@@ -120,7 +120,7 @@ impl Stored {
             return Ok(view);
         }
         let view: Arc<T> = Arc::new(self.decode()?);
-        self.views.keep_briefly(Arc::clone(&view));
+        self.views.keep_briefly(Arc::clone(&view), self.object.bytes().len());
         Ok(view)
     }
 

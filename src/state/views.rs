@@ -9,8 +9,36 @@ type View = dyn Any + Send + Sync;
 /// How many typed views the process caches. A typed Pod takes ten times the memory of its JSON.
 const RECENT_MAX: usize = 1024;
 
-/// The typed views that were decoded last, oldest first.
-static RECENT: Mutex<VecDeque<Arc<View>>> = Mutex::new(VecDeque::new());
+/// Most bytes of JSON that the cached typed views were decoded from.
+const RECENT_BYTES_MAX: usize = 16 << 20;
+
+static RECENT: Mutex<Recent> = Mutex::new(Recent::new());
+
+/// The typed views that were decoded last, oldest first, each with the size of its JSON.
+struct Recent {
+    views: VecDeque<(Arc<View>, usize)>,
+    bytes: usize,
+}
+
+impl Recent {
+    const fn new() -> Self {
+        Self { views: VecDeque::new(), bytes: 0 }
+    }
+
+    /// Adds a view and returns those that it evicts.
+    fn push(&mut self, view: Arc<View>, bytes: usize) -> Vec<Arc<View>> {
+        let mut evicted = Vec::new();
+        while (self.views.len() >= RECENT_MAX || self.bytes + bytes > RECENT_BYTES_MAX)
+            && let Some((oldest, freed)) = self.views.pop_front()
+        {
+            self.bytes -= freed;
+            evicted.push(oldest);
+        }
+        self.views.push_back((view, bytes));
+        self.bytes += bytes;
+        evicted
+    }
+}
 
 /// The views of one stored object, at most one of each type.
 #[derive(Default)]
@@ -37,14 +65,12 @@ impl Views {
         self.push(Held::Summary(view));
     }
 
-    /// Caches a view until [`RECENT_MAX`] others have been decoded.
-    pub fn keep_briefly<T: Send + Sync + 'static>(&self, view: Arc<T>) {
+    /// Caches a view of `bytes` of JSON until newer ones evict it.
+    pub fn keep_briefly<T: Send + Sync + 'static>(&self, view: Arc<T>, bytes: usize) {
         let recent: Arc<View> = Arc::new(view);
         self.push(Held::Typed(Arc::downgrade(&recent)));
-        let mut all = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-        let evicted = if all.len() == RECENT_MAX { all.pop_front() } else { None };
-        all.push_back(recent);
-        drop(all);
+        let evicted = RECENT.lock().unwrap_or_else(PoisonError::into_inner).push(recent, bytes);
+        // Freed outside the lock.
         drop(evicted);
     }
 
@@ -53,5 +79,22 @@ impl Views {
         views.retain(|held| !matches!(held, Held::Typed(recent) if recent.strong_count() == 0));
         views.reserve_exact(1);
         views.push(held);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_views_are_bounded_by_count_and_bytes() {
+        let mut recent = Recent::new();
+        for _ in 0..RECENT_MAX {
+            assert!(recent.push(Arc::new(()), 1).is_empty());
+        }
+        assert_eq!(recent.push(Arc::new(()), 1).len(), 1);
+        assert_eq!(recent.push(Arc::new(()), RECENT_BYTES_MAX - 1).len(), RECENT_MAX - 1);
+        assert_eq!(recent.push(Arc::new(()), RECENT_BYTES_MAX + 1).len(), 2);
+        assert_eq!((recent.views.len(), recent.bytes), (1, RECENT_BYTES_MAX + 1));
     }
 }
