@@ -126,6 +126,19 @@ pub fn canonicalize(kind: &Kind, value: &mut Value) -> Result<(), Status> {
     canonicalize_message(&kind.message, value)
 }
 
+/// As [`canonicalize`], for a changed copy of `old`, which must be canonical. Skips a spec or status that equals the old
+/// one: comparing is cheaper.
+///
+/// # Errors
+/// As [`canonicalize`].
+pub fn canonicalize_changes(kind: &Kind, old: &Value, value: &mut Value) -> Result<(), Status> {
+    let is_unchanged = |key: &str, value: &Value| matches!(key, "spec" | "status") && old.get(key) == Some(value);
+    match (fields::message(&kind.message), value) {
+        (Some(message), Value::Object(map)) => object_except(message, map, true, is_unchanged),
+        (_, value) => canonicalize(kind, value),
+    }
+}
+
 /// Like [`canonicalize`], for a value of any message of the field table; `apiVersion` and `kind` stay.
 ///
 /// # Errors
@@ -139,9 +152,18 @@ pub fn canonicalize_message(message: &str, value: &mut Value) -> Result<(), Stat
 }
 
 fn object(message: &Message, map: &mut Map<String, Value>, typed: bool) -> Result<(), Status> {
+    object_except(message, map, typed, |_, _| false)
+}
+
+fn object_except(
+    message: &Message,
+    map: &mut Map<String, Value>,
+    typed: bool,
+    is_canonical: impl Fn(&str, &Value) -> bool,
+) -> Result<(), Status> {
     let mut fault = None;
     map.retain(|key, value| {
-        if fault.is_some() {
+        if fault.is_some() || is_canonical(key, value) {
             return true;
         }
         let Some(field) = message.field(key) else {

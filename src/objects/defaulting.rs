@@ -38,6 +38,17 @@ pub fn apply(kind: &Kind, value: &mut Value) {
     }
 }
 
+/// As [`apply`], for a write to `/status`. Skips the spec of a pod: the write discards it, and no other default depends
+/// on it.
+pub fn apply_for_status(kind: &Kind, value: &mut Value) {
+    let is_pod = kind.group.is_empty() && kind.kind == "Pod";
+    let spec = value.get_mut("spec").filter(|_| is_pod).map(Value::take);
+    apply(kind, value);
+    if let Some(spec) = spec {
+        value["spec"] = spec;
+    }
+}
+
 /// Sets what upstream's admission plug-ins write into a new object of `kind`, as far as they need nothing but the
 /// object.
 pub fn admission_defaults(kind: &Kind, value: &mut Value) {

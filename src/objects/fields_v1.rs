@@ -4,6 +4,8 @@
 //! its keys), `v:…` (an element of a set by its value), `i:N` (a list element by its position). The format is
 //! upstream's (`structured-merge-diff/fieldpath`).
 
+pub(crate) mod encoded;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};

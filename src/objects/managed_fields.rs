@@ -5,11 +5,13 @@
 //! tracked again until something is applied to it. Entries of all served versions are read with one schema. Server-side
 //! apply itself is in `patch`.
 
+mod in_place;
+
 use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 
-use crate::fields_v1::FieldSet;
+use crate::fields_v1::{FieldSet, encoded};
 use crate::patch::{Diff, Schema, compare, empty_object, overlay};
 use crate::{Cause, Kind, Status};
 
@@ -85,6 +87,36 @@ pub fn update(
     subresource: Option<&str>,
 ) -> Result<(), Status> {
     let given = take(new);
+    let stored = old.map_or(&Value::Null, |old| &old["metadata"]["managedFields"]);
+    let is_unchanged = given.as_ref() == Some(stored);
+    let keeps_stored = is_unchanged || given.is_none() || subresource.is_some();
+    let stored = stored.as_array().filter(|list| keeps_stored && !now.is_empty() && in_place::is_possible(list));
+    let (Some(stored), Some(schema)) = (stored, Schema::of_kind(kind)) else {
+        return update_decoded(kind, old, new, given, manager, now, subresource);
+    };
+    let mut list = match given {
+        Some(Value::Array(list)) if is_unchanged => list,
+        _ => stored.clone(),
+    };
+    let diff = changes(schema, old, new);
+    in_place::release(&mut list, &diff);
+    if let Some(mine) = entry_of(kind, diff, manager, now, subresource) {
+        in_place::take_over(&mut list, mine);
+    }
+    in_place::put(new, list);
+    Ok(())
+}
+
+/// As [`update`], for any entries. `given` are those that were taken out of `new`.
+fn update_decoded(
+    kind: &Kind,
+    old: Option<&Value>,
+    new: &mut Value,
+    given: Option<Value>,
+    manager: &str,
+    now: &str,
+    subresource: Option<&str>,
+) -> Result<(), Status> {
     let stored = old.map(|old| &old["metadata"]["managedFields"]).unwrap_or(&Value::Null);
     let given = if subresource.is_some() { None } else { given };
     let mut entries = match given.as_ref() {
@@ -101,25 +133,27 @@ pub fn update(
     let Some(schema) = Schema::of_kind(kind) else { return Ok(()) };
     let diff = changes(schema, old, new);
     release(&mut entries, &diff);
-    let mut changed = diff.added;
-    changed.extend(&diff.modified);
-    let mine = strip(without_ignored(kind, subresource, changed));
-    if !mine.is_empty() {
-        take_over(
-            &mut entries,
-            Entry {
-                manager: manager.to_owned(),
-                applied: false,
-                api_version: kind.api_version(),
-                time: Some(now.to_owned()),
-                subresource: subresource.unwrap_or_default().to_owned(),
-                fields: mine,
-            },
-        );
+    if let Some(mine) = entry_of(kind, diff, manager, now, subresource) {
+        take_over(&mut entries, mine);
     }
     fold_oldest(&mut entries);
     put(new, entries);
     Ok(())
+}
+
+/// The entry with the fields that a write takes ownership of; `None` when there are none.
+fn entry_of(kind: &Kind, diff: Diff, manager: &str, now: &str, subresource: Option<&str>) -> Option<Entry> {
+    let mut changed = diff.added;
+    changed.extend(&diff.modified);
+    let fields = strip(without_ignored(kind, subresource, changed));
+    (!fields.is_empty()).then(|| Entry {
+        manager: manager.to_owned(),
+        applied: false,
+        api_version: kind.api_version(),
+        time: Some(now.to_owned()),
+        subresource: subresource.unwrap_or_default().to_owned(),
+        fields,
+    })
 }
 
 /// What a write changes. As upstream, the structs that Go always has count as present before; `new` has no entries.
@@ -184,14 +218,14 @@ pub(crate) fn put(object: &mut Value, mut entries: Vec<Entry>) {
         (!entry.applied, entry.time.as_deref().unwrap_or(""), &entry.manager, &entry.api_version, &entry.subresource)
     }
     entries.sort_by(|a, b| order(a).cmp(&order(b)));
-    let list = entries.iter().map(encode).collect();
+    let list = entries.into_iter().map(encode).collect();
     let metadata = map.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if let Some(metadata) = metadata.as_object_mut() {
         metadata.insert("managedFields".into(), Value::Array(list));
     }
 }
 
-fn encode(entry: &Entry) -> Value {
+fn encode(entry: Entry) -> Value {
     let mut map = Map::new();
     let operation = if entry.applied { "Apply" } else { "Update" };
     for (key, text) in [
@@ -206,7 +240,9 @@ fn encode(entry: &Entry) -> Value {
             map.insert(key.into(), Value::String(text.into()));
         }
     }
-    map.insert("fieldsV1".into(), entry.fields.encode());
+    let mut fields = Map::new();
+    encoded::extend(&mut fields, entry.fields);
+    map.insert("fieldsV1".into(), Value::Object(fields));
     Value::Object(map)
 }
 

@@ -161,14 +161,15 @@ impl Draft {
             return Ok(false);
         }
         // An empty list is as good as none, and no reason for another generation.
-        canonical::canonicalize(&kind, &mut new)?;
-        let status = new.get("status").cloned();
+        canonical::canonicalize_changes(&kind, &old, &mut new)?;
+        // Where there is a status subresource, the next step overwrites the status anyway.
+        let status = new.get_mut("status").map(|status| if kind.has_status { status.take() } else { status.clone() });
         let subresource = (kind.kind == "Namespace").then_some("finalize");
         lifecycle::prepare_update(&kind, &old, &mut new, subresource)?;
         if let (Some(status), Some(map)) = (status, new.as_object_mut()) {
             map.insert("status".into(), status);
         }
-        canonical::canonicalize(&kind, &mut new)?;
+        canonical::canonicalize_changes(&kind, &old, &mut new)?;
         if !lifecycle::differs(&old, &new) {
             return Ok(false);
         }
@@ -226,7 +227,7 @@ impl Draft {
 
     /// Replaces an object as it was read; returns whether it differs.
     fn put(&mut self, kind: &Kind, stored: &Stored, old: &Value, mut new: Value) -> Result<bool, Error> {
-        canonical::canonicalize(kind, &mut new)?;
+        canonical::canonicalize_changes(kind, old, &mut new)?;
         if !lifecycle::differs(old, &new) {
             return Ok(false);
         }

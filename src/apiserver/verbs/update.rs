@@ -22,7 +22,7 @@ use registry::{ATTEMPTS_MAX, Replacement, WriteOptions, Written};
 /// wants.
 pub async fn update(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let options = write_options::parse(context, "UpdateOptions")?;
-    let (value, warnings) = body::object(&target.kind, &context.headers, bytes)?;
+    let (mut value, warnings) = body::object(&target.kind, &context.headers, bytes)?;
     let warnings = options.check(&target.kind, &warnings)?;
     let given = registry::revision_in(&value)?;
     let subresource = target.subresource.as_deref();
@@ -47,8 +47,9 @@ pub async fn update(context: &RequestContext, target: &Target, bytes: &[u8]) -> 
             return Err(errors::modified(&old.key));
         }
         registry::forget_revision(&mut old_value);
-        let replacement =
-            Replacement { old: &old, old_value: &old_value, new: value.clone(), subresource, track: true };
+        // With a resource version there is no further attempt.
+        let new = if given.is_some() { value.take() } else { value.clone() };
+        let replacement = Replacement { old: &old, old_value: &old_value, new, subresource, track: true };
         match registry::replace(context, target, &options, replacement).await? {
             Written::Done(stored) => {
                 return Ok(reply::warn(context.reply(&target.kind, 200, &stored)?, &warnings));

@@ -222,3 +222,22 @@ fn canonical_form_is_upstreams() {
         }
     }
 }
+
+#[test]
+fn canonicalizing_changes_equals_canonicalizing_everything() {
+    let (pod, mut old) = (of("Pod"), json!({"spec": {"containers": [{"name": "c"}]}}));
+    canonicalize(pod, &mut old).unwrap();
+    for (key, change) in [
+        ("spec", json!({"overhead": {"cpu": "1000m"}})),
+        ("status", json!({"phase": "", "unknown": 1})),
+        ("status", json!(null)),
+        ("metadata", json!({"labels": {}})),
+    ] {
+        let mut found = old.clone();
+        found[key] = change;
+        let mut expected = found.clone();
+        canonicalize(pod, &mut expected).unwrap();
+        canonicalize_changes(pod, &old, &mut found).unwrap();
+        assert_eq!(found, expected);
+    }
+}

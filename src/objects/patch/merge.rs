@@ -31,6 +31,8 @@ fn merge_into(target: &mut Value, patch: &Value) {
     for (key, change) in changes {
         if change.is_null() {
             fields.remove(key);
+        } else if let Some(field) = fields.get_mut(key) {
+            merge_into(field, change);
         } else {
             merge_into(fields.entry(key.clone()).or_insert(Value::Null), change);
         }
