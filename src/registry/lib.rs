@@ -57,7 +57,7 @@ pub use options::{FieldValidation, WriteOptions};
 pub use pod_ranges::{network, range_holder};
 pub use target::Target;
 pub use transaction::{ATTEMPTS_MAX, SideChanges, contended};
-pub use update::{Replacement, Written, read, replace, store_change};
+pub use update::{Replacement, Written, read, read_local, replace, store_change};
 pub use writer::Writer;
 
 /// Limits of writes, and the ranges of what is allocated.

@@ -27,7 +27,7 @@ pub enum Written {
 pub struct Replacement<'a> {
     /// The object as it was read.
     pub old: &'a Arc<Stored>,
-    /// The same as a value, without resource version.
+    /// The same as a canonical value, without resource version.
     pub old_value: &'a Value,
     /// The new form.
     pub new: Value,
@@ -51,12 +51,13 @@ pub async fn replace(
     let Replacement { old, old_value, mut new, subresource, track } = replacement;
     let kind = target.kind.stored();
     forget_revision(&mut new);
-    canonical::canonicalize(&target.kind, &mut new)?;
     // An object in another version is checked and stored in the stored one.
     let converted;
     let old_value = if target.kind.is_stored() {
+        canonical::canonicalize_changes(kind, old_value, &mut new)?;
         old_value
     } else {
+        canonical::canonicalize(&target.kind, &mut new)?;
         defaulting::apply(&target.kind, &mut new);
         target.kind.to_stored(&mut new);
         canonical::canonicalize(kind, &mut new)?;
@@ -67,9 +68,12 @@ pub async fn replace(
         &converted
     };
     let complete = |new: &mut Value| -> Result<(), Status> {
-        defaulting::apply(kind, new);
+        match subresource {
+            Some("status") => defaulting::apply_for_status(kind, new),
+            _ => defaulting::apply(kind, new),
+        }
         crd::default(kind, new);
-        canonical::canonicalize(kind, new)?;
+        canonical::canonicalize_changes(kind, old_value, new)?;
         lifecycle::prepare_update(kind, old_value, new, subresource)?;
         crd::prepare_update(kind, old_value, new, subresource);
         certificates::prepare_update(writer, target, old_value, new)
@@ -85,7 +89,7 @@ pub async fn replace(
     if write.mutate(&mut new).await? {
         complete(&mut new)?;
     }
-    canonical::canonicalize(kind, &mut new)?;
+    canonical::canonicalize_changes(kind, old_value, &mut new)?;
     escalation::check(writer, target, Some(old_value), &new)?;
     let causes = crd::validate_update(kind, old_value, &new, subresource).await?;
     refuse_invalid(kind, &old.key.name, causes)?;
@@ -158,6 +162,20 @@ pub async fn read(writer: &dyn Writer, target: &Target) -> Result<(Arc<Stored>, 
     let state =
         writer.registry().store.fresh(writer.store_deadline()).await.map_err(|error| errors::status(error, &key))?;
     let stored = Arc::clone(state.get(&key).ok_or_else(|| target.not_found())?);
+    with_value(writer, target, stored).await
+}
+
+/// As [`read`], from this master's copy of the state, without a read barrier. The object may be outdated: the caller
+/// may rely only on a committed write, which requires it to be unchanged, and must confirm any other outcome by [`read`].
+///
+/// # Errors
+/// As [`read`].
+pub async fn read_local(writer: &dyn Writer, target: &Target) -> Result<(Arc<Stored>, Value), Status> {
+    let stored = writer.registry().store.shared().get(&target.key()).cloned().ok_or_else(|| target.not_found())?;
+    with_value(writer, target, stored).await
+}
+
+async fn with_value(writer: &dyn Writer, target: &Target, stored: Arc<Stored>) -> Result<(Arc<Stored>, Value), Status> {
     node::read_for_update(writer.caller(), target, &stored)?;
     let shown = writer.registry().conversions.read_one(&target.kind, Arc::clone(&stored), writer.deadline()).await?;
     let mut value = shown.to_value().map_err(Status::internal)?;

@@ -119,3 +119,27 @@ async fn a_selector_without_an_index_is_scanned_in_steps() {
     let mut lines = Lines::of(world.open(admin(), "GET", &format!("{path}&watch=1"), &[], b"").await);
     assert_eq!(lines.short().await, "ADDED z");
 }
+
+#[tokio::test]
+async fn status_patch_without_read_barrier_is_linearizable() {
+    let world = cluster(1).await;
+    let (path, headers) = (format!("{PODS}/p0/status"), [("content-type", "application/merge-patch+json")]);
+    let running = br#"{"status":{"phase":"Running"}}"#;
+    world.direct.before_next_proposal(|direct| {
+        direct.write(vec![stored_pod("p0", "n0", json!({"message": "concurrent"}))]);
+    });
+    let answer = world.send(node("n0"), "PATCH", &path, &headers, running).await;
+    assert_eq!(answer.code, 200, "{}", answer.text);
+    assert!(answer.text.contains("concurrent") && answer.text.contains("Running"), "{}", answer.text);
+
+    // The local copy alone cannot show that a patch changes nothing.
+    world.direct.fail(Some(store::Error::Unavailable("no quorum".into())));
+    assert_eq!(world.send(node("n0"), "PATCH", &path, &headers, running).await.code, 503);
+    world.direct.fail(None);
+
+    world.direct.before_next_proposal(|direct| {
+        direct.write(vec![stored_pod("p0", "n1", json!({}))]);
+    });
+    let failed = br#"{"status":{"phase":"Failed"}}"#;
+    assert_eq!(world.send(node("n0"), "PATCH", &path, &headers, failed).await.code, 403);
+}

@@ -1,8 +1,11 @@
 //! PATCH: JSON patch, merge patch, strategic merge patch, server-side apply.
 
+use std::sync::Arc;
+
 use objects::canonical::{self, Warning};
 use objects::{Cause, Kind, Status, patch};
 use serde_json::Value;
+use state::Stored;
 
 use super::write_options;
 use crate::context::RequestContext;
@@ -113,8 +116,22 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
     if let Patch::Apply(value, _) = &patch {
         check_name(target, value)?;
     }
+    let attempt = Attempt { context, target, options: &options, patch: &patch, odd: &odd, bytes };
+    if is_optimistic(context, target, &options)
+        && let Ok((old, old_value)) = registry::read_local(context, target).await
+    {
+        match attempt.run(&old, old_value).await {
+            Ok((Written::Done(stored), warnings)) if stored.revision != old.revision => {
+                return Ok(reply::warn(context.reply(kind, 200, &stored)?, &warnings));
+            }
+            // The write may have been applied, or the store cannot take it.
+            Err(status) if status.code >= 429 => return Err(status),
+            // A conflict, a refusal or the absence of a change may be due to an outdated object.
+            _ => {}
+        }
+    }
     for _ in 0..ATTEMPTS_MAX {
-        let (old, mut old_value) = match registry::read(context, target).await {
+        let (old, old_value) = match registry::read(context, target).await {
             Err(status) if status.code == 404 && applies && subresource.is_none() => {
                 match create_by_apply(context, target, &options, &patch, &odd).await {
                     // Another request created it meanwhile, so it can be patched.
@@ -124,6 +141,39 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
             }
             outcome => outcome?,
         };
+        if let (Written::Done(stored), warnings) = attempt.run(&old, old_value).await? {
+            return Ok(reply::warn(context.reply(kind, 200, &stored)?, &warnings));
+        }
+    }
+    Err(registry::contended(target))
+}
+
+/// Whether a patch is first tried without a read barrier: the frequent ones of agents, which are almost the only writers
+/// of these objects.
+fn is_optimistic(context: &RequestContext, target: &Target, options: &WriteOptions) -> bool {
+    let written = (target.kind.group.as_str(), target.kind.plural.as_str(), target.subresource.as_deref());
+    context.caller.node().is_some()
+        && !options.dry_run
+        && matches!(written, ("", "pods", Some("status")) | ("coordination.k8s.io", "leases", None))
+}
+
+/// What all attempts of one request share.
+struct Attempt<'a> {
+    context: &'a RequestContext,
+    target: &'a Target,
+    options: &'a WriteOptions,
+    patch: &'a Patch,
+    /// Warnings from parsing the patch.
+    odd: &'a [Warning],
+    bytes: &'a [u8],
+}
+
+impl Attempt<'_> {
+    /// Patches the object as it was read; also returns the warnings for the client.
+    async fn run(&self, old: &Arc<Stored>, mut old_value: Value) -> Result<(Written, Vec<String>), Status> {
+        let Self { context, target, options, patch, odd, bytes } = *self;
+        let kind: &Kind = &target.kind;
+        let subresource = target.subresource.as_deref();
         if !kind.is_stored() {
             kind.from_stored(&mut old_value);
             canonical::canonicalize(kind, &mut old_value)?;
@@ -133,17 +183,12 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
         if named && registry::revision_in(&changed)?.is_some() {
             return Err(errors::modified(&old.key));
         }
-        let (changed, warnings) = decoded(kind, &options, &patch, changed, &odd, bytes)?;
+        let (new, warnings) = decoded(kind, options, patch, changed, odd, bytes)?;
         registry::forget_revision(&mut old_value);
-        let replacement = Replacement { old: &old, old_value: &old_value, new: changed, subresource, track: !applies };
-        match registry::replace(context, target, &options, replacement).await? {
-            Written::Done(stored) => {
-                return Ok(reply::warn(context.reply(kind, 200, &stored)?, &warnings));
-            }
-            Written::Conflict => {}
-        }
+        let track = !matches!(patch, Patch::Apply(..));
+        let replacement = Replacement { old, old_value: &old_value, new, subresource, track };
+        Ok((registry::replace(context, target, options, replacement).await?, warnings))
     }
-    Err(registry::contended(target))
 }
 
 async fn create_by_apply(
