@@ -4,6 +4,7 @@
 
 mod engine;
 mod mirror;
+mod pod_reader;
 mod queue;
 mod storage;
 mod writes;

@@ -1,46 +1,17 @@
 //! Keeps the snapshot and the queue up to date from the events of the state. All objects are read only at the start, and
 //! after events were compacted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, PodStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use k8s_openapi::api::core::v1::Node;
 use objects::{Key, Resource};
-use serde::Deserialize;
 use state::{Revision, State, Stored};
 
+use super::pod_reader::{PodReader, ReadPod};
 use super::queue::{Changes, Queue, Waiting};
 use super::storage::{self, decode};
-use crate::{NAME, NodeInfo, PodInfo, Snapshot, Templates};
-
-/// A pod without the large parts of its metadata.
-#[derive(Deserialize)]
-struct PodView {
-    metadata: MetadataView,
-    spec: Option<PodSpec>,
-    status: Option<PodStatus>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct MetadataView {
-    name: Option<String>,
-    namespace: Option<String>,
-    uid: Option<String>,
-    labels: Option<BTreeMap<String, String>>,
-    owner_references: Option<Vec<OwnerReference>>,
-    deletion_timestamp: Option<Time>,
-}
-
-impl From<PodView> for Pod {
-    fn from(PodView { metadata, spec, status }: PodView) -> Self {
-        let MetadataView { name, namespace, uid, labels, owner_references, deletion_timestamp } = metadata;
-        let metadata =
-            ObjectMeta { name, namespace, uid, labels, owner_references, deletion_timestamp, ..ObjectMeta::default() };
-        Self { metadata, spec, status }
-    }
-}
+use crate::{NAME, NodeInfo, PodInfo, Snapshot};
 
 /// A pod that the snapshot has on a node: it is bound, or its binding is being written.
 #[derive(Debug)]
@@ -74,7 +45,7 @@ pub(super) struct Mirror {
     /// The revision that is mirrored; `None` before the first list.
     pub revision: Option<Revision>,
     resources: Vec<Resource>,
-    templates: Templates,
+    reader: PodReader,
     assigned: HashMap<Key, Assigned>,
 }
 
@@ -159,12 +130,12 @@ impl Mirror {
         {
             return self.queue.remove(key);
         }
-        let (Some(stored), Some(view)) = (stored, stored.and_then(|stored| decode::<PodView>(stored))) else {
+        let read = stored.and_then(|stored| self.reader.read(stored));
+        let (Some(stored), Some(ReadPod { info, is_gated, shown })) = (stored, read) else {
             self.unassign(key);
             return self.queue.remove(key);
         };
-        let pod = Pod::from(view);
-        let info = Arc::new(self.templates.read(&pod));
+        let info = Arc::new(info);
         let is_known = |known: &Assigned| known.node == info.node_name && known.info.is_equivalent(&info);
         if !self.assigned.get(key).is_some_and(is_known) {
             self.unassign(key);
@@ -174,12 +145,12 @@ impl Mirror {
             }
         }
         let waits = if info.node_name.is_empty() {
-            pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_ref()).is_none_or(Vec::is_empty)
+            !is_gated
         } else {
             !info.claims.is_empty() && !info.deleting && stored.meta().field("status.phase") == "Pending"
         };
         if waits {
-            self.queue.set(Waiting { stored: Arc::clone(stored), info, shown: unschedulable_message(pod) });
+            self.queue.set(Waiting { stored: Arc::clone(stored), info, shown });
         } else {
             self.queue.remove(key);
         }
@@ -192,9 +163,4 @@ fn is_relevant(stored: &Stored) -> bool {
     let is_pending = || !meta.deleting && matches!(meta.field("spec.schedulerName"), "" | NAME);
     !matches!(meta.field("status.phase"), "Succeeded" | "Failed")
         && (!meta.field("spec.nodeName").is_empty() || is_pending())
-}
-
-fn unschedulable_message(pod: Pod) -> Option<String> {
-    let condition = pod.status?.conditions?.into_iter().find(|condition| condition.type_ == "PodScheduled")?;
-    condition.message.filter(|_| condition.status == "False" && condition.reason.as_deref() == Some("Unschedulable"))
 }
