@@ -10,10 +10,14 @@ use objects::allocation::Network;
 use registry::Registry;
 use state::Token;
 use store::{FencedStore, Liveness, Store};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use crate::authorities::Published;
+
+/// How long the controllers wait at most for the scheduler to read the state. All of them read every pod at their start,
+/// and would share the CPU with it.
+const SCHEDULER_HEAD_START: Duration = Duration::from_secs(2);
 
 /// What scheduler and controllers need.
 pub struct Dependencies {
@@ -74,10 +78,12 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     let group = TaskGroup::new("leader");
     let store = FencedStore::new(dependencies.store.clone(), token);
     let (scheduler_store, scheduler_registry) = (store.clone(), Arc::clone(&dependencies.registry));
+    let scheduler_ready = Arc::new(Notify::new());
+    let ready = Arc::clone(&scheduler_ready);
     group.spawn(
         "scheduler",
         restarting("scheduler", stopping.clone(), move |stopping| {
-            scheduler::run(scheduler_store.clone(), Arc::clone(&scheduler_registry), stopping)
+            scheduler::run(scheduler_store.clone(), Arc::clone(&scheduler_registry), Arc::clone(&ready), stopping)
         }),
     );
     let (liveness, consensus) = (Arc::clone(&dependencies.liveness), Arc::clone(&dependencies.consensus));
@@ -98,12 +104,15 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     options.status = Arc::clone(&dependencies.observed);
     options.extension_authentication = published.extension;
     let registry = Arc::clone(&dependencies.registry);
-    group.spawn(
-        "controllers",
-        restarting("controllers", stopping, move |stopping| {
-            controllers::run(store.clone(), Arc::clone(&registry), Arc::clone(&liveness), options.clone(), stopping)
-        }),
-    );
+    let running = restarting("controllers", stopping, move |stopping| {
+        controllers::run(store.clone(), Arc::clone(&registry), Arc::clone(&liveness), options.clone(), stopping)
+    });
+    group.spawn("controllers", async move {
+        if tokio::time::timeout(SCHEDULER_HEAD_START, scheduler_ready.notified()).await.is_err() {
+            info!("scheduler is still reading the state, starting controllers");
+        }
+        running.await;
+    });
     group
 }
 

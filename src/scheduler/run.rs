@@ -17,6 +17,7 @@ use engine::Engine;
 use registry::Registry;
 use state::State;
 use store::FencedStore;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use writes::{Writer, Writes};
 
@@ -29,13 +30,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Most revisions that are followed on a thread of the async runtime, which also serves requests.
 const INLINE_REVISIONS_MAX: u64 = 64;
 
-/// Schedules pods until `stopping`, or until another leader has taken over.
-pub async fn run(store: FencedStore, registry: Arc<Registry>, stopping: Stopping) {
+/// Schedules pods until `stopping`, or until another leader has taken over. `ready` is notified once the first plan is
+/// made, for which all objects are read.
+pub async fn run(store: FencedStore, registry: Arc<Registry>, ready: Arc<Notify>, stopping: Stopping) {
     let recorder = events::recorder(store.clone(), stopping.clone());
-    stopping.unless(schedule(Writer { store, registry, recorder })).await;
+    stopping.unless(schedule(Writer { store, registry, recorder }, &ready)).await;
 }
 
-async fn schedule(writer: Writer) {
+async fn schedule(writer: Writer, ready: &Notify) {
     let mut engine = Box::<Engine>::default();
     let mut changes = writer.store.changes();
     let mut backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
@@ -68,6 +70,9 @@ async fn schedule(writer: Writer) {
         }
         let Some((returned, writes)) = decide(engine, state.clone(), is_paused).await else { return };
         engine = returned;
+        if behind.is_none() {
+            ready.notify_one();
+        }
         if writes.has_unschedulable {
             paused_until = paused_until.max(Instant::now() + (now.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         }

@@ -68,7 +68,7 @@ async fn unschedulable_pods_are_bound_once_there_is_room() {
     let shutdown = base::Shutdown::new();
     put(&store, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "d", "uid": "d"}})).await;
     put(&store, node("n1", "1")).await;
-    let running = tokio::spawn(run(fenced, registry(&store), shutdown.stopping()));
+    let running = tokio::spawn(run(fenced, registry(&store), Arc::default(), shutdown.stopping()));
     put(&store, pod("a", "600m")).await;
     put(&store, pod("b", "600m")).await;
     let scheduled = |pod: &Value| pod["status"]["conditions"][0]["status"] == "True";
@@ -101,7 +101,7 @@ async fn a_pending_pod_is_scheduled_when_others_free_resources() {
     let mut big = pod("big", "800m");
     big["spec"]["nodeName"] = json!("n1");
     put(&store, big.clone()).await;
-    let running = tokio::spawn(run(fenced, registry(&store), shutdown.stopping()));
+    let running = tokio::spawn(run(fenced, registry(&store), Arc::default(), shutdown.stopping()));
     let is = |name: &'static str, status: &'static str| {
         move |pod: &Value| pod["metadata"]["name"] != name || pod["status"]["conditions"][0]["status"] == status
     };
@@ -138,8 +138,18 @@ async fn a_thousand_pods_are_bound() {
     for number in 0..1000 {
         put(&store, pod(&format!("p{number:04}"), "100m")).await;
     }
-    let running = tokio::spawn(run(fenced, registry(&store), shutdown.stopping()));
+    let running = tokio::spawn(run(fenced, registry(&store), Arc::default(), shutdown.stopping()));
     until(&store, "all bound", |pod| pod["spec"]["nodeName"].is_string()).await;
+    shutdown.trigger();
+    running.await.unwrap();
+}
+
+#[tokio::test]
+async fn the_scheduler_reports_that_it_is_ready_even_without_pods() {
+    let (store, _direct, fenced) = world();
+    let (ready, shutdown) = (Arc::new(Notify::new()), base::Shutdown::new());
+    let running = tokio::spawn(run(fenced, registry(&store), Arc::clone(&ready), shutdown.stopping()));
+    tokio::time::timeout(Duration::from_secs(20), ready.notified()).await.unwrap();
     shutdown.trigger();
     running.await.unwrap();
 }

@@ -79,7 +79,7 @@ async fn a_claim_is_bound_whole_or_not() {
         // Leaders that die between any two writes.
         for term in 1..4 {
             let fenced = FencedStore::new(store.clone(), direct.lead(term));
-            let running = tokio::spawn(run(fenced, registry(&store), base::Shutdown::new().stopping()));
+            let running = tokio::spawn(run(fenced, registry(&store), Arc::default(), base::Shutdown::new().stopping()));
             let writes = dice(&mut seed, 12);
             let mut changes = store.changes();
             for _ in 0..writes {
@@ -91,7 +91,7 @@ async fn a_claim_is_bound_whole_or_not() {
         }
         let fenced = FencedStore::new(store.clone(), direct.lead(9));
         let shutdown = base::Shutdown::new();
-        let running = tokio::spawn(run(fenced, registry(&store), shutdown.stopping()));
+        let running = tokio::spawn(run(fenced, registry(&store), Arc::default(), shutdown.stopping()));
         until(&store, "a word about each pod", |pod| pod["status"]["conditions"].is_array()).await;
         shutdown.trigger();
         running.await.unwrap();
