@@ -5,12 +5,19 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use objects::{IndexedMeta, conditions};
 use serde_json::{Value, json};
 
 use crate::pods::{BURST_REPLICAS, Phase, PodInfo};
+
+/// The least time between writes of a set's status that show only partial progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The same for all intermediate counts, while at least [`BUSY_FROM`] sets were written within this time.
+pub(super) const BUSY_INTERVAL: Duration = Duration::from_secs(3);
+const BUSY_FROM: usize = 100;
 
 /// What to do about the number of pods.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,19 +116,39 @@ pub(super) fn status(
     (status, waits().filter(|wait| *wait > 0).min())
 }
 
+/// The least time from one write of a set's status to the next. Each write causes one of the Deployment, so when many sets
+/// change at once, as after the failure of a rack, their intermediate counts would take the CPU from their pods.
+/// `recent` is the number of sets that were written within [`BUSY_INTERVAL`].
+pub(super) fn status_interval(old: &Value, new: &Value, recent: usize) -> Duration {
+    let count = |field: &str| new[field].as_i64().unwrap_or(0);
+    let is_intermediate = old["observedGeneration"] == new["observedGeneration"]
+        && conditions_of(old) == conditions_of(new)
+        && count("availableReplicas") < count("replicas");
+    if recent >= BUSY_FROM && is_intermediate {
+        BUSY_INTERVAL
+    } else if is_partial_progress(old, new) {
+        PROGRESS_INTERVAL
+    } else {
+        Duration::ZERO
+    }
+}
+
+fn conditions_of(status: &Value) -> &[Value] {
+    status["conditions"].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
 /// Whether a new status differs from the old one only in that some, but not the last, pods have become ready or
 /// available, or have finished terminating.
-pub(super) fn is_partial_progress(old: &Value, new: &Value) -> bool {
+fn is_partial_progress(old: &Value, new: &Value) -> bool {
     let count = |status: &Value, field: &str| status[field].as_i64().unwrap_or(0);
     let approaches = |field: &str, goal: i64| {
         let (before, now) = (count(old, field), count(new, field));
         before == now || (before.min(goal) < now && now < before.max(goal))
     };
-    let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
     ["observedGeneration", "replicas", "fullyLabeledReplicas"]
         .iter()
         .all(|field| count(old, field) == count(new, field))
-        && conditions(old) == conditions(new)
+        && conditions_of(old) == conditions_of(new)
         && approaches("readyReplicas", count(new, "replicas"))
         && approaches("availableReplicas", count(new, "replicas"))
         && approaches("terminatingReplicas", 0)
@@ -240,5 +267,20 @@ mod tests {
         let (again, _) = status(&failed, failing, &pods, at(200));
         assert_eq!(again["conditions"], failed["conditions"]);
         assert_eq!(status(&failed, spec, &pods, at(200)).0["conditions"], json!([]));
+    }
+
+    #[test]
+    fn only_intermediate_counts_wait_when_many_sets_change() {
+        let status = |generation: i64, ready: i64| {
+            serde_json::json!({"observedGeneration": generation, "replicas": 5, "readyReplicas": ready, "availableReplicas": ready})
+        };
+        for (case, old, new, quiet, busy) in [
+            ("a pod is lost", status(1, 5), status(1, 4), Duration::ZERO, BUSY_INTERVAL),
+            ("one more is ready", status(1, 3), status(1, 4), PROGRESS_INTERVAL, BUSY_INTERVAL),
+            ("all are ready", status(1, 4), status(1, 5), Duration::ZERO, Duration::ZERO),
+            ("a new generation", status(1, 5), status(2, 4), Duration::ZERO, Duration::ZERO),
+        ] {
+            assert_eq!([1, BUSY_FROM].map(|recent| status_interval(&old, &new, recent)), [quiet, busy], "{case}");
+        }
     }
 }

@@ -23,9 +23,6 @@ use decide::{Scale, Spec};
 
 /// Delay before refused pods are tried again, unless a quota or a service account changes before.
 const RETRY: Duration = Duration::from_secs(30);
-/// The least time from one write of a set's status to the next that shows only partial progress. Each such write causes
-/// one of the Deployment.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) const REPLICA_SETS: ControllerRefs =
     ControllerRefs { owners: "replicasets.apps", kind: "ReplicaSet", managed: "pods", can_adopt: is_unfinished };
@@ -117,11 +114,10 @@ impl ReplicaSets {
         }
         {
             let (mut writes, now) = (self.status_writes.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-            writes.retain(|_, at| *at + PROGRESS_INTERVAL > now);
-            if let Some(at) = writes.get(&owner.stored.key)
-                && decide::is_partial_progress(&owner.value["status"], &status)
-            {
-                return Ok(Some(*at + PROGRESS_INTERVAL - now));
+            writes.retain(|_, at| *at + decide::BUSY_INTERVAL > now);
+            let interval = decide::status_interval(&owner.value["status"], &status, writes.len());
+            if let Some(due) = writes.get(&owner.stored.key).map(|at| *at + interval).filter(|due| *due > now) {
+                return Ok(Some(due - now));
             }
             writes.insert(owner.stored.key.clone(), now);
         }
