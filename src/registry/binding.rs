@@ -43,6 +43,23 @@ impl Draft {
         self.set_scheduled(stored, Map::new(), condition, now)
     }
 
+    /// Changes the status of a pod, and parses nothing else. The new status is not validated.
+    ///
+    /// # Errors
+    /// When the stored pod is damaged, or the new status does not fit its type.
+    pub fn edit_pod_status(&mut self, stored: &Stored, mutate: impl FnOnce(&mut Value)) -> Result<(), Error> {
+        let pod = stored.content()?;
+        let parts = Parts::of(&pod)?;
+        let old = parts.status()?;
+        let mut status = old.clone();
+        mutate(&mut status);
+        if status != old {
+            canonical::canonicalize_message(STATUS, &mut status)?;
+            self.replace(stored, parts.changed(&*kind_of(stored)?, Map::new(), status)?);
+        }
+        Ok(())
+    }
+
     /// Sets fields of a pod's spec and the condition, if that changes anything.
     fn set_scheduled(
         &mut self,

@@ -138,11 +138,11 @@ pub(super) fn taint(node: &mut Value, evictions_held: bool, now: Timestamp) {
 }
 
 /// Marks a pod as not ready, because its node is not ready (`util/node/node.go`, `MarkPodsNotReady`).
-pub(super) fn mark_pod_not_ready(pod: &mut Value, now: Timestamp) {
-    if conditions::is_true(&pod["status"], "Ready") {
+pub(super) fn mark_pod_not_ready(status: &mut Value, now: Timestamp) {
+    if conditions::is_true(status, "Ready") {
         let condition =
             json!({"type": "Ready", "status": "False", "reason": "NodeNotReady", "message": "Node is not ready"});
-        conditions::set(&mut pod["status"], condition, now);
+        conditions::set(status, condition, now);
     }
 }
 

@@ -110,7 +110,7 @@ impl NodeLifecycle {
         let is_ready = |pod: &&Arc<Stored>| PodInfo::of(pod).is_ok_and(|pod| pod.ready_since.is_some());
         for pod in on_node(state, &node.key.name).filter(is_ready) {
             let mut draft = Draft::new();
-            draft.edit(pod, |value| decide::mark_pod_not_ready(value, now))?;
+            draft.edit_pod_status(pod, |status| decide::mark_pod_not_ready(status, now))?;
             commits.push(draft.commit(&self.context.store));
         }
         // A conflict means that the pod has a newer status, or is gone.
