@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use objects::{Key, time};
 use serde::Deserialize;
 use state::{Change, Precondition, State, Stored};
+use tokio::time::Instant;
 
 use crate::{Context, Error, reads};
 
@@ -19,6 +20,8 @@ const EVENTS_EVERY: Duration = Duration::from_secs(300);
 const EVENTS_DELAY: Duration = Duration::from_secs(30);
 /// Events deleted in one transaction.
 const BATCH: usize = 200;
+/// The pause after a batch, as a multiple of its duration, and at most: other writes must not queue behind a long deletion.
+const PAUSE: (u32, Duration) = (2, Duration::from_millis(50));
 /// The timeout of a compaction.
 const COMPACT_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -82,6 +85,7 @@ async fn delete_old_events(context: &Context) -> Result<(), Error> {
     let (ttl, max) = (context.options.event_ttl, context.options.events_max);
     let old = reads::scan(context.store.current(), move |state| old_events(state, base::clock::now(), ttl, max)).await;
     for batch in old.chunks(BATCH) {
+        let began = Instant::now();
         match context.store.transact(unchanged(batch), deletions(batch)).await.map_err(Error::from) {
             Ok(_) => {}
             // One of them has changed meanwhile: delete the others one by one.
@@ -96,6 +100,7 @@ async fn delete_old_events(context: &Context) -> Result<(), Error> {
             }
             Err(error) => return Err(error),
         }
+        tokio::time::sleep((began.elapsed() * PAUSE.0).min(PAUSE.1)).await;
     }
     Ok(())
 }

@@ -271,9 +271,7 @@ mod tests {
 
     #[test]
     fn only_intermediate_counts_wait_when_many_sets_change() {
-        let status = |generation: i64, ready: i64| {
-            serde_json::json!({"observedGeneration": generation, "replicas": 5, "readyReplicas": ready, "availableReplicas": ready})
-        };
+        let status = |generation: i64, ready: i64| serde_json::json!({"observedGeneration": generation, "replicas": 5, "readyReplicas": ready, "availableReplicas": ready});
         for (case, old, new, quiet, busy) in [
             ("a pod is lost", status(1, 5), status(1, 4), Duration::ZERO, BUSY_INTERVAL),
             ("one more is ready", status(1, 3), status(1, 4), PROGRESS_INTERVAL, BUSY_INTERVAL),

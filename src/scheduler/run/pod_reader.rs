@@ -109,8 +109,10 @@ fn fingerprint(stored: &Stored) -> Option<Vec<u8>> {
     let has_claims = take_list(&mut spec, "volumes")?
         .iter()
         .any(|volume| volume.contains_key("persistentVolumeClaim") || volume.contains_key("ephemeral"));
-    let is_waiting =
-        status.conditions.iter().any(|one| matches!((one.kind, one.status), ("PodResizePending", _) | ("PodScheduled", "False")));
+    let is_waiting = status
+        .conditions
+        .iter()
+        .any(|one| matches!((one.kind, one.status), ("PodResizePending", _) | ("PodScheduled", "False")));
     if has_claims || is_waiting || spec.contains_key("schedulingGates") {
         return None;
     }
@@ -212,7 +214,10 @@ mod tests {
             |pod| pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]),
             |pod| pod["spec"]["volumes"] = json!([{"name": "v", "ephemeral": {}}]),
             |pod| pod["status"]["containerStatuses"][0]["allocatedResources"]["cpu"] = json!("4"),
-            |pod| pod["status"]["conditions"][0] = json!({"type": "PodResizePending", "status": "True", "reason": "Infeasible"}),
+            |pod| {
+                pod["status"]["conditions"][0] =
+                    json!({"type": "PodResizePending", "status": "True", "reason": "Infeasible"})
+            },
             |pod| {
                 pod["status"]["conditions"][0] =
                     json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "m"});
