@@ -20,6 +20,7 @@ mod error;
 mod hollow;
 mod images;
 mod limits;
+mod managed_fields;
 mod network_context;
 mod node;
 mod options;

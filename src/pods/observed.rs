@@ -36,6 +36,9 @@ impl ObservedPod {
             pods.entry(pod.uid.clone()).or_insert_with(|| (pod, ObservedPod::default())).1.containers.push(container);
         }
         for (_, observed) in pods.values_mut() {
+            // Most pods have one of each, and a vector starts with space for four.
+            observed.sandboxes.shrink_to_fit();
+            observed.containers.shrink_to_fit();
             observed.sandboxes.sort_by(|one, other| (other.attempt, &other.id).cmp(&(one.attempt, &one.id)));
             observed.containers.sort_by(|one, other| {
                 (&one.name, other.attempt, other.created, &other.id).cmp(&(

@@ -5,6 +5,7 @@ use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unrea
 use crate::context::Context;
 use crate::data_folder::STOP;
 use crate::limits::{NODE_STATUS_INTERVAL, STATUS_DEADLINE, WRITE_PAUSE};
+use crate::managed_fields::without_managed_fields;
 use base::{Backoff, Stopping, blocking};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
 use http::Method;
@@ -28,8 +29,9 @@ pub(crate) async fn keep_registered(
 ) {
     let path = format!("/api/v1/nodes?fieldSelector=metadata.name%3D{}", facts.options.node);
     let source = ListWatch { path, floor };
-    let reflector =
-        Reflector::start((*context.client).clone(), source, &stopping, Ok::<Value, std::convert::Infallible>);
+    let reflector = Reflector::start((*context.client).clone(), source, &stopping, |node: Value| {
+        Ok::<Value, std::convert::Infallible>(without_managed_fields(node))
+    });
     let (mut changes, mut snapshots) = (reflector.subscribe(), context.runtime_cache.subscribe());
     let (mut disk, mut ipv6) = (context.disk_pressure.subscribe(), context.network.subscribe_host_ipv6());
     let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
@@ -70,7 +72,7 @@ pub(crate) async fn keep_registered(
         let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL)
             || !context.volumes.are_listed(&facts.volumes_in_use);
         if due || missing || marked {
-            match stopping.unless(write(&context, &facts, &state.0)).await {
+            match stopping.unless(Box::pin(write(&context, &facts, &state.0))).await {
                 None => return,
                 Some(Ok(node)) => {
                     pause.reset();

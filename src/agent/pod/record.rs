@@ -72,8 +72,8 @@ pub(crate) struct PodRecord {
     pub volumes_retry: Option<RetryState>,
     /// The last failed creation of its sandbox.
     pub sandbox_retry: Option<RetryState>,
-    /// The records of its containers, by name.
-    pub containers: BTreeMap<String, ContainerRecord>,
+    /// The records of its containers, by name. Boxed, because a map allocates space for 11 values.
+    pub containers: BTreeMap<String, Box<ContainerRecord>>,
     /// The actions in progress, by [`super::sync::Action::key`].
     pub in_progress: BTreeSet<String>,
     /// Whether it was deleted by force, without a grace period.
@@ -91,7 +91,7 @@ pub(crate) struct PodRecord {
 impl PodRecord {
     /// The record of a container, if there is one.
     pub fn container(&self, name: &str) -> Option<&ContainerRecord> {
-        self.containers.get(name)
+        self.containers.get(name).map(Box::as_ref)
     }
 
     /// The record of a container, to be changed.

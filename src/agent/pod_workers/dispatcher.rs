@@ -8,6 +8,7 @@ use super::worker::{DesiredPod, run_worker};
 use crate::Error;
 use crate::context::Context;
 use crate::data_folder::UnknownPods;
+use crate::managed_fields::without_managed_fields;
 use base::{Stopping, TaskGroup, blocking};
 use client::{ListWatch, Reflector, RevisionFloor, Rollback, Seen};
 use identity::Epoch;
@@ -41,12 +42,8 @@ struct WorkerHandle {
 pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) {
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", context.options.node);
     let source = ListWatch { path, floor: floor.clone() };
-    let reflector = Reflector::start((*context.client).clone(), source, &stopping, |mut value: Value| {
-        // Half of a pod's memory, and of no use here.
-        if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.remove("managedFields");
-        }
-        serde_json::from_value::<Pod>(value)
+    let reflector = Reflector::start((*context.client).clone(), source, &stopping, |value: Value| {
+        serde_json::from_value::<Pod>(without_managed_fields(value))
     });
     let workers = TaskGroup::new("pods");
     let mut dispatcher = Dispatcher {

@@ -10,6 +10,7 @@ use http::Method;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use runtime::PodRef;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl Encoded {
 #[derive(Deserialize)]
 struct WrittenPod {
     metadata: WrittenMetadata,
-    status: Option<PodStatus>,
+    status: Option<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -64,15 +65,18 @@ struct WrittenMetadata {
 #[derive(Debug, Default)]
 struct WrittenStatus {
     status: Encoded,
-    /// The pod's revision and status in the API after the write; `None` when the pod was not found.
-    result: Option<(u64, Option<PodStatus>)>,
+    /// The pod's revision and status in the API after the write; `None` when the pod was not found. The status is
+    /// parsed only when another client has changed the pod since.
+    result: Option<(u64, Option<Box<RawValue>>)>,
 }
 
 impl WrittenStatus {
     /// The revision of `pod` if another client has overwritten the status since. Older versions of the pod are ignored.
     fn overwritten(&self, pod: &Pod) -> Option<u64> {
         let (at, status) = self.result.as_ref()?;
-        revision(pod).filter(|seen| seen > at && pod.status != *status)
+        let seen = revision(pod).filter(|seen| seen > at)?;
+        let status = status.as_ref().map(|text| serde_json::from_str::<PodStatus>(text.get())).transpose().ok()?;
+        (pod.status != status).then_some(seen)
     }
 }
 
@@ -245,6 +249,19 @@ async fn write_all(
 mod tests {
     use super::*;
     use futures::FutureExt;
+
+    #[test]
+    fn only_a_newer_pod_with_another_status_counts_as_overwritten() {
+        let response = r#"{"metadata": {"resourceVersion": "5"}, "status": {"phase": "Running"}}"#;
+        let response: WrittenPod = serde_json::from_str(response).unwrap();
+        let written = WrittenStatus { status: Encoded::default(), result: Some((5, response.status)) };
+        for (version, phase, expected) in
+            [("4", "Pending", None), ("5", "Running", None), ("6", "Running", None), ("6", "Failed", Some(6))]
+        {
+            let pod = json!({"metadata": {"resourceVersion": version}, "status": {"phase": phase}});
+            assert_eq!(written.overwritten(&serde_json::from_value(pod).unwrap()), expected, "{version} {phase}");
+        }
+    }
 
     #[tokio::test]
     async fn waiting_for_the_final_status_ignores_replaced_ones() {

@@ -72,7 +72,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         pod_ref.clone(),
     );
     let first_status_delay = if context.options.hollow { HOLLOW_FIRST_STATUS_DELAY } else { FIRST_STATUS_DELAY };
-    let worker = Worker {
+    let mut worker = Worker {
         relisted: context.runtime_cache.subscribe_pod(&pod_ref.uid),
         context,
         pod_ref,
@@ -122,7 +122,7 @@ struct Worker {
     status_writer: StatusWriter,
     /// Boxed, because a channel allocates room for 32 messages.
     finished: mpsc::Sender<Box<FinishedAction>>,
-    probe_results: mpsc::Sender<ProbeResult>,
+    probe_results: mpsc::Sender<Box<ProbeResult>>,
     /// The number of the last requested relist. Older snapshots do not show all that this worker has done.
     needed: u64,
     /// Until when the first status may wait for the start of a container; `None` once it has stopped waiting.
@@ -144,14 +144,15 @@ struct Worker {
 
 impl Worker {
     async fn run(
-        mut self,
+        &mut self,
         mut finished: mpsc::Receiver<Box<FinishedAction>>,
-        mut results: mpsc::Receiver<ProbeResult>,
+        mut results: mpsc::Receiver<Box<ProbeResult>>,
     ) {
         loop {
             let mut pause = CONFIG_AGE;
             if let Some(observed) = self.observed() {
-                let plan = self.sync(&observed).await;
+                // Boxed, so that an idle worker does not keep the memory of a sync.
+                let plan = Box::pin(self.sync(&observed)).await;
                 if plan.finished {
                     return;
                 }
@@ -163,7 +164,7 @@ impl Worker {
             let pod = self.desired.borrow().pod.clone();
             tokio::select! {
                 Some(action) = finished.recv() => self.record_outcome(*action),
-                Some(result) = results.recv() => self.record_probe(result),
+                Some(result) = results.recv() => self.record_probe(*result),
                 changed = self.desired.changed() => if changed.is_err() { return },
                 () = self.relisted.notified() => {}
                 () = self.status_writer.overwritten_during_write(pod.as_deref()) => {}
@@ -518,7 +519,7 @@ impl Worker {
                 continue;
             }
             self.handled.push(instance.id.clone());
-            let message = termination_message::read(&self.context, pod, instance).await;
+            let message = Box::pin(termination_message::read(&self.context, pod, instance)).await;
             if !message.is_empty() {
                 let record = self.record.container_mut(&instance.name);
                 record.termination_messages.insert(instance.id.clone(), message);

@@ -105,7 +105,7 @@ impl Probes {
         context: &Arc<Context>,
         pod: &Arc<Pod>,
         wanted: &[WantedProbe<'_>],
-        results: &mpsc::Sender<ProbeResult>,
+        results: &mpsc::Sender<Box<ProbeResult>>,
     ) {
         self.running.retain(|(id, kind), task| {
             let stays = wanted.iter().any(|it| it.instance.id == *id && it.kind == *kind);
@@ -157,7 +157,7 @@ fn initial_delay(probe: &Probe, state: &runtime::State, now: Timestamp) -> Durat
     seconds(probe.initial_delay_seconds, 0).saturating_sub(age.unwrap_or_default())
 }
 
-async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, results: mpsc::Sender<ProbeResult>) {
+async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, results: mpsc::Sender<Box<ProbeResult>>) {
     tokio::time::sleep(delay).await;
     let period = seconds(probe.period_seconds.filter(|it| *it > 0), 10);
     let timeout = seconds(probe.timeout_seconds.filter(|it| *it > 0), 1);
@@ -176,7 +176,7 @@ async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, res
         };
         let (container, id) = (target.container.name.clone(), target.id.clone());
         let news = healthy.is_some() || message.is_some();
-        if news && results.send(ProbeResult { container, id, kind, healthy, message }).await.is_err() {
+        if news && results.send(Box::new(ProbeResult { container, id, kind, healthy, message })).await.is_err() {
             return;
         }
         if kind == ProbeKind::Startup && healthy == Some(true) {
