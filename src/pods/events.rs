@@ -2,12 +2,14 @@
 
 use crate::limits::{EVENT_ATTEMPTS_MAX, EVENT_COUNTS_MAX, EVENTS_MAX, WRITE_PAUSE};
 use base::Backoff;
-use client::{Client, PatchKind};
+use client::{Call, Client, Error};
+use http::Method;
 use jiff::Timestamp;
 use objects::time;
 use runtime::PodRef;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -77,8 +79,8 @@ pub async fn post_events(
     mut queue: mpsc::Receiver<AgentEvent>,
     permits: Option<Arc<Semaphore>>,
 ) {
-    // The name of each Event object, and its count.
-    let mut posted: HashMap<AgentEvent, (String, i64)> = HashMap::new();
+    // The suffix of each Event object's name, and its count, by the event's hash: most events never repeat.
+    let mut posted: HashMap<u64, (String, i64)> = HashMap::new();
     while let Some(event) = queue.recv().await {
         let _permit = match &permits {
             Some(permits) => permits.acquire().await.ok(),
@@ -87,28 +89,26 @@ pub async fn post_events(
         if posted.len() >= EVENT_COUNTS_MAX {
             posted.clear();
         }
-        let now = base::clock::now();
+        let (key, now) = (posted.hasher().hash_one(&event), base::clock::now());
         let path = format!("/api/v1/namespaces/{}/events", event.object.namespace);
         let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
         for _ in 0..EVENT_ATTEMPTS_MAX {
-            let outcome = match posted.get(&event) {
-                Some((name, count)) => {
-                    let patch = json!({"count": count + 1, "lastTimestamp": time::format(now)});
-                    client.patch(&format!("{path}/{name}"), PatchKind::Merge, &patch).await
-                }
-                None => {
-                    let object = event_object(&event, &node, &base::random::suffix(10), now);
-                    client.create(&path, &object).await
-                }
+            let (suffix, count) = posted.get(&key).cloned().unwrap_or_else(|| (base::random::suffix(10), 0));
+            let call = if count == 0 {
+                Call::new(Method::POST, path.as_str()).json(&event_object(&event, &node, &suffix, now))
+            } else {
+                let patch = json!({"count": count + 1, "lastTimestamp": time::format(now)});
+                Call::new(Method::PATCH, format!("{path}/{}", event_name(&event, &suffix)))
+                    .body("application/merge-patch+json", patch.to_string())
             };
-            match outcome {
-                Ok(object) => {
-                    let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-                    posted.entry(event.clone()).or_insert((name, 0)).1 += 1;
+            // Boxed, so that an idle node does not keep the memory of a call.
+            match Box::pin(send(&client, call)).await {
+                Ok(()) => {
+                    posted.insert(key, (suffix, count + 1));
                     break;
                 }
                 // The Event object has been deleted: create a new one.
-                Err(error) if error.is_not_found() && posted.remove(&event).is_some() => {}
+                Err(error) if error.is_not_found() && posted.remove(&key).is_some() => {}
                 Err(error) if error.is_transient() => pause.wait().await,
                 Err(error) => {
                     tracing::debug!(%error, reason = %event.reason, "failed to post event");
@@ -117,6 +117,18 @@ pub async fn post_events(
             }
         }
     }
+}
+
+/// Makes a call without parsing a successful response.
+async fn send(client: &Client, call: Call) -> Result<(), Error> {
+    let response = client.request(call).await?;
+    if response.status.is_success() { Ok(()) } else { Err(response.refusal()) }
+}
+
+/// The name of an Event object.
+fn event_name(event: &AgentEvent, suffix: &str) -> String {
+    let name = event.object.name.as_str();
+    format!("{}.{suffix}", name.get(..200).unwrap_or(name))
 }
 
 /// The Event object to create.
@@ -129,7 +141,7 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) ->
     let mut object = json!({
         "apiVersion": "v1",
         "kind": "Event",
-        "metadata": {"name": format!("{}.{suffix}", name.get(..200).unwrap_or(name)), "namespace": namespace},
+        "metadata": {"name": event_name(event, suffix), "namespace": namespace},
         "involvedObject": {"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": name, "uid": uid},
         "type": if event.warning { "Warning" } else { "Normal" },
         "reason": event.reason,
