@@ -52,6 +52,9 @@ pub(crate) const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The most pods that are relisted one by one. For more, one list of everything costs the engine less.
 pub(crate) const RELIST_PODS_MAX: usize = 4;
 
+/// On a node with many pods, a list of everything costs less only when more than a third of them have changed.
+pub(crate) const RELIST_PODS_DIVISOR: usize = 3;
+
 /// The interval of relists and of syncs without an event on a hollow node, whose runtime loses no events and whose pods
 /// have no volumes to refresh.
 pub(crate) const HOLLOW_RESYNC_INTERVAL: Duration = Duration::from_secs(1800);

@@ -4,7 +4,7 @@
 //! lost. A worker that has changed something requests a relist and waits for it: an older snapshot does not show the
 //! change.
 
-use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_MAX};
+use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_DIVISOR, RELIST_PODS_MAX};
 use base::Backoff;
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
@@ -152,7 +152,8 @@ impl RuntimeCache {
     async fn relist(&self, runtime: &dyn Runtime, requests: &Requests) -> runtime::Result<()> {
         let Requests { number: covers, pods: requested, everything } = requests;
         let mut changed = Vec::new();
-        if *everything || requested.len() > RELIST_PODS_MAX {
+        let one_by_one_max = RELIST_PODS_MAX.max(self.snapshot().pods.len() / RELIST_PODS_DIVISOR);
+        if *everything || requested.len() > one_by_one_max {
             let pods = ObservedPod::group(runtime.list().await?);
             let snapshot = Arc::new(RuntimeSnapshot { covers: *covers, pods, error: None });
             let last = self.snapshots.send_replace(snapshot.clone());
