@@ -4,7 +4,9 @@
 //! lost. A worker that has changed something requests a relist and waits for it: an older snapshot does not show the
 //! change.
 
-use crate::limits::{ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_DIVISOR, RELIST_PODS_MAX};
+use crate::limits::{
+    ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_DIVISOR, RELIST_PODS_MAX,
+};
 use base::Backoff;
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};

@@ -76,6 +76,7 @@ struct Shared {
     tls: Arc<ClientConfig>,
     options: Options,
     slots: Mutex<HashMap<(Address, Purpose), Arc<Slot>>>,
+    rewatch_spread: Mutex<Duration>,
 }
 
 /// Watches have connections of their own: a slow reader of one must not use up the flow-control
@@ -149,7 +150,15 @@ impl Client {
 
     /// As [`new`](Self::new), with other bounds.
     pub fn with_options(endpoints: Endpoints, tls: Arc<ClientConfig>, options: Options) -> Self {
-        Self { shared: Arc::new(Shared { endpoints, tls, options, slots: Mutex::default() }) }
+        Self {
+            shared: Arc::new(Shared {
+                endpoints,
+                tls,
+                options,
+                slots: Mutex::default(),
+                rewatch_spread: Mutex::default(),
+            }),
+        }
     }
 
     /// The masters that it uses.
@@ -160,6 +169,18 @@ impl Client {
     /// The newest epoch of the cluster that it has seen; masters of older ones are not used.
     pub fn epoch(&self) -> &NewestEpoch {
         &self.shared.options.epoch
+    }
+
+    /// Makes reflectors wait for a random time up to `spread` after a broken watch, so that the many clients of a failed
+    /// master do not all connect to the others during their election. Zero by default.
+    pub fn set_rewatch_spread(&self, spread: Duration) {
+        *self.shared.rewatch_spread.lock().unwrap_or_else(PoisonError::into_inner) = spread;
+    }
+
+    /// How long a reflector waits after a broken watch.
+    pub(crate) fn rewatch_delay(&self) -> Duration {
+        let spread = *self.shared.rewatch_spread.lock().unwrap_or_else(PoisonError::into_inner);
+        base::random::jitter(Duration::ZERO..spread)
     }
 
     /// Drops all connections, so that the next calls use a certificate that was replaced meanwhile. Calls under way end

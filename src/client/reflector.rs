@@ -206,8 +206,13 @@ where
                         Err(error) if error.is_expired() || error.is_too_large_revision() => Phase::Listing,
                         _ => Phase::Watching(reached),
                     };
+                    let lasted = started.elapsed();
+                    let delay = self.client.rewatch_delay();
+                    if matches!(outcome, Err(Error::WatchBroken(_))) && !delay.is_zero() {
+                        tokio::time::sleep(delay).await;
+                    }
                     // A server that ends every watch at once must not be asked without pause.
-                    if reached > from || started.elapsed() > WATCH_LIFE_GOOD {
+                    if reached > from || lasted > WATCH_LIFE_GOOD {
                         pause.reset();
                     } else {
                         pause.wait().await;

@@ -72,6 +72,8 @@ pub(crate) async fn send_heartbeats(
             // The grace period has room for several retries.
             Outcome::Rejected | Outcome::Unanswered => known / 4,
         };
+        // The slowdown grows with the number of nodes.
+        context.client.set_rewatch_spread(*slowdown.borrow());
         next = began + context.options.heartbeat + extra;
     }
 }
