@@ -20,6 +20,8 @@ use crate::relay::Relay;
 
 /// What a member counts its leaders by.
 const CHANGES: &str = "etcd_server_leader_changes_seen_total ";
+/// The line in the metrics of the member that leads.
+const IS_LEADER: &str = "etcd_server_is_leader 1";
 /// Bytes of each value.
 const VALUE_BYTES: usize = 1_024;
 
@@ -110,14 +112,27 @@ impl Trio {
         Ok(most)
     }
 
-    /// Measures puts, spread over all members.
+    /// The index of the leading member, once there is one.
+    async fn leader(&self) -> Result<usize, Error> {
+        crate::wait("a leader of etcd", testkit::PATIENCE, async || {
+            for (member, port) in self.ports.iter().enumerate() {
+                if metrics(*port).await?.lines().any(|line| line == IS_LEADER) {
+                    return Ok(Some(member));
+                }
+            }
+            Ok(None)
+        })
+        .await
+    }
+
+    /// Measures puts. The clients are spread over all members, starting with the leader.
     ///
     /// # Errors
-    /// [`Error::System`] when a member is not reached.
+    /// [`Error::System`] when a member is not reached; [`Error::Late`] when none leads.
     pub async fn puts(&self, clients: usize, duration: Duration, round: usize) -> Result<Outcome, Error> {
-        let mut writers = Vec::new();
+        let (mut writers, leader) = (Vec::new(), self.leader().await?);
         for number in 0..clients {
-            let port = self.ports[number % self.ports.len()];
+            let port = self.ports[(leader + number) % self.ports.len()];
             writers.push(Writer::connect(port, format!("e{clients}-{round}-{number}")).await?);
         }
         drive(writers, duration).await

@@ -120,8 +120,8 @@ fn run(options: &Options, benchmark: impl AsyncFnOnce(&mut Results) -> Result<()
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(failed("read the limit on open files"))?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(failed("raise the limit on open files"))?;
     let mut results = Results::open(&options.out, options.append)?;
-    // All clients share one thread, which is the cheapest way to generate the load.
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build();
+    // One thread is the cheapest way to generate the load: no response or event has to wake another.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(Error::system("start the runtime"))?.block_on(async {
         let listen = |kind| signal(kind).map_err(Error::system("listen for signals"));
         let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);

@@ -1,6 +1,6 @@
 //! Throughput and latency of API requests for ConfigMaps of 1 KiB, as JSON over TLS. Each client has an HTTP/2
-//! connection of its own, and the clients are spread over the three members. The systems take turns, and those that
-//! wait are stopped with SIGSTOP.
+//! connection of its own, and the clients are spread over the three members, starting with the leader. The systems take
+//! turns, and those that wait are stopped with SIGSTOP.
 
 use std::time::Duration;
 
@@ -108,7 +108,7 @@ pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Res
                 {
                     side.resume().await?;
                     let metrics = side.measure(verb, clients, arguments).await?;
-                    // With one system there is nobody to make room for.
+                    // A single system does not have to take turns.
                     if sides.len() > 1 {
                         side.signal(Signal::SIGSTOP)?;
                     }
@@ -162,21 +162,29 @@ impl Side {
 
     async fn measure(&self, verb: Verb, clients: usize, arguments: &Arguments) -> Result<Vec<(String, f64)>, Error> {
         let (pids, duration) = (self.pids(), Duration::from_secs(arguments.seconds));
-        let mut cpu = usage::cpu_seconds(&pids);
+        let own = [i32::try_from(std::process::id()).unwrap_or(i32::MAX)];
+        let (mut cpu, mut own_cpu) = (usage::cpu_seconds(&pids), usage::cpu_seconds(&own));
         let outcome: Outcome = match self {
             Self::Etcd(trio) => trio.puts(clients, duration, 0).await?,
             Self::Plane(plane) if verb == Verb::Watch => watches::measure(plane, clients, duration).await?,
             Self::Plane(plane) => {
                 let clients = prepare(plane, verb, clients, arguments.listed).await?;
-                cpu = usage::cpu_seconds(&pids);
+                (cpu, own_cpu) = (usage::cpu_seconds(&pids), usage::cpu_seconds(&own));
                 drive(clients, duration).await?
             }
         };
         if outcome.rate == 0.0 {
             return Err(Error::Aborted(format!("all {} requests failed ({verb:?})", outcome.failed)));
         }
-        let cpu_us = (usage::cpu_seconds(&pids) - cpu) * 1e6 / (outcome.rate * duration.as_secs_f64());
-        let totals = [("per_second", outcome.rate), ("cpu_us", cpu_us), ("failed", outcome.failed as f64)];
+        let each_us = |pids: &[i32], before: f64| {
+            (usage::cpu_seconds(pids) - before) * 1e6 / (outcome.rate * duration.as_secs_f64())
+        };
+        let totals = [
+            ("per_second", outcome.rate),
+            ("cpu_us", each_us(&pids, cpu)),
+            ("generator_cpu_us", each_us(&own, own_cpu)),
+            ("failed", outcome.failed as f64),
+        ];
         let totals = totals.into_iter().map(|(name, value)| (name.to_owned(), value));
         Ok(totals.chain(latencies(&outcome.distribution_ms)).collect())
     }
@@ -194,9 +202,9 @@ async fn prepare(plane: &Plane, verb: Verb, count: usize, listed: usize) -> Resu
         };
         plane.for_each(listed, create).await?;
     }
-    let mut clients = Vec::new();
+    let (mut clients, leader) = (Vec::new(), plane.leader().await?);
     for number in 0..count {
-        let (api, name) = (plane.api(number).connect().await?, manifests::unique("bench"));
+        let (api, name) = (plane.api(leader + number).connect().await?, manifests::unique("bench"));
         let path = match verb {
             Verb::Create => CONFIG_MAPS.to_owned(),
             Verb::List => LISTED.to_owned(),

@@ -36,6 +36,7 @@ const TABLES: &[Table] = &[
             ("p50", "p50, ms"),
             ("p99", "p99, ms"),
             ("cpu_us", "CPU each, µs"),
+            ("generator_cpu_us", "Generator's CPU each, µs"),
             FAILED,
         ],
     },
