@@ -15,8 +15,10 @@ use crate::api::failed;
 const SERVICE: &str = "barque-bench";
 /// The network that a swarm creates and leaves behind.
 const BRIDGE: &str = "docker_gwbridge";
-/// Interval between polls. It does not affect the result, which comes from the tasks' timestamps.
-const POLL: Duration = Duration::from_secs(1);
+/// The swarm's own endpoint on that network, which can outlast the swarm.
+const INGRESS_ENDPOINT: &str = "gateway_ingress-sbox";
+/// Interval between polls, which take CPU time from the engine. The result comes from the tasks' timestamps.
+const POLL: Duration = Duration::from_secs(3);
 
 /// Fails if the engine is part of a swarm, which a benchmark must not change.
 pub fn check_engine() -> Result<(), Error> {
@@ -28,18 +30,25 @@ pub fn check_engine() -> Result<(), Error> {
 
 /// The time from the creation of a service until all its tasks are running.
 pub async fn start_tasks(replicas: u16, deadline: Duration) -> Result<Duration, Error> {
+    // Swarm tries to pull an image before every task, unless it is named by its id.
+    let image = docker(&["image", "inspect", "--format", "{{.Id}}", IMAGE])?;
     let _swarm = Swarm::init()?;
+    wait_blocking("a ready Swarm node", PATIENCE, || {
+        Ok((docker(&["node", "inspect", "--format", "{{.Status.State}}", "self"])?.trim() == "ready").then_some(()))
+    })?;
     let mut arguments = vec!["service", "create", "--detach", "--no-resolve-image", "--stop-grace-period=0s"];
     let count = replicas.to_string();
-    arguments.extend(["--name", SERVICE, "--replicas", &count, IMAGE, "sleep", "1000000"]);
+    arguments.extend(["--name", SERVICE, "--replicas", &count, image.trim(), "sleep", "1000000"]);
     docker(&arguments)?;
+    let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + POLL, POLL);
     let running = async || {
+        ticks.tick().await;
         let tasks = docker(&["service", "ps", "--format", "{{.ID}} {{.CurrentState}}", SERVICE])?;
         let ids = tasks.lines().filter_map(|line| Some(line.split_once(" Running")?.0.to_owned()));
         let ids: Vec<String> = ids.collect();
         if ids.len() >= usize::from(replicas) { Ok(ids) } else { Err(Error::Answer(format!("{} run", ids.len()))) }
     };
-    let ids = Wait::new("running tasks").within(deadline).every(POLL).poll_async(running).await?;
+    let ids = Wait::new("running tasks").within(deadline).poll_async(running).await?;
     let inspect = |kind: &str, names: &[&str]| {
         let text = docker(&[&["inspect", "--type", kind], names].concat())?;
         serde_json::from_str::<Vec<Value>>(&text).map_err(failed("parse the output of docker inspect"))
@@ -81,6 +90,8 @@ impl Swarm {
         docker(&["swarm", "leave", "--force"])?;
         if !self.had_bridge && docker(&["network", "inspect", BRIDGE]).is_ok() {
             wait_blocking("the removal of the swarm's bridge", PATIENCE, || {
+                // Fails if the engine has removed the endpoint itself.
+                let _ = docker(&["network", "disconnect", "--force", BRIDGE, INGRESS_ENDPOINT]);
                 docker(&["network", "rm", BRIDGE]).map(Some)
             })?;
         }
