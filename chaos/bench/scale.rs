@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chaos::Error;
-use chaos::fixture::Process;
+use chaos::fixture::{Process, keep_logs};
 use chaos::load::distribution;
 use http::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, interval, timeout};
 
 use crate::api::failed;
 use crate::failover::{self, PROBE};
@@ -27,8 +27,13 @@ const SURVIVING: &str = "hollow";
 const DOOMED: &str = "doomed";
 /// Interval between the requests whose latency is measured during the hold.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between progress lines during the hold.
-const PROGRESS: Duration = Duration::from_secs(30);
+/// Interval between reports of resource usage, and between progress lines during the hold.
+const PROGRESS: Duration = Duration::from_secs(15);
+/// How long to wait for a leader that reports its term.
+const TERM_DEADLINE: Duration = Duration::from_secs(10);
+
+/// What a phase has measured so far.
+type Metrics = Vec<(&'static str, f64)>;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -38,37 +43,41 @@ pub struct Arguments {
     /// Pods per node
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=50))]
     pods_per_node: u16,
-    /// How long the full cluster is held; may be a fraction, and 0 skips it [default: 30 at 1,000 nodes, otherwise 1]
+    /// How long the full cluster is held; may be a fraction, and 0 skips it [default: 30 at 1,000 nodes, otherwise 0.5]
     #[arg(long)]
     minutes: Option<f64>,
+    /// Give up a size whose pods are not all ready after this long, and save how many are
+    #[arg(long, default_value_t = 1_800)]
+    fill_seconds: u64,
     /// Stop after the hold: kill neither the leader nor nodes
     #[arg(long)]
     no_failures: bool,
 }
 
-/// Runs the benchmark.
+/// Runs the benchmark. A failure ends only the run of its cluster; the first one is returned at the end.
 pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
+    let mut first_failure = Ok(());
     for &nodes in &arguments.nodes {
-        let minutes = arguments.minutes.unwrap_or(if nodes == 1_000 { 30.0 } else { 1.0 });
+        let minutes = arguments.minutes.unwrap_or(if nodes == 1_000 { 30.0 } else { 0.5 });
         let hold = Duration::try_from_secs_f64(minutes * 60.0).map_err(failed("use --minutes"))?;
         let (nodes, pods) = (usize::from(nodes), usize::from(nodes) * usize::from(arguments.pods_per_node));
         for run in options.runs(1) {
             for system in options.builds() {
                 println!("scale: {nodes} nodes, {pods} pods, run {run}");
-                let key = |case: &str| Key::new("scale", case, nodes, system);
                 let mut cluster = Box::pin(Cluster::start(system, options, nodes, pods)).await?;
-                results.record(key("start"), &cluster.fill().await?)?;
-                if !hold.is_zero() {
-                    results.record(key("hold"), &cluster.hold(hold).await?)?;
+                let outcome = Box::pin(cluster.run(arguments, hold, results)).await;
+                if let Err(error) = &outcome {
+                    eprintln!("bench: the run with {nodes} nodes failed: {error}");
+                    match keep_logs(cluster.plane.folder()) {
+                        Ok(folder) => eprintln!("bench: its logs are in {}", folder.display()),
+                        Err(error) => eprintln!("bench: {error}"),
+                    }
                 }
-                if !arguments.no_failures {
-                    results.record(key("leader"), &Box::pin(cluster.kill_leader()).await?)?;
-                    results.record(key("nodes"), &cluster.kill_nodes().await?)?;
-                }
+                first_failure = first_failure.and(outcome);
             }
         }
     }
-    Ok(())
+    first_failure
 }
 
 /// Masters with hollow nodes.
@@ -77,8 +86,8 @@ struct Cluster {
     pods: usize,
     ready_nodes: Tracker,
     ready_pods: Tracker,
-    /// Seconds until all nodes were Ready.
-    nodes_seconds: f64,
+    /// When the nodes were started.
+    started: Instant,
     surviving: Process,
     doomed: Process,
     // Dropped last, because it removes the folder.
@@ -90,15 +99,33 @@ impl Cluster {
         let mut plane = Plane::start(system, options, Settings { heartbeats: true, ..Settings::default() }).await?;
         let ready_nodes = Tracker::start(&plane.apis, Subject::ReadyNodes).await?;
         let ready_pods = Tracker::start(&plane.apis, Subject::ReadyPods).await?;
-        let (tenth, began) = (nodes.div_ceil(10), Instant::now());
+        let (tenth, started) = (nodes.div_ceil(10), Instant::now());
         let masters = plane.masters()?;
         let (surviving, doomed) = (masters.hollow(SURVIVING, nodes - tenth)?, masters.hollow(DOOMED, tenth)?);
         println!("  hollow nodes: pids {},{}", surviving.pid(), doomed.pid());
-        let mut cluster = Self { nodes, pods, ready_nodes, ready_pods, nodes_seconds: 0.0, surviving, doomed, plane };
-        cluster.ready_nodes.wait_for(nodes, || cluster.check()).await?;
-        cluster.nodes_seconds = began.elapsed().as_secs_f64();
-        println!("  {nodes} nodes are ready after {:.1} s", cluster.nodes_seconds);
-        Ok(cluster)
+        Ok(Self { nodes, pods, ready_nodes, ready_pods, started, surviving, doomed, plane })
+    }
+
+    /// Runs the phases in order. One that fails saves what it has measured, and ends the run.
+    async fn run(&mut self, arguments: &Arguments, hold: Duration, results: &mut Results) -> Result<(), Error> {
+        let (nodes, system) = (self.nodes, self.plane.system);
+        let key = |case: &str| Key::new("scale", case, nodes, system);
+        let (metrics, outcome) = Box::pin(self.fill(Duration::from_secs(arguments.fill_seconds))).await?;
+        results.record(key("start"), &metrics).and(outcome)?;
+        if !hold.is_zero() {
+            let (metrics, outcome) = Box::pin(self.hold(hold)).await?;
+            results.record(key("hold"), &metrics).and(outcome)?;
+        }
+        if arguments.no_failures {
+            return Ok(());
+        }
+        let not_ready = self.not_ready();
+        let (member, times) = Box::pin(failover::measure(&self.plane)).await?;
+        let mut metrics = times.to_vec();
+        let outcome = Box::pin(self.restart(member, &mut metrics)).await;
+        metrics.push(("not_ready", (self.not_ready() - not_ready) as f64));
+        results.record(key("leader"), &metrics).and(outcome)?;
+        results.record(key("nodes"), &self.kill_nodes().await?)
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -111,38 +138,78 @@ impl Cluster {
         self.ready_nodes.tracked.borrow().departures
     }
 
-    /// Creates the pods and waits until all are ready.
-    async fn fill(&self) -> Result<Vec<(&'static str, f64)>, Error> {
+    /// The elections since `term`; NaN, which is not saved, if no leader responds.
+    async fn elections_since(&self, term: u64) -> f64 {
+        match timeout(TERM_DEADLINE, self.plane.term()).await {
+            Ok(Ok(now)) => now.saturating_sub(term) as f64,
+            _ => f64::NAN,
+        }
+    }
+
+    /// Prints the CPU and memory usage of masters and nodes periodically, until it is dropped.
+    async fn report_usage(&self) -> std::convert::Infallible {
+        let (masters, hollow) = (self.plane.pids(), [self.surviving.pid(), self.doomed.pid()]);
+        loop {
+            let (masters_cores, hollow_cores) =
+                tokio::join!(usage::cores(&masters, PROGRESS), usage::cores(&hollow, PROGRESS));
+            let (masters_mb, hollow_mb) = (usage::memory_mb(&masters), usage::memory_mb(&hollow));
+            println!(
+                "  masters: {masters_cores:.2} cores, {masters_mb:.0} MB; \
+                 nodes: {hollow_cores:.2} cores, {hollow_mb:.0} MB, {} NotReady so far",
+                self.not_ready()
+            );
+        }
+    }
+
+    /// Waits for the nodes, creates the pods and waits until all are ready. Returns the metrics, and whether it got so far.
+    async fn fill(&self, deadline: Duration) -> Result<(Metrics, Result<(), Error>), Error> {
+        self.ready_nodes.wait_for(self.nodes, || self.check()).await?;
+        let nodes_seconds = self.started.elapsed().as_secs_f64();
+        println!("  {} nodes are ready after {nodes_seconds:.1} s", self.nodes);
         let (plane, pids, pods) = (&self.plane, self.plane.pids(), self.pods);
         let (term, empty_mb) = (plane.term().await?, plane.member_memory_mb());
         let (cpu, began) = (usage::cpu_seconds(&pids), Instant::now());
         let creating = plane.for_each(pods.div_ceil(REPLICAS), async |api, number| {
             api.create(DEPLOYMENTS, &manifests::deployment_among("app", number, pods, Constraint::Plain)).await
         });
-        tokio::try_join!(creating, self.ready_pods.wait_for(pods, || self.check()))?;
-        Ok(vec![
-            ("pods", pods as f64),
-            ("nodes_s", self.nodes_seconds),
+        let filling = futures::future::try_join(creating, self.ready_pods.wait_for(pods, || self.check()));
+        let outcome = tokio::select! {
+            filled = timeout(deadline, filling) => match filled {
+                Ok(filled) => filled.map(drop),
+                Err(_) => Err(Error::Aborted(format!("not all pods were ready within {deadline:?}"))),
+            },
+            never = self.report_usage() => match never {},
+        };
+        let ready = (if outcome.is_ok() { pods } else { self.ready_pods.count() }) as f64;
+        let metrics = vec![
+            ("pods", ready),
+            ("nodes_s", nodes_seconds),
             ("pods_s", began.elapsed().as_secs_f64()),
-            ("cpu_ms", (usage::cpu_seconds(&pids) - cpu) * 1_000.0 / pods as f64),
+            ("cpu_ms", (usage::cpu_seconds(&pids) - cpu) * 1_000.0 / ready),
             ("master_mb", plane.member_memory_mb()),
-            ("kb_per_pod", (plane.member_memory_mb() - empty_mb) * 1_000.0 / pods as f64),
+            ("kb_per_pod", (plane.member_memory_mb() - empty_mb) * 1_000.0 / ready),
             ("not_ready", self.not_ready() as f64),
-            ("elections", plane.term().await?.saturating_sub(term) as f64),
-        ])
+            ("elections", self.elections_since(term).await),
+        ];
+        Ok((metrics, outcome))
     }
 
     /// Watches the full cluster while sending requests at a fixed rate, so that a stall delays many of them.
-    async fn hold(&self, duration: Duration) -> Result<Vec<(String, f64)>, Error> {
+    /// Returns the metrics, and whether all processes have lasted.
+    async fn hold(&self, duration: Duration) -> Result<(Vec<(String, f64)>, Result<(), Error>), Error> {
         let (plane, hollow) = (&self.plane, [self.surviving.pid(), self.doomed.pid()]);
         plane.api(0).create(CONFIG_MAPS, &manifests::config_map(PROBE, "")).await?;
         let (term, not_ready) = (plane.term().await?, self.not_ready());
         let (cpu, hollow_cpu, began) = (usage::cpu_seconds(&plane.pids()), usage::cpu_seconds(&hollow), Instant::now());
         let (mut ticks, mut progress) = (interval(REQUEST_INTERVAL), began + PROGRESS);
         let (mut requests, mut times, mut failures, mut number) = (JoinSet::new(), Vec::new(), 0_u32, 0);
-        while began.elapsed() < duration || !requests.is_empty() {
+        let (mut reporting, mut outcome) = (Box::pin(self.report_usage()), Ok(()));
+        println!("  holding for {} s", duration.as_secs());
+        while outcome.is_ok() && (began.elapsed() < duration || !requests.is_empty()) {
+            let is_sending = requests.is_empty() || began.elapsed() < duration;
             tokio::select! {
-                _ = ticks.tick(), if began.elapsed() < duration => {
+                never = &mut reporting => match never {},
+                _ = ticks.tick(), if is_sending => {
                     let (api, (method, path, body)) = (plane.api(number).clone(), self.request(number));
                     number += 1;
                     requests.spawn(async move {
@@ -155,30 +222,33 @@ impl Cluster {
                     failures += u32::from(!succeeded);
                     times.push(time);
                 }
-                else => break,
             }
             if Instant::now() >= progress {
                 progress += PROGRESS;
-                self.check()?;
+                outcome = self.check();
                 let p99 = latencies(&distribution(&mut times)).find(|(name, _)| name == "p99").map_or(0.0, |it| it.1);
                 let (seconds, lost) = (began.elapsed().as_secs(), self.not_ready() - not_ready);
-                println!("  held for {seconds} s: {lost} NotReady, {failures} failed requests, p99 {p99:.1} ms");
+                let elections = self.elections_since(term).await;
+                println!(
+                    "  held for {seconds} s: {lost} NotReady, {elections} elections, {failures} failed requests, \
+                     p99 {p99:.1} ms"
+                );
             }
         }
         let percent =
             |pids: &[i32], before: f64| (usage::cpu_seconds(pids) - before) * 100.0 / began.elapsed().as_secs_f64();
         let totals = [
-            ("minutes", duration.as_secs_f64() / 60.0),
+            ("minutes", began.elapsed().min(duration).as_secs_f64() / 60.0),
             ("cpu_percent", percent(&plane.pids(), cpu)),
             ("hollow_cpu_percent", percent(&hollow, hollow_cpu)),
             ("master_mb", plane.member_memory_mb()),
             ("hollow_mb", usage::memory_mb(&hollow)),
             ("not_ready", (self.not_ready() - not_ready) as f64),
-            ("elections", plane.term().await?.saturating_sub(term) as f64),
+            ("elections", self.elections_since(term).await),
             ("failed", f64::from(failures)),
         ];
         let totals = totals.into_iter().map(|(name, value)| (name.to_owned(), value));
-        Ok(totals.chain(latencies(&distribution(&mut times))).collect())
+        Ok((totals.chain(latencies(&distribution(&mut times))).collect(), outcome))
     }
 
     /// In turn: a write, a get, and lists by node and by label.
@@ -197,19 +267,15 @@ impl Cluster {
         (Method::GET, path, Bytes::new())
     }
 
-    /// Kills the leader, then restarts it and waits until it serves a linearizable read.
-    async fn kill_leader(&mut self) -> Result<Vec<(&'static str, f64)>, Error> {
-        let not_ready = self.not_ready();
-        let (member, times) = failover::measure(&self.plane).await?;
+    /// Restarts a killed master and times its first linearizable read. Then waits until all nodes and pods are ready.
+    async fn restart(&mut self, member: usize, metrics: &mut Metrics) -> Result<(), Error> {
         println!("  restarting it");
         let (api, began) = (self.plane.api(member).clone(), Instant::now());
         self.plane.masters()?.restart(member, &api).await?;
         api.get("/api/v1/namespaces/default").await?;
-        let restart = began.elapsed().as_secs_f64();
+        metrics.push(("restart_s", began.elapsed().as_secs_f64()));
         self.ready_nodes.wait_for(self.nodes, || self.check()).await?;
-        self.ready_pods.wait_for_matching(self.pods, |pod, _| !pod.starts_with(PROBE), || self.check()).await?;
-        let after = [("restart_s", restart), ("not_ready", (self.not_ready() - not_ready) as f64)];
-        Ok(times.into_iter().chain(after).collect())
+        self.ready_pods.wait_for_matching(self.pods, |pod, _| !pod.starts_with(PROBE), || self.check()).await
     }
 
     /// Kills a tenth of the nodes and waits until their pods are ready on the others.

@@ -150,6 +150,10 @@ impl Tracker {
     ) -> Result<(), Error> {
         let (mut progress, mut next) = (Progress::new(wanted), Instant::now() + PROGRESS);
         let outcome = async || {
+            // Counting reads every object, on the cores that are being measured.
+            if self.count() < wanted && Instant::now() < next {
+                return None;
+            }
             let count = self.tracked.borrow().members.iter().filter(|(name, node)| matches(name, node)).count();
             if count >= wanted {
                 return Some(Ok(()));

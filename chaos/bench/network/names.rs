@@ -88,7 +88,7 @@ pub fn measure(places: &Places, rounds: u16) -> Result<String, Error> {
 /// Starts the name server on a thread of its own; returns the file that has the thread's processor time.
 fn serve(router: Router, address: SocketAddrV4, upstream: PathBuf) -> Result<PathBuf, Error> {
     let (sender, started) = mpsc::channel();
-    // It ends with the program.
+    // Runs until the program exits.
     std::thread::spawn(move || {
         let serving = async {
             let (_views, receiver) = watch::channel(Some(place::view(INSIDE)));
@@ -164,7 +164,7 @@ fn ask(server: SocketAddrV4, questions: &[Vec<u8>], first: usize, duration: Dura
 fn name_server() -> Result<SocketAddr, Error> {
     let socket = UdpSocket::bind("127.0.0.1:0").map_err(Error::system("open a socket"))?;
     let address = socket.local_addr().map_err(Error::system("open a socket"))?;
-    // It ends with the program.
+    // Runs until the program exits.
     std::thread::spawn(move || {
         let mut buffer = [0; 2_000];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {

@@ -39,7 +39,7 @@ pub fn measure(changes: u16) -> Result<String, Error> {
     let mut machines = Machines::start(&Cluster::binary_beside()?, Some(GRACE))?;
     let outside = Machines::place(OUTSIDE);
     let listener = inside(&outside, || TcpListener::bind(("0.0.0.0", PORT)).map_err(Error::system("listen outside")))?;
-    // It ends with the program.
+    // Runs until the program exits.
     std::thread::spawn(move || listener.incoming().for_each(drop));
     let [ready, unready] = inside(&outside, || runtime()?.block_on(change(&machines.client()?, changes)))?;
     machines.forget_logs();

@@ -136,7 +136,7 @@ pub fn first_packets(places: &Places) -> Result<String, Error> {
     for server in &places.servers {
         let bind = || TcpListener::bind(("0.0.0.0", POD_PORT)).map_err(Error::system("listen in a pod"));
         let listener = enter(server, bind)?;
-        // It ends with the program.
+        // Runs until the program exits.
         std::thread::spawn(move || listener.incoming().for_each(drop));
     }
     let mut all = <[Samples; 3]>::default();

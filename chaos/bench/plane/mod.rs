@@ -192,7 +192,7 @@ pub fn check_running(process: &Process) -> Result<(), Error> {
     }
     let log = process.log_path();
     Err(Error::Aborted(format!(
-        "process {} has exited; {} ends with:\n{}",
+        "process {} has exited; the last lines of {} are:\n{}",
         process.pid(),
         log.display(),
         log_tail(log)

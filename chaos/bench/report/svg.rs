@@ -92,7 +92,7 @@ impl Plot {
     }
 }
 
-/// Where a value lies in a range, from 0 to 1; in the middle of an empty range.
+/// The relative position of a value in a range, from 0 to 1; 0.5 if the range is empty.
 fn fraction(value: f64, (low, high): (f64, f64)) -> f64 {
     if high > low { (value - low) / (high - low) } else { 0.5 }
 }

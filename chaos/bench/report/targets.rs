@@ -95,7 +95,10 @@ fn scale(data: &Data) -> Vec<Target> {
     ];
     let mut targets: Vec<Target> =
         rows.into_iter().map(|(what, case, metric, bound)| (what.to_owned(), at(1_000, case, metric), bound)).collect();
-    targets.push(("5,000 nodes: ready pods".into(), at(5_000, "start", "pods"), AtLeast(150_000.0)));
+    for (nodes, pods) in [(1_000, 30_000.0), (5_000, 150_000.0)] {
+        let ready = value(data, "scale", "start", nodes, System::Barque, "pods");
+        targets.push((format!("{} nodes: ready pods", number(nodes as f64)), ready, AtLeast(pods)));
+    }
     let costs = [
         ("memory", "start", "master_mb"),
         ("steady-state CPU", "hold", "cpu_percent"),
@@ -135,6 +138,15 @@ fn others(data: &Data) -> Vec<Target> {
 mod tests {
     use super::*;
     use crate::results::Metrics;
+
+    #[test]
+    fn an_incomplete_start_misses_its_target_and_its_time_does_not_count() {
+        let metrics = Metrics::from([("pods".to_owned(), vec![20_000.0]), ("pods_s".to_owned(), vec![100.0])]);
+        let text = render(&Data::from([(Key::new("scale", "start", 1_000, System::Barque), metrics)]));
+        let line = |what: &str| text.lines().find(|line| line.contains(what)).unwrap();
+        assert!(line("1,000 nodes: ready pods").contains("**missed**"));
+        assert!(line("30,000 pods ready, s").contains("not measured"));
+    }
 
     #[test]
     fn targets_are_met_missed_or_not_measured() {
