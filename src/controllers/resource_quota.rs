@@ -53,8 +53,19 @@ impl Tallies {
     /// Applies the unread events of these resources up to `state`, which must be the current one.
     fn catch_up(&mut self, state: &State, resources: &[Resource]) {
         for resource in resources {
-            self.cursor.unread(state, resource).iter().for_each(|event| self.apply(event));
+            match self.cursor.unread(state, resource) {
+                Some(events) => events.iter().for_each(|event| self.apply(event)),
+                None => self.discard(resource),
+            }
         }
+    }
+
+    /// Drops the tallies that count a resource, so that the next sync of their quotas counts again.
+    fn discard(&mut self, resource: &Resource) {
+        self.all.retain(|_, near| {
+            near.retain(|_, tally| tally.resources().all(|counted| counted != resource));
+            !near.is_empty()
+        });
     }
 
     fn get(&self, key: &Key) -> Option<&Tally> {
@@ -163,7 +174,7 @@ impl Controller for ResourceQuotas {
 mod tests {
     use objects::Object;
     use serde_json::json;
-    use state::Change;
+    use state::{Change, Command};
     use store::testing::DirectProposer;
 
     use super::*;
@@ -209,5 +220,22 @@ mod tests {
                 deliver(&mut tallies);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_quota_is_counted_again_if_unread_events_were_compacted() {
+        let (store, direct) = DirectProposer::start();
+        let (key, quota) = (Key::new(QUOTAS, "d", "q"), json!({"spec": {"hard": {"pods": "9"}}}));
+        let (mut tallies, now, empty) = (Tallies::default(), base::clock::now(), store.current());
+        tallies.insert(&empty, &key, Tally::count(&empty, "d", &quota), empty.revision());
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "d", "uid": "u"},
+            "spec": {"containers": [{"name": "c"}]}});
+        let object = Arc::new(Object::new(kind::by_kind("v1", "Pod").unwrap(), &pod).unwrap());
+        direct.write(vec![Change::Put { key: Key::new("pods", "d", "p"), object }]);
+        direct.apply(&Command::Compact { until: store.current().revision() });
+        let state = store.current();
+        assert_eq!(tallies.status(&state, &key, &quota, now), None);
+        tallies.insert(&state, &key, Tally::count(&state, "d", &quota), state.revision());
+        assert_eq!(tallies.status(&state, &key, &quota, now).unwrap().status["used"]["pods"], "1");
     }
 }

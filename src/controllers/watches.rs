@@ -78,11 +78,11 @@ impl Cursor {
         self.advance(&event.key().resource, event.revision()) < event.revision()
     }
 
-    /// Moves to `state`, and returns the unread events of a resource. If some were compacted, the watch is lost too, and
-    /// the controller starts again.
-    pub fn unread(&mut self, state: &State, resource: &Resource) -> Vec<Arc<Event>> {
+    /// Moves to `state`, and returns the unread events of a resource. `None` if some may have been compacted: what was
+    /// derived from the resource must then be read again.
+    pub fn unread(&mut self, state: &State, resource: &Resource) -> Option<Vec<Arc<Event>>> {
         let read = self.advance(resource, state.revision());
-        state.events_after(resource, read.max(state.compacted())).into_iter().flatten().cloned().collect()
+        Some(state.events_after(resource, read)?.cloned().collect())
     }
 
     /// Returns the position before.

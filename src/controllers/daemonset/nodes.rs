@@ -117,7 +117,10 @@ impl NodeTracker {
     /// The nodes of a set as of `state`, which must be the current one.
     fn nodes_of(&mut self, state: &State, set: &Stored) -> &mut SetNodes {
         for resource in [pods(), NODES.into()] {
-            self.cursor.unread(state, &resource).iter().for_each(|event| self.apply(event));
+            match self.cursor.unread(state, &resource) {
+                Some(events) => events.iter().for_each(|event| self.apply(event)),
+                None => self.sets.clear(),
+            }
         }
         let nodes = self.sets.entry(set.key.clone()).or_default();
         if nodes.uid != set.meta().uid {
@@ -231,7 +234,7 @@ pub(super) fn changes_placement(event: &Event) -> bool {
 mod tests {
     use objects::{Object, kind};
     use serde_json::{Value, json};
-    use state::Change;
+    use state::{Change, Command};
     use store::testing::DirectProposer;
 
     use super::*;
@@ -317,5 +320,19 @@ mod tests {
             omitted += usize::from(part.updated > 0 && part.outdated > 0);
         }
         assert!(omitted > 0, "no round left out nodes of both kinds");
+    }
+
+    #[tokio::test]
+    async fn a_pod_whose_event_was_compacted_is_found() {
+        let (store, direct) = DirectProposer::start();
+        let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet",
+            "metadata": {"name": "s", "namespace": "d", "uid": "s"}, "spec": {"selector": {"matchLabels": {"app": "s"}}}});
+        direct.write(vec![put(&set), node("n", None)]);
+        let set = Arc::clone(store.current().get(&Key::new("daemonsets.apps", "d", "s")).unwrap());
+        let mut tracker = NodeTracker::at(&store.current());
+        assert!(tracker.unsettled_pods(&store.current(), &set).is_empty());
+        direct.write(vec![pod("p", "n", "new", false)]);
+        direct.apply(&Command::Compact { until: store.current().revision() });
+        assert_eq!(tracker.unsettled_pods(&store.current(), &set).len(), 1);
     }
 }
