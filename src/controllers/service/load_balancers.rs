@@ -3,9 +3,9 @@
 //!
 //! All such Services share the addresses. So each port and protocol belongs to the oldest Service that names it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,6 +18,7 @@ use super::{SERVICE_NAME, endpoint_slices, services};
 use crate::indexes::Indexes;
 use crate::relations::{self, Relation, is_balanced};
 use crate::runner::{Controller, Requeue, keys_of, versions};
+use crate::watches::Cursor;
 use crate::writes::map_at;
 use crate::{Context, Error};
 use registry::{Draft, value_of};
@@ -30,6 +31,7 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 pub(crate) struct LoadBalancers {
     context: Context,
     indexes: Arc<Indexes>,
+    addresses: Mutex<NodeAddresses>,
 }
 
 /// What becomes of the addresses of a Service.
@@ -46,9 +48,53 @@ enum Decision {
 /// A node: its name, and the addresses at which it takes traffic.
 type Entrance = (String, Vec<IpAddr>);
 
+/// The addresses of all nodes, kept up to date from events.
+#[derive(Default)]
+struct NodeAddresses {
+    cursor: Cursor,
+    /// `None` until a Service needs them.
+    by_node: Option<BTreeMap<String, Vec<IpAddr>>>,
+}
+
+impl NodeAddresses {
+    /// Records an event of the watch of nodes.
+    fn observe(&mut self, event: &Event) {
+        if self.cursor.pass(event) {
+            self.apply(event);
+        }
+    }
+
+    fn apply(&mut self, event: &Event) {
+        let Some(by_node) = &mut self.by_node else { return };
+        if event.kind == EventKind::Deleted {
+            by_node.remove(&*event.key().name);
+        } else {
+            by_node.extend([entrance(&event.current)]);
+        }
+    }
+
+    /// All nodes as of `state`, which must be the current one.
+    fn all(&mut self, state: &State) -> Vec<Entrance> {
+        let nodes = Resource::from("nodes");
+        match self.cursor.unread(state, &nodes) {
+            Some(events) => events.iter().for_each(|event| self.apply(event)),
+            None => self.by_node = None,
+        }
+        self.by_node.get_or_insert_with(|| state.list(&nodes).map(entrance).collect()).clone().into_iter().collect()
+    }
+}
+
+fn entrance(node: &Arc<Stored>) -> Entrance {
+    (node.key.name.to_string(), Entrances::of(node).0.clone())
+}
+
 impl LoadBalancers {
     pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
-        Self { context, indexes }
+        Self { context, indexes, addresses: Mutex::default() }
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, NodeAddresses> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -61,12 +107,11 @@ impl LoadBalancers {
                 older.push((other.key.clone(), other.typed()?));
             }
             older.sort_by(|one, other| one.0.cmp(&other.0));
-            let entrance = |node: &Arc<Stored>| (node.key.name.to_string(), Entrances::of(node).0.clone());
             if is_local(&service) {
                 serving = nodes_of(&state, key)?;
                 nodes.extend(serving.iter().filter_map(|name| state.get(&Key::new("nodes", "", name))).map(entrance));
             } else {
-                nodes.extend(state.list(&"nodes".into()).map(entrance));
+                nodes = self.addresses().all(&state);
             }
         }
         let addresses = match decide(&service, &older, &nodes, &serving) {
@@ -190,6 +235,11 @@ impl Controller for LoadBalancers {
         vec![services(), "nodes".into(), endpoint_slices()]
     }
 
+    fn all_keys(&self, state: &State) -> Vec<Key> {
+        *self.addresses() = NodeAddresses { cursor: Cursor::at(state), by_node: None };
+        keys_of(state.list(&services()))
+    }
+
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let key = event.key();
         if key.resource == services() {
@@ -206,8 +256,10 @@ impl Controller for LoadBalancers {
         }
         // Most clusters have none, and then no Node is decoded.
         if self.indexes.oldest(state, &Relation::LoadBalancer, |_| 1).is_empty() {
+            *self.addresses() = NodeAddresses { cursor: Cursor::at(state), by_node: None };
             return Vec::new();
         }
+        self.addresses().observe(event);
         let before = event.previous.as_ref().map(|node| Entrances::of(node).0.clone());
         let after = (event.kind != EventKind::Deleted).then(|| Entrances::of(&event.current).0.clone());
         if before.unwrap_or_default() == after.unwrap_or_default() {
@@ -223,6 +275,10 @@ impl Controller for LoadBalancers {
 
 #[cfg(test)]
 mod tests {
+    use objects::{Object, kind};
+    use state::{Change, Command};
+    use store::testing::DirectProposer;
+
     use super::*;
 
     fn service(spec: Value) -> Service {
@@ -265,5 +321,33 @@ mod tests {
             };
             assert_eq!(found, expected, "{asking:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn node_addresses_follow_events_and_are_listed_only_after_a_compaction() {
+        let (store, direct) = DirectProposer::start();
+        let put = |index: u8, ready: &str| {
+            let name = format!("n{index}");
+            let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": name}, "status": {
+                "conditions": [{"type": "Ready", "status": ready}],
+                "addresses": [{"type": "InternalIP", "address": format!("10.0.0.{index}")}]}});
+            let object = Arc::new(Object::new(kind::by_kind("v1", "Node").unwrap(), &node).unwrap());
+            direct.write(vec![Change::Put { key: Key::new("nodes", "", &name), object }]);
+        };
+        let listed = || store.current().list(&"nodes".into()).map(entrance).collect::<Vec<_>>();
+        (1..=50).for_each(|index| put(index, "True"));
+        let mut addresses = NodeAddresses::default();
+        assert_eq!(addresses.all(&store.current()), listed());
+
+        put(1, "False");
+        put(51, "True");
+        direct.write(vec![Change::Delete { key: Key::new("nodes", "", "n2") }]);
+        let (expected, before) = (listed(), store.current().visits());
+        assert_eq!(addresses.all(&store.current()), expected);
+        assert!(store.current().visits() - before < 10);
+
+        put(3, "False");
+        direct.apply(&Command::Compact { until: store.current().revision() });
+        assert_eq!(addresses.all(&store.current()), listed());
     }
 }
