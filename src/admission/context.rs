@@ -1,11 +1,11 @@
 //! The caller of admission, which answers access checks of policies and collects audit annotations.
 
 use std::fmt;
-use std::sync::OnceLock;
 
 use expressions::{AccessCheck, Authorizer, Decision};
-use rbac::{Attributes, Index, RbacKind, Target};
-use state::State;
+use objects::Key;
+use rbac::{Attributes, Index, RbacKind, RoleRef, Subject, Target};
+use state::{State, Stored};
 
 use crate::request::User;
 use crate::values::value_of;
@@ -35,25 +35,52 @@ pub fn rbac_attributes(check: &AccessCheck) -> Attributes<'_> {
 pub struct RbacContext<'a> {
     state: &'a State,
     user: &'a User,
-    /// Built at the first access check, since few policies make any.
-    index: OnceLock<Index>,
 }
 
 impl<'a> RbacContext<'a> {
     /// For writes of `user`.
     pub fn new(state: &'a State, user: &'a User) -> Self {
-        Self { state, user, index: OnceLock::new() }
+        Self { state, user }
     }
 
-    fn index(&self) -> Index {
+    /// An index of only the bindings of a user, cluster-wide and in a namespace, and of their roles.
+    fn index(&self, user: &rbac::User<'_>, namespace: &str) -> Index {
         let mut index = Index::default();
-        for stored in RbacKind::ALL.iter().flat_map(|kind| self.state.list(&kind.resource())) {
-            if let Some(value) = value_of(stored) {
-                // An unreadable role or binding allows nothing.
-                let _ = index.insert(&stored.key, &value);
+        let cluster_wide = self.state.list(&RbacKind::ClusterRoleBinding.resource());
+        for stored in cluster_wide.chain(self.state.list_in(&RbacKind::RoleBinding.resource(), namespace)) {
+            let binding = stored.summary(Binding::of);
+            if !binding.subjects.iter().any(|subject| subject.is(user)) {
+                continue;
+            }
+            for object in binding.role.iter().filter_map(|role| self.state.get(role)).chain([stored]) {
+                if let Some(value) = value_of(object) {
+                    // An unreadable role or binding allows nothing.
+                    let _ = index.insert(&object.key, &value);
+                }
             }
         }
         index
+    }
+}
+
+/// The subjects and the role of a binding, decoded once per revision.
+struct Binding {
+    subjects: Vec<Subject>,
+    role: Option<Key>,
+}
+
+impl Binding {
+    fn of(stored: &Stored) -> Self {
+        let (value, namespace) = (value_of(stored).unwrap_or_default(), &*stored.key.namespace);
+        let subjects = value["subjects"].as_array().into_iter().flatten();
+        let reference = RoleRef::parse(&value["roleRef"]);
+        let key = |kind: RbacKind| {
+            Key::new(kind.resource(), if kind.is_namespaced() { namespace } else { "" }, &reference.name)
+        };
+        Self {
+            subjects: subjects.filter_map(|subject| Subject::parse("", subject, namespace).ok()).collect(),
+            role: RbacKind::by_name(&reference.kind).filter(|kind| !kind.is_binding()).map(key),
+        }
     }
 }
 
@@ -70,8 +97,8 @@ impl Authorizer for RbacContext<'_> {
             Some((name, groups)) => (name, groups),
             None => (&self.user.name, &self.user.groups),
         };
-        let decision =
-            self.index.get_or_init(|| self.index()).authorize(&rbac::User { name, groups }, &rbac_attributes(check));
+        let (user, wanted) = (rbac::User { name, groups }, rbac_attributes(check));
+        let decision = self.index(&user, wanted.namespace()).authorize(&user, &wanted);
         Decision { allowed: decision.is_allowed(), reason: decision.reason(), error: None }
     }
 }

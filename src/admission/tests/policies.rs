@@ -257,6 +257,37 @@ fn expressions_ask_what_users_may_do() {
 }
 
 #[test]
+fn an_access_check_reads_no_bindings_of_other_namespaces_and_no_unbound_roles() {
+    let rbac = |kind: &str, namespace: &str, name: &str, rest: Value| {
+        let mut value = object("rbac.authorization.k8s.io/v1", kind, name, rest);
+        value["metadata"]["namespace"] = json!(namespace);
+        value
+    };
+    let role = |namespace: &str, name: &str, verb: &str| {
+        rbac("Role", namespace, name, json!({"rules": [{"apiGroups": ["*"], "resources": ["*"], "verbs": [verb]}]}))
+    };
+    let bound = |namespace: &str| {
+        let rest = json!({"roleRef": {"kind": "Role", "name": "r"}, "subjects": [{"kind": "User", "name": "u"}]});
+        rbac("RoleBinding", namespace, "b", rest)
+    };
+    let visits = |others: usize| {
+        let expression =
+            "authorizer.requestResource.check('scale').allowed() && !authorizer.requestResource.check('get').allowed()";
+        let asked = policy("asks", json!({"validations": [{"expression": expression}]}));
+        let mut objects = vec![role("d", "r", "scale"), bound("d"), asked, binding("asks", json!({}))];
+        for name in (0..others).map(|index| format!("other-{index}")) {
+            objects.extend([role(&name, "r", "get"), bound(&name), role("d", &name, "get")]);
+        }
+        let (state, user, one) = (state(&objects), User { name: "u".into(), ..User::default() }, web(1));
+        let (context, before) = (RbacContext::new(&state, &user), state.visits());
+        let outcome = validate(&Request { context: &context, user: &user, ..request(&state, &one, None) }, &one);
+        assert!(outcome.is_ok(), "{outcome:?}");
+        state.visits() - before
+    };
+    assert_eq!(visits(2), visits(20));
+}
+
+#[test]
 fn policies_cannot_cost_more_than_a_request_may() {
     let state = |validations: Vec<Value>| {
         state(&[policy("dear", json!({ "validations": validations })), binding("dear", json!({}))])
