@@ -355,6 +355,24 @@ mod tests {
     }
 
     #[test]
+    fn only_requests_for_related_objects_skip_the_handlers_read_barrier() {
+        let node = Caller::authenticated(names::node_user("n1"), [names::GROUP_NODES.to_owned()]);
+        let secret = attributes("get", "secrets", "d", "s");
+        assert!(waits_for_latest(&node, &secret));
+        assert!(!waits_for_latest(&Caller::authenticated("u", Vec::new()), &secret));
+        assert!(!waits_for_latest(&node, &attributes("patch", "pods/status", "d", "p")));
+        // A role may allow these, and a field selector may give them a name.
+        for resource in ["pods", "secrets", "configmaps", "serviceaccounts", "persistentvolumeclaims", "nodes"] {
+            for (verb, name) in [("list", ""), ("list", "a"), ("watch", ""), ("watch", "a")] {
+                for selected_node in [None, Some("n1")] {
+                    let wanted = Attributes { selected_node, ..attributes(verb, resource, "d", name) };
+                    assert!(!waits_for_latest(&node, &wanted), "{wanted:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn health_and_version_are_open_to_read() {
         assert!(is_open(&Attributes::path("get", "/version")));
         for wanted in [
