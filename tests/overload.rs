@@ -19,6 +19,8 @@ const CONNECTIONS: usize = 4;
 const STREAMS: usize = 180;
 /// Longer than the grace period of nodes in a test cluster.
 const FLOOD_MIN: Duration = Duration::from_secs(15);
+/// The back-off of a flooding client after a refusal: shorter than the server asks for.
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn create_as(user: &'static str, path: &str, bytes: usize) -> Call {
@@ -41,8 +43,7 @@ async fn flood(client: Client, large: bool, refused: Arc<AtomicU32>, stop: Arc<A
             // A large request can be refused while its body is being sent.
             _ => {}
         }
-        // Sooner than the server asks for.
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 

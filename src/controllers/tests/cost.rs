@@ -7,6 +7,10 @@ use crate::ControllerStatus;
 
 /// The sizes of the two clusters that are compared.
 const SIZES: [usize; 2] = [8, 80];
+/// A settled cluster has had no write for this long. The backlog does not include Events that are being recorded.
+const QUIET: Duration = Duration::from_millis(20);
+/// The interval between the changes of a burst. The paused clock advances only when the controllers have read each.
+const BURST_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A named change.
 pub(super) type Case = (&'static str, fn(&Cluster));
@@ -86,18 +90,20 @@ impl Cluster {
 
     /// Acts as the scheduler and the agents until the controllers are idle. Pods that are not pinned run on `n0`.
     async fn settle(&self) {
-        let round = async || {
-            let before = self.world.store.current().revision();
-            // The paused clock advances only when every task waits.
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        let mut last_write = (self.world.store.current().revision(), tokio::time::Instant::now());
+        let is_idle = async || {
             self.run_pods();
+            let revision = self.world.store.current().revision();
+            if revision != last_write.0 {
+                last_write = (revision, tokio::time::Instant::now());
+            }
             match self.status.backlog() {
-                Some(backlog) if backlog.busy.is_empty() && backlog.revision == before => Ok(()),
+                Some(backlog) if backlog.busy.is_empty() && last_write.1.elapsed() >= QUIET => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         };
-        let wait = testkit::Wait::new("idle controllers").within(Duration::from_secs(30)).every(Duration::ZERO);
-        wait.poll_async(round).await.unwrap();
+        let wait = testkit::Wait::new("idle controllers").within(Duration::from_secs(30));
+        wait.poll_async(is_idle).await.unwrap();
     }
 
     fn run_pods(&self) {
@@ -208,8 +214,7 @@ async fn pods_that_become_ready_in_a_burst_cause_few_status_writes() {
     let before = cluster.world.store.current().revision();
     for pod in &pods {
         set_ready(pod, "True");
-        // Lets the controllers read each change by itself.
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::time::sleep(BURST_INTERVAL).await;
     }
     assert_eq!(cluster.world.value(&deployment_key("web")).unwrap()["status"]["availableReplicas"], 20);
     for resource in ["replicasets.apps", "deployments.apps"] {
