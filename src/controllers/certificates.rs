@@ -26,6 +26,9 @@ use registry::{Draft, value_of};
 const DECIDED_KEPT: Duration = Duration::from_secs(3600);
 const PENDING_KEPT: Duration = Duration::from_secs(24 * 3600);
 
+/// The requests handled at a time. Each needs two writes in a row, and many nodes may ask at once.
+const CONCURRENCY: usize = 32;
+
 /// A certificate to sign.
 #[derive(Debug, Clone, Copy)]
 pub struct CertificateRequest<'a> {
@@ -220,6 +223,10 @@ impl Controller for Certificates {
 
     fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
         vec![event.key().clone()]
+    }
+
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -21,7 +21,7 @@ use crate::{Error, Options, checks};
 const NODES: &str = "/api/v1/nodes";
 /// The nodes that are started or stopped at a time: enough to fill the masters' batches, and few enough to leave them
 /// time for other clients.
-const PARALLEL: usize = 32;
+const PARALLEL: usize = 96;
 /// The concurrent requests of all nodes, without heartbeats and watches. Real nodes have their own CPUs; here the
 /// retries of thousands of pods would delay the heartbeats of all nodes.
 const CALLS_PARALLEL: usize = 128;

@@ -84,7 +84,8 @@ pub(crate) async fn keep_registered(
                         *known = found;
                         changed
                     });
-                    if written.is_none() {
+                    let is_first = written.is_none();
+                    if is_first {
                         if !facts.options.hollow {
                             tracing::info!(node = facts.options.node, "the node is registered");
                         }
@@ -92,7 +93,7 @@ pub(crate) async fn keep_registered(
                     }
                     written = Some((Instant::now(), state));
                     // The reflector receives this write only a little later.
-                    if (missing || marked) && !stopping.sleep(WRITE_PAUSE.0).await {
+                    if (is_first || missing || marked) && !stopping.sleep(WRITE_PAUSE.0).await {
                         return;
                     }
                 }
