@@ -1,11 +1,12 @@
 //! Starts and stops the hollow nodes of one process.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use base::Shutdown;
 use base::task::Task;
-use client::{Address, Call, Client, Endpoints, PatchKind, Pings};
+use base::{Shutdown, Stopping};
+use client::{Address, Call, Client, Endpoints, ListWatch, PatchKind, Pings, Reflector, RevisionFloor};
 use futures::{StreamExt, stream};
 use http::Method;
 use identity::node_labels::HOLLOW;
@@ -14,7 +15,6 @@ use runtime::Scope;
 use runtime::sim::{Sim, SimOptions};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
 
 use crate::{Error, Options, checks};
 
@@ -29,7 +29,6 @@ const CALLS_PARALLEL: usize = 128;
 const REGISTRATION_DEADLINE: Duration = Duration::from_secs(120);
 /// How long the nodes of a killed process may stay Ready: longer than the grace period of a large cluster.
 const ADOPTION_DEADLINE: Duration = Duration::from_secs(60);
-const ADOPTION_POLL: Duration = Duration::from_secs(1);
 /// Heartbeats detect a frozen master. Frequent pings of thousands of connections would only cost CPU.
 const PINGS: Pings = Pings { interval: Duration::from_secs(15), deadline: Duration::from_secs(15) };
 /// Thousands of nodes connect at once when a master fails, and a handshake that is given up has to be repeated.
@@ -80,7 +79,7 @@ impl Fleet {
     }
 
     /// Checks that the cluster has room for the nodes, and adopts the Nodes that an earlier process has left. Calls
-    /// `waiting` while those are still Ready.
+    /// `waiting` if those are still Ready.
     ///
     /// # Errors
     /// [`Error::NameTaken`], [`Error::PodRange`] and [`Error::Running`], and failed requests.
@@ -88,14 +87,14 @@ impl Fleet {
         let mut existing = self.existing_nodes().await?;
         checks::names(&self.options, &existing)?;
         checks::pod_ranges(&self.options, &existing, &self.network().await?)?;
-        let deadline = Instant::now() + ADOPTION_DEADLINE;
-        while let Some(name) = checks::running(&self.options, &existing) {
-            if Instant::now() >= deadline {
-                return Err(Error::Running(name.to_owned()));
-            }
+        if let Some(name) = checks::running(&self.options, &existing) {
             waiting(name);
-            tokio::time::sleep(ADOPTION_POLL).await;
+            // The list below shows whether the wait succeeded.
+            let _ = tokio::time::timeout(ADOPTION_DEADLINE, self.until_none_is_ready()).await;
             existing = self.existing_nodes().await?;
+        }
+        if let Some(name) = checks::running(&self.options, &existing) {
+            return Err(Error::Running(name.to_owned()));
         }
         let adopted = existing.iter().filter(|node| self.options.has_name(checks::name(node)));
         for_each(adopted.map(|node| self.update_taint(node)), |_| {}).await
@@ -131,6 +130,26 @@ impl Fleet {
     pub async fn stop(&self, progress: impl FnMut(usize)) -> Result<(), Error> {
         let started = std::mem::take(&mut *self.started());
         for_each(started.into_iter().map(|node| self.stop_node(node)), progress).await
+    }
+
+    /// Waits until no Node with a name of this fleet is Ready.
+    async fn until_none_is_ready(&self) {
+        let source = ListWatch { path: NODES.to_owned(), floor: RevisionFloor::default() };
+        let client = self.cluster.administrator.clone();
+        let nodes = Reflector::start(client, source, &Stopping::never(), Ok::<Value, Infallible>);
+        let is_running = |node: &Value| checks::running(&self.options, std::slice::from_ref(node)).is_some();
+        let mut changes = nodes.subscribe();
+        loop {
+            let list = nodes.snapshot();
+            if list.synced && !list.objects.values().any(|node| is_running(node)) {
+                return;
+            }
+            // While it is held, the reflector copies its objects for every change.
+            drop(list);
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     async fn existing_nodes(&self) -> Result<Vec<Value>, Error> {
