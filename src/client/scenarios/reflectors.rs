@@ -150,6 +150,24 @@ async fn a_frozen_master_costs_no_change_and_no_second_list() {
 }
 
 #[tokio::test]
+async fn a_delayed_rewatch_resumes_without_a_second_list() {
+    let cluster = Cluster::default();
+    let (one, two) = (cluster.master().await, cluster.master().await);
+    let (client, spread) = (client(&[&one, &two]), Duration::from_millis(200));
+    assert_eq!(client.rewatch_delay(), Duration::ZERO);
+    client.set_rewatch_spread(spread);
+    let delays: Vec<Duration> = (0..20).map(|_| client.rewatch_delay()).collect();
+    assert!(delays.iter().all(|delay| *delay < spread) && delays.iter().any(|delay| *delay != delays[0]));
+    cluster.put("a");
+    let reflector = mirror_by(client, RevisionFloor::default(), &Stopping::never());
+    eventually("the watch is open", || one.calls().len() == 2).await;
+    one.freeze();
+    cluster.put("b");
+    eventually("the change arrives", || names(&reflector) == ["ns/a", "ns/b"]).await;
+    assert_eq!(cluster.lists(), 1);
+}
+
+#[tokio::test]
 async fn an_expired_revision_means_listing_anew() {
     let cluster = Cluster::default();
     cluster.put("a");
