@@ -92,7 +92,7 @@ impl Counters {
             ("barque_raft_forwarded", "Transactions forwarded to the leader.", read(&self.forwarded)),
             (
                 "barque_raft_pipelined_appends",
-                "Appends that were sent ahead to a distant follower.",
+                "Appends that were sent ahead to a follower.",
                 read(&self.pipelined),
             ),
             ("barque_raft_elections", "Elections started by this master.", read(&self.elections)),

@@ -3,6 +3,7 @@
 pub mod frame;
 pub mod handler;
 pub mod message;
+pub mod pace;
 pub mod peer;
 pub mod pipeline;
 pub mod raft;

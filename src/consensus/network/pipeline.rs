@@ -1,21 +1,25 @@
-//! Pipelined appends to a distant follower.
+//! Pipelined appends to a follower.
 //!
 //! openraft sends a follower one append at a time, so a new entry would wait for the round trip of the previous one.
-//! While a response is pending, the pipeline sends newer entries of the leader's own term ahead, one in each append.
+//! While a distant follower's response is pending, newer entries of the leader's term are sent ahead, one per append.
 //! When openraft asks to send them, their responses are used. Only a success counts: after any other outcome the
 //! pipeline is emptied, and openraft's own append is sent.
+//!
+//! An append that is answered this way is never sent, so its commit index is announced separately. In a stream of writes
+//! the next entry is sent ahead to carry it, also to a follower that is close (see `pace`).
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::message::{Request, Response};
-use super::peer::{Peer, PendingResponse};
+use super::pace::{HOLD, Pace};
+use super::peer::{CallError, Peer, PendingResponse};
 use crate::raft_storage::log_store::{Appended, weight};
-use crate::types::{LogId, Vote};
+use crate::types::{Entry, LogId, Vote};
 
 /// The round trip from which on pipelining pays. Below it, more and smaller entries only cost more CPU.
 pub const DISTANT: Duration = Duration::from_millis(2);
@@ -31,6 +35,8 @@ pub struct Pipeline {
     ahead: VecDeque<Ahead>,
     /// The newest entry that the follower confirmed in response to one of them.
     confirmed: Option<LogId>,
+    /// The newest entry that the follower was told is committed, among those that it was sent.
+    announced: Option<LogId>,
 }
 
 struct Ahead {
@@ -55,6 +61,45 @@ impl Pipeline {
         *self = Self::default();
     }
 
+    /// Whether all entries up to `last` were sent, if the follower has those up to `prev`. True for a heartbeat.
+    pub fn has_sent(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
+        last <= self.newest(prev)
+    }
+
+    /// Records that an append which ends with `last` carries a commit index.
+    pub fn record_announced(&mut self, committed: Option<LogId>, last: Option<LogId>) {
+        self.announced = self.announced.max(committed.min(last));
+    }
+
+    /// Tells the follower a new commit index, for an append after `prev` whose entries [were sent](Self::has_sent).
+    /// Cancel safe.
+    pub async fn announce(&mut self, route: &Route<'_>, pace: &mut Pace, prev: Option<LogId>, is_heartbeat: bool) {
+        let Some(newest) = self.newest(prev) else { return };
+        if route.committed.min(Some(newest)) <= self.announced {
+            return;
+        }
+        // Otherwise the quorum may need this follower's response, which must not wait.
+        if route.committed >= Some(newest) {
+            let due = Instant::now();
+            if pace.is_streaming()
+                && self.has_room()
+                && let Ok(sent) = timeout_at(due + HOLD, send_next(route, newest)).await
+            {
+                self.push(route, sent);
+                return;
+            }
+            pace.record_idle(due);
+        }
+        // Such a heartbeat is sent itself.
+        if is_heartbeat && self.ahead.iter().all(|ahead| Some(ahead.entry) <= prev) {
+            return;
+        }
+        // Its response is not needed. After a failure the next heartbeat carries the commit index.
+        if send(route, newest, Vec::new()).await.is_ok() {
+            self.record_announced(route.committed, Some(newest));
+        }
+    }
+
     /// An entry after `prev` that the follower has confirmed, if one was sent ahead. A heartbeat needs a new response;
     /// an append with entries may use an earlier one. Cancel safe.
     pub async fn confirm(&mut self, route: &Route<'_>, prev: Option<LogId>, is_heartbeat: bool) -> Option<LogId> {
@@ -63,7 +108,8 @@ impl Pipeline {
         }
         self.ahead.retain(|ahead| Some(ahead.entry) > prev);
         loop {
-            let (newest, has_room) = (self.ahead.back()?.entry, self.has_room());
+            // A follower that is close catches up with fewer fsyncs through openraft's appends.
+            let (newest, sends_ahead) = (self.ahead.back()?.entry, self.has_room() && route.peer.distance().is_some());
             let oldest = self.ahead.front_mut()?;
             tokio::select! {
                 biased;
@@ -75,7 +121,7 @@ impl Pipeline {
                     }
                     return self.confirmed;
                 }
-                sent = send_next(route, newest), if has_room => self.ahead.push_back(sent),
+                sent = send_next(route, newest), if sends_ahead => self.push(route, sent),
             }
         }
     }
@@ -86,9 +132,19 @@ impl Pipeline {
             && let Some(newest) = self.ahead.back().map(|ahead| ahead.entry).or(last)
         {
             let sent = send_next(route, newest).await;
-            self.ahead.push_back(sent);
+            self.push(route, sent);
         }
         std::future::pending().await
+    }
+
+    fn push(&mut self, route: &Route<'_>, sent: Ahead) {
+        self.record_announced(route.committed, Some(sent.entry));
+        self.ahead.push_back(sent);
+    }
+
+    /// The newest entry that was sent, if the follower has those up to `prev`.
+    fn newest(&self, prev: Option<LogId>) -> Option<LogId> {
+        self.ahead.back().map(|ahead| ahead.entry).max(self.confirmed).max(prev)
     }
 
     fn has_room(&self) -> bool {
@@ -104,15 +160,15 @@ async fn send_next(route: &Route<'_>, prev: LogId) -> Ahead {
     // An entry of another term may be a newer leader's, which must not be sent under this vote.
     if let Some(entry) = entry.filter(|entry| prev.leader_id.term == term && entry.log_id.leader_id.term == term) {
         let (id, bytes) = (entry.log_id, weight(&entry));
-        let append = AppendEntriesRequest {
-            vote: route.vote,
-            prev_log_id: Some(prev),
-            entries: vec![entry],
-            leader_commit: route.committed,
-        };
-        if let Ok(pending) = route.peer.send(&Request::AppendEntries(append), Instant::now() + route.deadline).await {
+        if let Ok(pending) = send(route, prev, vec![entry]).await {
             return Ahead { entry: id, bytes, pending };
         }
     }
     std::future::pending().await
+}
+
+async fn send(route: &Route<'_>, prev: LogId, entries: Vec<Entry>) -> Result<PendingResponse, CallError> {
+    let append =
+        AppendEntriesRequest { vote: route.vote, prev_log_id: Some(prev), entries, leader_commit: route.committed };
+    route.peer.send(&Request::AppendEntries(append), Instant::now() + route.deadline).await
 }

@@ -15,10 +15,11 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::message::{Request, Response};
+use super::pace::Pace;
 use super::peer::{CallError, Peer, Peers, PendingResponse};
 use super::pipeline::{Pipeline, Route};
 use super::refill::{Followers, Refill};
@@ -28,6 +29,9 @@ use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::Appended;
 use crate::rollback::{Mark, Monitor};
 use crate::types::{LogId, TypeConfig, Vote};
+
+/// How long an append that only carries a commit index waits for the leader's own fsync of that entry.
+const OWN_SYNC_WAIT: Duration = Duration::from_millis(5);
 
 type Failure<E> = RPCError<u64, Member, E>;
 
@@ -58,6 +62,7 @@ pub struct RaftPeer {
     /// The vote under which it has carried entries. Connections that only confirm leadership pipeline nothing.
     replicating: Option<Vote>,
     pipeline: Pipeline,
+    pace: Pace,
 }
 
 /// An append whose response is pending.
@@ -98,7 +103,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     /// Does not wait for the connection, because the core of openraft waits for this.
     async fn new_client(&mut self, target: u64, node: &Member) -> RaftPeer {
         let peer = self.peers.get(target, &node.peer);
-        RaftPeer { network: self.clone(), target, peer, sent: None, replicating: None, pipeline: Pipeline::default() }
+        let (pipeline, pace) = (Pipeline::default(), Pace::default());
+        RaftPeer { network: self.clone(), target, peer, sent: None, replicating: None, pipeline, pace }
     }
 }
 
@@ -195,8 +201,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
-        rpc.leader_commit = self.network.durability.clamp(rpc.leader_commit);
-        let (vote, prev, committed) = (rpc.vote, rpc.prev_log_id, rpc.leader_commit);
+        let (vote, prev, is_heartbeat) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty());
         self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| {
             self.sent = None;
             self.pipeline.clear();
@@ -204,12 +209,24 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         let asked = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         if self.replicating != Some(vote) {
             self.pipeline.clear();
-            self.replicating = (!rpc.entries.is_empty()).then_some(vote);
+            self.replicating = (!is_heartbeat).then_some(vote);
         }
+        let only_commit = self.replicating.is_some() && self.sent.is_none() && self.pipeline.has_sent(prev, asked);
+        if only_commit && let Some(commit) = rpc.leader_commit.filter(|commit| Some(*commit) >= asked) {
+            // If the fsync takes longer or fails, an older commit index is sent.
+            let _ = timeout(OWN_SYNC_WAIT, self.network.durability.settled(commit.index)).await;
+        }
+        let committed = self.network.durability.clamp(rpc.leader_commit);
+        rpc.leader_commit = committed;
         let (peer, log) = (Arc::clone(&self.peer), Arc::clone(&self.network.log));
         let route = Route { peer: &peer, log: &log, vote, committed, deadline: self.network.append_deadline };
+        if only_commit {
+            self.pipeline.announce(&route, &mut self.pace, prev, is_heartbeat).await;
+        } else if !is_heartbeat {
+            self.pace.record_entry(Instant::now());
+        }
         if self.sent.is_none()
-            && let Some(confirmed) = self.pipeline.confirm(&route, prev, rpc.entries.is_empty()).await
+            && let Some(confirmed) = self.pipeline.confirm(&route, prev, is_heartbeat).await
         {
             count(&self.network.counters.pipelined);
             self.acknowledge(vote, asked.min(Some(confirmed)), committed);
@@ -220,6 +237,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
             Some(sent) if sent.is_valid_for(&rpc) => sent,
             _ => {
                 self.pipeline.clear();
+                self.pipeline.record_announced(committed, asked);
                 self.send(rpc, asked).await.map_err(|error| failed(self, error))?
             }
         };

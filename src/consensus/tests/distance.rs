@@ -75,3 +75,30 @@ fn pipelined_writes_survive_the_death_of_the_leader() {
     let state = cluster.settle();
     assert!((0..240).all(|id| state.get(&key(&format!("w{id}"))).is_some()));
 }
+
+#[test]
+fn followers_learn_of_pipelined_commits_without_a_heartbeat() {
+    let cluster = Cluster::distant(3, Duration::from_millis(15));
+    let leader = cluster.wait_leader();
+    let consensus = Arc::clone(&cluster.nodes[leader].live().consensus);
+    let writers: Vec<_> = (0..8_u128)
+        .map(|writer| {
+            let consensus = Arc::clone(&consensus);
+            cluster.nodes[leader].spawn(async move {
+                // Writers that begin together would share every entry.
+                tokio::time::sleep(Duration::from_millis(4) * u32::try_from(writer).unwrap()).await;
+                for id in writer * 10..(writer + 1) * 10 {
+                    consensus.propose(put(id, &format!("w{id}"), "1"), soon()).await.unwrap();
+                }
+            })
+        })
+        .collect();
+    consensus.inner().heartbeats_paused.store(true, Ordering::SeqCst);
+    consensus.inner().raft.runtime_config().heartbeat(false);
+    for writer in writers {
+        cluster.nodes[leader].block_on(|_| writer).unwrap();
+    }
+    let term = cluster.term();
+    wait_until("all have applied every write", || cluster.running().all(|node| node.live().replica.current().len() == 80));
+    assert_eq!(cluster.term(), term, "no new leader announced the commit");
+}
