@@ -534,11 +534,11 @@ fn is_removed(inner: &Inner, id: u64) -> bool {
 /// Ends the process when openraft has stopped: after a disk error it answers nothing, and this master must not look
 /// healthy.
 async fn watchdog(raft: Raft, fatal: Arc<dyn Fn(String) + Send + Sync>) {
-    let mut metrics = raft.metrics();
-    let reason = match metrics.wait_for(|seen| seen.running_state.is_err()).await {
-        Ok(seen) => seen.running_state.as_ref().err().map_or_else(String::new, ToString::to_string),
-        Err(_) => "its core task exited".into(),
-    };
+    // This channel closes with openraft's core. Unlike that of the metrics, it does not change with each entry.
+    let mut roles = raft.server_metrics();
+    while roles.changed().await.is_ok() {}
+    let error = raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string);
+    let reason = error.unwrap_or_else(|| "its core task exited".into());
     fatal(format!("openraft has stopped: {reason}"));
 }
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use state::{Command, Token};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::consensus::Inner;
@@ -145,11 +146,28 @@ async fn follow(inner: &Inner) -> Option<Vote> {
                 inner.set_leadership(Leadership::Follower { leader });
             }
         }
-        tokio::select! {
-            changed = metrics.changed() => if changed.is_err() { return None },
-            () = sleep_until(Instant::now() + CHECK_EVERY) => {}
+        let has_leader = matches!(*inner.leadership.borrow(), Leadership::Follower { leader: Some(_) });
+        if !wait_for_check(inner, &mut metrics, has_leader).await {
+            return None;
         }
     }
+}
+
+/// Waits until the next check is due; `false` when openraft has stopped. Its metrics change several times with each
+/// entry, so while the leadership `is_stable` only a change of vote, role, leader or members ends the wait early.
+async fn wait_for_check(inner: &Inner, metrics: &mut watch::Receiver<Metrics>, is_stable: bool) -> bool {
+    let mut roles = inner.raft.server_metrics();
+    let role = {
+        let role = roles.borrow_and_update();
+        (role.vote, role.state, role.current_leader)
+    };
+    // openraft publishes the role first, so the metrics may be about to change, or have changed since the check.
+    let is_current = {
+        let seen = metrics.borrow();
+        !seen.has_changed() && role == (seen.vote, seen.state, seen.current_leader)
+    };
+    let changed = async { if is_stable && is_current { roles.changed().await } else { metrics.changed().await } };
+    !matches!(timeout(CHECK_EVERY, changed).await, Ok(Err(_)))
 }
 
 /// Steps down: makes openraft a follower again. openraft has no check of the quorum (etcd's `CheckQuorum`): its leader
@@ -264,9 +282,8 @@ async fn watch_tenure(inner: &Inner, vote: Vote) -> &'static str {
         if !lease.is_valid(now) {
             return "no quorum answers";
         }
-        tokio::select! {
-            changed = metrics.changed() => if changed.is_err() { return "openraft has stopped" },
-            () = sleep_until(now + CHECK_EVERY) => {}
+        if !wait_for_check(inner, &mut metrics, true).await {
+            return "openraft has stopped";
         }
     }
 }
