@@ -111,13 +111,18 @@ impl Coalescer {
     /// every master the same. When the quorum is distant, several entries are spread over each round trip.
     pub async fn run(self: Arc<Self>, raft: Raft, peers: Arc<Peers>, counters: Arc<Counters>, mut time: LogTime) {
         let mut in_flight = FuturesUnordered::new();
+        // A single writer has nobody to wait for, and each yield polls the sockets.
+        let mut has_many_writers = false;
         loop {
-            self.gather().await;
+            if has_many_writers {
+                self.gather().await;
+            }
             let (batch, open) = {
                 let mut queues = self.lock();
                 (queues.take_batch(), queues.open)
             };
             if !batch.is_empty() {
+                has_many_writers = batch.len() > 1;
                 counters.proposals.fetch_add(batch.len() as u64, Ordering::Relaxed);
                 let now = Instant::now();
                 in_flight.push(propose(&raft, batch, time.next(now, log_time::wall())).await);
@@ -128,6 +133,7 @@ impl Coalescer {
                         () = sleep_until(next_at.unwrap_or(now)), if next_at.is_some() && in_flight.len() < DEPTH_MAX => break,
                     }
                 }
+                has_many_writers |= self.has_waiting();
             } else if open {
                 tokio::select! {
                     () = self.wake.notified() => {}
@@ -146,11 +152,15 @@ impl Coalescer {
     /// was a tenth less work.
     async fn gather(&self) {
         for _ in 0..YIELDS {
-            if self.lock().classes.iter().all(|class| class.waiting.is_empty()) {
+            if !self.has_waiting() {
                 return;
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    fn has_waiting(&self) -> bool {
+        self.lock().classes.iter().any(|class| !class.waiting.is_empty())
     }
 
     fn lock(&self) -> MutexGuard<'_, Queues> {
