@@ -13,10 +13,17 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// Encodes `value` after a format byte.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, Error> {
-    let mut bytes = vec![FORMAT];
-    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
-        .map_err(|error| Error::Record { what, reason: error.to_string() })?;
+    let mut bytes = Vec::new();
+    encode_into(what, value, &mut bytes)?;
     Ok(bytes)
+}
+
+/// As [`encode`], but appends to `bytes`.
+pub fn encode_into<T: Serialize>(what: &'static str, value: &T, bytes: &mut Vec<u8>) -> Result<(), Error> {
+    bytes.push(FORMAT);
+    bincode::serde::encode_into_std_write(value, bytes, bincode::config::standard())
+        .map_err(|error| Error::Record { what, reason: error.to_string() })?;
+    Ok(())
 }
 
 /// Reads what [`encode`] wrote.

@@ -11,6 +11,10 @@ use crate::codec;
 pub const FRAME_BYTES_MAX: usize = 4 << 20;
 /// Kind and number.
 const HEAD_BYTES: usize = 9;
+/// The length before them.
+const LENGTH_BYTES: usize = 4;
+/// Enough for a heartbeat and for most responses.
+const SMALL_FRAME_BYTES: usize = 128;
 
 /// Kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,20 +44,20 @@ impl Frame {
 
 /// Encodes a message as a frame.
 pub fn encode<T: Serialize>(kind: Kind, number: u64, message: &T) -> io::Result<Vec<u8>> {
-    let body = codec::encode("a message to a peer", message).map_err(invalid)?;
-    let length = HEAD_BYTES + body.len();
-    if length > FRAME_BYTES_MAX {
-        return Err(invalid(format!("a peer message of {length} bytes exceeds the size limit")));
-    }
-    let mut bytes = Vec::with_capacity(4 + length);
-    bytes.extend_from_slice(&u32::try_from(length).map_err(invalid)?.to_le_bytes());
+    let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
+    bytes.extend_from_slice(&[0; LENGTH_BYTES]);
     bytes.push(match kind {
         Kind::Hello => 0,
         Kind::Request => 1,
         Kind::Response => 2,
     });
     bytes.extend_from_slice(&number.to_le_bytes());
-    bytes.extend_from_slice(&body);
+    codec::encode_into("a message to a peer", message, &mut bytes).map_err(invalid)?;
+    let length = bytes.len() - LENGTH_BYTES;
+    if length > FRAME_BYTES_MAX {
+        return Err(invalid(format!("a peer message of {length} bytes exceeds the size limit")));
+    }
+    bytes[..LENGTH_BYTES].copy_from_slice(&u32::try_from(length).map_err(invalid)?.to_le_bytes());
     Ok(bytes)
 }
 
