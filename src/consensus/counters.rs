@@ -90,11 +90,7 @@ impl Counters {
             ("barque_raft_entries", "Entries written to the log.", read(&self.entries)),
             ("barque_raft_proposals", "Transactions proposed as the leader.", read(&self.proposals)),
             ("barque_raft_forwarded", "Transactions forwarded to the leader.", read(&self.forwarded)),
-            (
-                "barque_raft_pipelined_appends",
-                "Appends that were sent ahead to a follower.",
-                read(&self.pipelined),
-            ),
+            ("barque_raft_pipelined_appends", "Appends that were sent ahead to a follower.", read(&self.pipelined)),
             ("barque_raft_elections", "Elections started by this master.", read(&self.elections)),
             (
                 "barque_raft_elections_declined",

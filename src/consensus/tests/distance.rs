@@ -99,6 +99,8 @@ fn followers_learn_of_pipelined_commits_without_a_heartbeat() {
         cluster.nodes[leader].block_on(|_| writer).unwrap();
     }
     let term = cluster.term();
-    wait_until("all have applied every write", || cluster.running().all(|node| node.live().replica.current().len() == 80));
+    wait_until("all have applied every write", || {
+        cluster.running().all(|node| node.live().replica.current().len() == 80)
+    });
     assert_eq!(cluster.term(), term, "no new leader announced the commit");
 }
