@@ -83,7 +83,7 @@ pub async fn replace(
         managed_fields::update(kind, Some(old_value), &mut new, &options.manager, &now(), subresource)?;
     }
     // At least as new as the object that was read.
-    let state = writer.registry().store.current();
+    let state = writer.registry().store.shared();
     let replaced = Some((&**old, old_value));
     let write = Write { writer, target, state: &state, old: replaced, subresource, dry_run: options.dry_run };
     if write.mutate(&mut new).await? {

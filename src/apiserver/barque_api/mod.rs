@@ -209,7 +209,7 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
         let (user, path) = (&context.caller.user, "/barque/v1/heartbeat");
         return Err(Status::new(403, "Forbidden", format!("forbidden: User {user:?} cannot post path {path:?}")));
     }
-    let state = context.api.store.current();
+    let state = context.api.store.shared();
     let interval = context.api.heartbeat_interval.get(&state);
     let deadline = Instant::now() + HEARTBEAT_DEADLINE + (interval - heartbeat_interval::DEFAULT) / 2;
     // Without a uid the agent has no Node yet, and only needs the masters: the Node of this name may be another
