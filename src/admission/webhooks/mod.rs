@@ -79,6 +79,13 @@ pub fn configurations(state: &State, mutating: bool) -> Vec<Arc<Configuration>> 
     state.list(&resource.into()).filter_map(|stored| cached::<Configuration>(stored)).collect()
 }
 
+/// Whether a rule of any webhook names this resource and subresource. Its other criteria are ignored.
+pub fn any_names(state: &State, plural: &str, subresource: &str) -> bool {
+    let names = |rule: &Value| list(&rule["resources"]).any(|one| resource(text(one), plural, subresource));
+    let mut all = [true, false].into_iter().flat_map(|mutating| configurations(state, mutating));
+    all.any(|configuration| configuration.webhooks.iter().any(|webhook| list(&webhook.rules).any(names)))
+}
+
 /// Whether webhooks are called for objects of this kind.
 pub fn apply_to(kind: &Kind) -> bool {
     let exempt = ["validatingwebhook", "mutatingwebhook", "validatingadmissionpolic", "mutatingadmissionpolic"];

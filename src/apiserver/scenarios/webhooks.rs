@@ -372,3 +372,17 @@ async fn webhooks_are_called_for_pods_of_controllers() {
     world.post(VALIDATING, &configuration("no", &hook.client, &["pods"], json!({}))).await.expect(201);
     assert_eq!(created_by_controller(&world).await.unwrap_err().to_string(), DENIED);
 }
+
+#[tokio::test]
+async fn a_webhook_is_called_once_for_a_status_patch_of_an_agent() {
+    let world = World::new().await;
+    world.direct.write(vec![super::cost::stored_pod("p", "n", json!({}))]);
+    let hook = Hook::denying(|pod| pod["status"]["phase"] == "Failed").await;
+    world.post(VALIDATING, &configuration("no", &hook.client, &["pods/status"], json!({}))).await.expect(201);
+    let (path, headers) = ("/api/v1/namespaces/d/pods/p/status", [("content-type", "application/merge-patch+json")]);
+    for (case, phase, code) in [("changed", "Running", 200), ("unchanged", "Running", 200), ("denied", "Failed", 403)] {
+        let patch = json!({"status": {"phase": phase}}).to_string();
+        let answer = world.send(node("n"), "PATCH", path, &headers, patch.as_bytes()).await;
+        assert_eq!((answer.code, hook.asked().len()), (code, 1), "{case}: {}", answer.text);
+    }
+}

@@ -149,12 +149,13 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
 }
 
 /// Whether a patch is first tried without a read barrier: the frequent ones of agents, which are almost the only writers
-/// of these objects.
+/// of these objects. Not where a webhook may be called: it would be called twice for a refused or unchanged object.
 fn is_optimistic(context: &RequestContext, target: &Target, options: &WriteOptions) -> bool {
     let written = (target.kind.group.as_str(), target.kind.plural.as_str(), target.subresource.as_deref());
     context.caller.node().is_some()
         && !options.dry_run
         && matches!(written, ("", "pods", Some("status")) | ("coordination.k8s.io", "leases", None))
+        && !::admission::webhooks::any_names(&context.api.store.shared(), written.1, written.2.unwrap_or(""))
 }
 
 /// What all attempts of one request share.
