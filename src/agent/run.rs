@@ -10,7 +10,7 @@ use crate::{Error, Options, pod_workers, server};
 use base::{Shutdown, Stopping, TaskGroup};
 use client::{Client, Gateway};
 use identity::tls::ServerTls;
-use pods::events::{AgentEvent, EventRecorder, post_events};
+use pods::events::{EventRecorder, QueuedEvent, post_events};
 use runtime::Runtime;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -113,7 +113,7 @@ pub async fn run(
 pub(crate) async fn run_node(
     context: Arc<Context>,
     facts: NodeFacts,
-    queued_events: mpsc::Receiver<AgentEvent>,
+    queued_events: mpsc::Receiver<QueuedEvent>,
     stopping: Stopping,
     spawn_host_tasks: impl FnOnce(&TaskGroup, Stopping),
 ) -> Result<(), Error> {

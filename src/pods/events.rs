@@ -50,22 +50,25 @@ impl From<PodRef> for Involved {
     }
 }
 
+/// An event, and the time at which it happened.
+pub type QueuedEvent = (AgentEvent, Timestamp);
+
 /// Queues events.
 #[derive(Debug, Clone)]
 pub struct EventRecorder {
-    sender: mpsc::Sender<AgentEvent>,
+    sender: mpsc::Sender<QueuedEvent>,
 }
 
 impl EventRecorder {
     /// A recorder, and the queue for [`post_events`].
-    pub fn new() -> (Self, mpsc::Receiver<AgentEvent>) {
+    pub fn new() -> (Self, mpsc::Receiver<QueuedEvent>) {
         let (sender, receiver) = mpsc::channel(EVENTS_MAX);
         (Self { sender }, receiver)
     }
 
     /// Queues an event, or drops it when the queue is full.
     pub fn record(&self, event: AgentEvent) {
-        if self.sender.try_send(event).is_err() {
+        if self.sender.try_send((event, base::clock::now())).is_err() {
             tracing::debug!("event queue is full, dropping event");
         }
     }
@@ -76,12 +79,12 @@ impl EventRecorder {
 pub async fn post_events(
     client: Arc<Client>,
     node: String,
-    mut queue: mpsc::Receiver<AgentEvent>,
+    mut queue: mpsc::Receiver<QueuedEvent>,
     permits: Option<Arc<Semaphore>>,
 ) {
     // The suffix of each Event object's name, and its count, by the event's hash: most events never repeat.
     let mut posted: HashMap<u64, (String, i64)> = HashMap::new();
-    while let Some(event) = queue.recv().await {
+    while let Some((event, at)) = queue.recv().await {
         let _permit = match &permits {
             Some(permits) => permits.acquire().await.ok(),
             None => None,
@@ -89,15 +92,15 @@ pub async fn post_events(
         if posted.len() >= EVENT_COUNTS_MAX {
             posted.clear();
         }
-        let (key, now) = (posted.hasher().hash_one(&event), base::clock::now());
+        let key = posted.hasher().hash_one(&event);
         let path = format!("/api/v1/namespaces/{}/events", event.object.namespace);
         let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
         for _ in 0..EVENT_ATTEMPTS_MAX {
             let (suffix, count) = posted.get(&key).cloned().unwrap_or_else(|| (base::random::suffix(10), 0));
             let call = if count == 0 {
-                Call::new(Method::POST, path.as_str()).json(&event_object(&event, &node, &suffix, now))
+                Call::new(Method::POST, path.as_str()).json(&event_object(&event, &node, &suffix, at))
             } else {
-                let patch = json!({"count": count + 1, "lastTimestamp": time::format(now)});
+                let patch = json!({"count": count + 1, "lastTimestamp": time::format(at)});
                 Call::new(Method::PATCH, format!("{path}/{}", event_name(&event, &suffix)))
                     .body("application/merge-patch+json", patch.to_string())
             };
@@ -132,7 +135,7 @@ fn event_name(event: &AgentEvent, suffix: &str) -> String {
 }
 
 /// The Event object to create.
-fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) -> Value {
+fn event_object(event: &AgentEvent, node: &str, suffix: &str, at: Timestamp) -> Value {
     let Involved { kind, namespace, name, uid } = &event.object;
     let mut end = event.message.len().min(MESSAGE_BYTES_MAX);
     while !event.message.is_char_boundary(end) {
@@ -149,8 +152,8 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) ->
         "source": {"component": "kubelet", "host": node},
         "reportingComponent": "kubelet",
         "reportingInstance": node,
-        "firstTimestamp": time::format(now),
-        "lastTimestamp": time::format(now),
+        "firstTimestamp": time::format(at),
+        "lastTimestamp": time::format(at),
         "count": 1,
     });
     if let Some(path) = &event.field_path {
@@ -162,6 +165,19 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, now: Timestamp) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_is_queued_with_the_time_at_which_it_was_recorded() {
+        let object = PodRef { namespace: "ns".into(), name: "p".into(), uid: "u".into() }.into();
+        let event = AgentEvent { object, field_path: None, warning: false, reason: "R".into(), message: "m".into() };
+        let (recorder, mut queue) = EventRecorder::new();
+        let before = base::clock::now();
+        recorder.record(event.clone());
+        let after = base::clock::now();
+        let (queued, at) = queue.try_recv().unwrap();
+        assert_eq!(queued, event);
+        assert!((before..=after).contains(&at), "{at}");
+    }
 
     #[test]
     fn events_name_their_pod_and_are_truncated() {
