@@ -20,8 +20,8 @@ const EVENTS_EVERY: Duration = Duration::from_secs(300);
 const EVENTS_DELAY: Duration = Duration::from_secs(30);
 /// Events deleted in one transaction.
 const BATCH: usize = 200;
-/// The pause after a batch, as a multiple of its duration, and at most: other writes must not queue behind a long deletion.
-const PAUSE: (u32, Duration) = (2, Duration::from_millis(50));
+/// The longest pause after a batch.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The timeout of a compaction.
 const COMPACT_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -100,9 +100,14 @@ async fn delete_old_events(context: &Context) -> Result<(), Error> {
             }
             Err(error) => return Err(error),
         }
-        tokio::time::sleep((began.elapsed() * PAUSE.0).min(PAUSE.1)).await;
+        tokio::time::sleep(pause_after(began.elapsed())).await;
     }
     Ok(())
+}
+
+/// The pause after a batch that took this long, so that other writes do not queue behind a long deletion.
+fn pause_after(batch: Duration) -> Duration {
+    (batch * 2).min(PAUSE_MAX)
 }
 
 fn unchanged(events: &[Arc<Stored>]) -> Vec<Precondition> {
@@ -320,6 +325,26 @@ mod tests {
         assert_eq!(left, ["b", "c"]);
         leader.shutdown.trigger();
         running.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_batches_of_old_events_are_deleted() {
+        let leader = Leader::new();
+        for name in (0..=2 * BATCH).map(|index| format!("e{index}")) {
+            let metadata = json!({"name": name, "namespace": "d", "uid": name});
+            leader.write(Duration::ZERO, &json!({"apiVersion": "v1", "kind": "Event", "metadata": metadata}));
+        }
+        let (running, _proposals) = leader.start(|_| {});
+        leader.rest().await;
+        assert_eq!(leader.store.current().list_in(&"events".into(), "d").count(), 0);
+        leader.shutdown.trigger();
+        running.await.unwrap();
+    }
+
+    #[test]
+    fn the_pause_is_twice_as_long_as_the_batch_up_to_a_limit() {
+        let pauses = [0, 10, 5_000].map(|millis| pause_after(Duration::from_millis(millis)));
+        assert_eq!(pauses, [Duration::ZERO, Duration::from_millis(20), PAUSE_MAX]);
     }
 
     #[test]

@@ -153,3 +153,28 @@ async fn a_pod_is_marked_unschedulable_once_per_message() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_edit_of_a_pods_status_equals_one_of_the_parsed_pod() {
+    let (leader, kind) = (Leader::start(), kind::by_kind("v1", "Pod").unwrap());
+    let change = |status: &mut Value| {
+        status["phase"] = json!("Running");
+        status["message"] = json!("");
+    };
+    for mut pod in pod_variants().into_iter().step_by(7) {
+        let key = leader.put(pod.clone());
+        let read = Arc::clone(leader.store.current().get(&key).unwrap());
+        let mut draft = Draft::new();
+        draft.edit_pod_status(&read, |_| {}).unwrap();
+        assert!(draft.is_empty());
+        draft.edit_pod_status(&read, change).unwrap();
+        draft.commit(&leader.fenced).await.unwrap();
+        change(&mut pod["status"]);
+        canonical::canonicalize(kind, &mut pod).unwrap();
+        assert_eq!(*leader.store.current().get(&key).unwrap().object, Object::new(kind, &pod).unwrap());
+
+        let mut outdated = Draft::new();
+        outdated.edit_pod_status(&read, change).unwrap();
+        assert!(outdated.commit(&leader.fenced).await.is_err());
+    }
+}
