@@ -24,7 +24,7 @@ pub(crate) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The shortest interval between two renewals of the Lease in a large cluster, in multiples of the heartbeats' slowdown.
 /// A rollout would otherwise cost the masters one more write for each pod.
-pub(crate) const LEASE_PAUSE_SLOWDOWNS: u32 = 4;
+pub(crate) const LEASE_PAUSE_SLOWDOWNS: u32 = 10;
 
 /// The duration of the node's Lease, as upstream's kubelet.
 pub(crate) const LEASE_SECONDS: i64 = 40;

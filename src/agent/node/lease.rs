@@ -14,8 +14,30 @@ use tokio::sync::watch;
 
 const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
-/// Renews the Lease until `stopping`. When heartbeats have a `slowdown`, the Lease's interval and duration grow by the
-/// same factor as their interval.
+/// When the Lease is renewed, and for how long.
+#[derive(Debug, PartialEq, Eq)]
+struct Timing {
+    /// The shortest time between two renewals.
+    pause: Duration,
+    /// The time between two renewals while no pod is added or removed.
+    interval: Duration,
+    /// The Lease's duration.
+    seconds: i64,
+}
+
+impl Timing {
+    /// Interval and duration grow by the same factor as the interval of heartbeats.
+    fn with_slowdown(slowdown: Duration) -> Self {
+        let factor = u32::try_from(slowdown.as_secs() + 1).unwrap_or(1);
+        Self {
+            pause: WRITE_PAUSE.0 + slowdown * LEASE_PAUSE_SLOWDOWNS,
+            interval: LEASE_INTERVAL * factor,
+            seconds: LEASE_SECONDS * i64::from(factor),
+        }
+    }
+}
+
+/// Renews the Lease until `stopping`, less often while heartbeats have a `slowdown`.
 pub(crate) async fn renew_lease(
     context: Arc<Context>,
     mut uid: watch::Receiver<Option<String>>,
@@ -29,19 +51,18 @@ pub(crate) async fn renew_lease(
     loop {
         let owner = uid.borrow().clone().unwrap_or_default();
         let generation = context.floor.generation();
-        let slowdown = *slowdown.borrow();
-        let factor = u32::try_from(slowdown.as_secs() + 1).unwrap_or(1);
-        match stopping.unless(renew(&context, &owner, LEASE_SECONDS * i64::from(factor))).await {
+        let timing = Timing::with_slowdown(*slowdown.borrow());
+        match stopping.unless(renew(&context, &owner, timing.seconds)).await {
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::debug!(%error, "failed to renew node lease, retrying"),
         }
         // Pods that come in a burst share a renewal.
-        if !stopping.sleep(WRITE_PAUSE.0 + slowdown * LEASE_PAUSE_SLOWDOWNS).await {
+        if !stopping.sleep(timing.pause).await {
             return;
         }
         tokio::select! {
-            slept = stopping.sleep(LEASE_INTERVAL * factor) => if !slept { return },
+            slept = stopping.sleep(timing.interval.saturating_sub(timing.pause)) => if !slept { return },
             () = context.lease_due.notified() => {}
             () = context.floor.outdated(generation) => {}
         }
@@ -90,4 +111,25 @@ fn lease(node: &str, owner: &str, patch: &Value) -> Value {
         },
         "spec": patch["spec"],
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::HEARTBEAT_SLOWDOWN_MAX;
+
+    #[test]
+    fn a_small_cluster_has_the_timing_of_the_kubelet() {
+        let expected = Timing { pause: Duration::from_millis(100), interval: Duration::from_secs(10), seconds: 40 };
+        assert_eq!(Timing::with_slowdown(Duration::ZERO), expected);
+    }
+
+    #[test]
+    fn the_pause_never_delays_a_regular_renewal() {
+        for seconds in 0..=HEARTBEAT_SLOWDOWN_MAX.as_secs() {
+            let Timing { pause, interval, seconds: duration } = Timing::with_slowdown(Duration::from_secs(seconds));
+            assert!(pause < interval, "{seconds}");
+            assert_eq!(u64::try_from(duration).unwrap(), 4 * interval.as_secs(), "{seconds}");
+        }
+    }
 }

@@ -107,7 +107,7 @@ struct Dispatcher {
     worker_ended: Arc<Notify>,
     /// The earliest time of the next search for the folders of deleted pods.
     cleanup_due: Instant,
-    /// Held while the folders of deleted pods are deleted whose volumes lie elsewhere.
+    /// Held while the folders of deleted pods are deleted whose volumes are remote.
     leftovers: Arc<tokio::sync::Mutex<()>>,
     saved: Seen,
     /// What could not be saved and is retried: pods by uid, and the revision under an empty name.
@@ -202,18 +202,20 @@ impl Dispatcher {
     }
 
     /// Whether a pod has to wait for one of its name that the cluster does not know: both may write to the same volumes.
-    fn waits_for_unknown_pod(&self, pod: &Pod) -> bool {
-        if self.handles.contains_key(pod.metadata.uid.as_deref().unwrap_or_default()) {
+    fn waits_for_unknown_pod(&self, pod: &Pod, unknown: &BTreeMap<String, String>) -> bool {
+        let mut names = unknown.values().chain(self.ending.values()).peekable();
+        if names.peek().is_none() || self.handles.contains_key(pod.metadata.uid.as_deref().unwrap_or_default()) {
             return false;
         }
         let name = view::pod_ref(pod).to_string();
-        self.context.unknown_pods.borrow().pods.values().chain(self.ending.values()).any(|other| *other == name)
+        names.any(|other| *other == name)
     }
 
     /// Updates the workers from an up-to-date list of this node's pods.
     async fn update(&mut self, pods: &BTreeMap<String, Arc<Pod>>, snapshot: &RuntimeSnapshot) {
         let unknown = self.context.unknown_pods.borrow().pods.clone();
-        for (uid, pod) in pods.iter().filter(|(_, pod)| !self.waits_for_unknown_pod(pod)).collect::<Vec<_>>() {
+        for (uid, pod) in pods.iter().filter(|(_, pod)| !self.waits_for_unknown_pod(pod, &unknown)).collect::<Vec<_>>()
+        {
             let known = self.handles.get(uid).map(|handle| handle.desired.borrow().clone());
             let previous = known.as_ref().and_then(|desired| desired.pod.as_deref());
             let is_saved = |it: &Pod| std::ptr::eq(it, &**pod) || view::same_desired_state(it, pod);
