@@ -17,7 +17,7 @@ use crate::authorities::Published;
 
 /// How long the controllers wait at most for the scheduler to read the state. All of them read every pod at their start,
 /// and would share the CPU with it.
-const SCHEDULER_HEAD_START: Duration = Duration::from_secs(2);
+const SCHEDULER_HEAD_START: Duration = Duration::from_secs(10);
 
 /// What scheduler and controllers need.
 pub struct Dependencies {
