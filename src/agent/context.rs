@@ -5,7 +5,7 @@ use crate::Options;
 use crate::certificates::Authorities;
 use crate::data_folder::{DataFolder, UnknownPods};
 use crate::images::Images;
-use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL};
+use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL, VOLUME_UPDATES_PARALLEL};
 use crate::pod::admission::{admit, check_supported};
 use crate::pod::resize;
 use crate::runtime_cache::RuntimeCache;
@@ -60,6 +60,8 @@ pub(crate) struct Context {
     pub images: Images,
     /// Permits for starting containers and sandboxes.
     pub starts: Semaphore,
+    /// Permits for updating the files of pods' volumes.
+    pub volume_updates: Semaphore,
     /// Permits for writing pod statuses.
     pub status_writes: Arc<Semaphore>,
     pods: Mutex<BTreeMap<String, PodEntry>>,
@@ -114,6 +116,7 @@ impl Context {
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
             starts: Semaphore::new(STARTS_PARALLEL),
+            volume_updates: Semaphore::new(VOLUME_UPDATES_PARALLEL),
             status_writes: Arc::new(Semaphore::new(STATUS_WRITES_PARALLEL)),
             pods: Mutex::default(),
         }

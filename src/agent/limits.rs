@@ -122,6 +122,9 @@ pub(crate) const PULL_PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The pulled images of which it is recorded who may use them. When there are more, those that are gone are forgotten.
 pub(crate) const PULLED_IMAGES_MAX: usize = 512;
 
+/// Concurrent updates of pods' volume files. Each takes a thread, and pods that started together are due together.
+pub(crate) const VOLUME_UPDATES_PARALLEL: usize = 2;
+
 /// Concurrent image pulls: more would only share the bandwidth.
 pub(crate) const PULLS_PARALLEL: usize = 4;
 

@@ -52,6 +52,7 @@ mod upgrade;
 mod version;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use cli::{Cli, Command, MasterCommand};
@@ -60,6 +61,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Stack of a worker thread: addresses, of which only what is used takes memory.
 const STACK_BYTES: usize = 8 << 20;
+
+/// How long an idle thread of the blocking pool is kept. Jobs go to the idle threads in turn, so with tokio's 10 s a few jobs
+/// a second keep every thread of an earlier burst alive, each with its stack and its heap.
+const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// Exit code of a master that was removed, has diverged or is a clone: its service is not to be started again
 /// (config/barque-master.service).
@@ -84,6 +89,7 @@ fn main() -> ExitCode {
         .worker_threads(cli.command.threads())
         // Room for what is nested as deeply as it may be, also in builds without optimization.
         .thread_stack_size(STACK_BYTES)
+        .thread_keep_alive(BLOCKING_KEEP_ALIVE)
         .build()
         .map_err(|source| Error::File { action: "start the runtime of", path: "barque".into(), source })
         .and_then(|runtime| runtime.block_on(run(cli.command)));

@@ -39,6 +39,7 @@ impl FilesLock {
         // Volumes cannot refer to the pod's addresses.
         let (folder, pod, downward) =
             (context.data_folder.pods.clone(), pod.clone(), context.downward_values(None, None));
+        let _permit = context.volume_updates.acquire().await;
         let refreshed = blocking(move || {
             volumes::refresh(&folder, &pod, &downward, &bundle, &stamp(base::clock::now()));
             Ok::<(), String>(())
