@@ -4,6 +4,7 @@
 mod api;
 mod decision;
 mod failover;
+mod footprint;
 mod manifests;
 mod network;
 mod operations;
@@ -64,6 +65,8 @@ enum What {
     Rollout(With<rollout::Arguments>),
     /// Write the tables and plots from saved results
     Report(Options),
+    /// The memory and CPU of an agent that runs 100 pods and is scraped; needs Docker
+    Footprint(footprint::Arguments),
     /// Rules of Services beside iptables, names, and the throughput of VXLAN; needs root
     Network(network::Network),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
@@ -104,6 +107,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
+        Some(What::Footprint(arguments)) => footprint::measure(arguments),
         Some(What::Network(network)) => network::measure(network),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
         None => run(&cli.options, async |to| {

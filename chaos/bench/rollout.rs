@@ -69,6 +69,11 @@ async fn once(program: &Path, runtime: &'static str, replicas: u16) -> Result<Du
     let client = cluster.gateway_client()?;
     // Connected before the clock runs.
     client.json(Call::get("/version")).await?;
+    deploy(&client, replicas).await
+}
+
+/// Creates a Deployment of sleeping pods, and returns the time until all are ready.
+pub async fn deploy(client: &Client, replicas: u16) -> Result<Duration, Error> {
     let body = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "many"},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": "many"}}, "template": {
@@ -78,7 +83,7 @@ async fn once(program: &Path, runtime: &'static str, replicas: u16) -> Result<Du
     });
     let began = Instant::now();
     client.json(Call::new(Method::POST, DEPLOYMENTS).json(&body)).await?;
-    match tokio::time::timeout(PATIENCE, ready(&client, replicas)).await {
+    match tokio::time::timeout(PATIENCE, ready(client, replicas)).await {
         Ok(outcome) => outcome.map(|()| began.elapsed()),
         Err(_) => {
             let seen = client.json(Call::get(format!("{DEPLOYMENTS}/many"))).await;

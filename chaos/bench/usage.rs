@@ -16,7 +16,18 @@ pub fn cpu_seconds(pids: &[i32]) -> f64 {
 
 /// The resident memory of these processes, in MB.
 pub fn memory_mb(pids: &[i32]) -> f64 {
-    pids.iter().filter_map(|pid| resident_kib(&read(*pid, "status"))).sum::<u64>() as f64 * 1_024.0 / 1e6
+    pids.iter().filter_map(|pid| number(&read(*pid, "status"), "VmRSS:")).sum::<u64>() as f64 * 1_024.0 / 1e6
+}
+
+/// The resident memory of a process without the pages of files, such as its program, which processes share. In MB.
+pub fn own_memory_mb(pid: i32) -> f64 {
+    let status = read(pid, "status");
+    ["RssAnon:", "RssShmem:"].iter().filter_map(|field| number(&status, field)).sum::<u64>() as f64 * 1_024.0 / 1e6
+}
+
+/// The number of a process's threads.
+pub fn threads(pid: i32) -> u64 {
+    number(&read(pid, "status"), "Threads:").unwrap_or_default()
 }
 
 /// Whether a process has not exited.
@@ -57,8 +68,9 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(times.next()?? + times.next()??)
 }
 
-fn resident_kib(status: &str) -> Option<u64> {
-    status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
+/// A field of `status`; memory is in KiB.
+fn number(status: &str, field: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix(field))?.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -69,6 +81,6 @@ mod tests {
     fn proc_files_are_parsed() {
         assert_eq!(cpu_ticks("7 (a) b) S 1 7 7 0 -1 4194560 900 0 3 0 120 34 5 6 20 0 9"), Some(154));
         assert_eq!(cpu_ticks(""), None);
-        assert_eq!(resident_kib("VmHWM:\t 9000 kB\nVmRSS:\t  4200 kB\n"), Some(4_200));
+        assert_eq!(number("VmHWM:\t 9000 kB\nVmRSS:\t  4200 kB\n", "VmRSS:"), Some(4_200));
     }
 }
