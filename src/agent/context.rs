@@ -46,6 +46,8 @@ pub(crate) struct Context {
     pub network: Arc<PodNetwork>,
     /// The node's resources for pods.
     pub allocatable: Amounts,
+    /// The parent cgroup of all pods, with its limits; `None` while there is none, as with simulated containers.
+    pub pods_cgroup: watch::Sender<Option<runtime::PodsCgroup>>,
     /// The message of the node's condition DiskPressure; `None` while it does not hold.
     pub disk_pressure: watch::Sender<Option<String>>,
     /// Pods that run here and that the cluster does not know since it was rebuilt or restored.
@@ -113,6 +115,7 @@ impl Context {
             runtime_cache: RuntimeCache::new(),
             events,
             allocatable,
+            pods_cgroup: watch::Sender::new(None),
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
             starts: Semaphore::new(STARTS_PARALLEL),

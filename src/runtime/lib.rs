@@ -16,6 +16,7 @@ pub mod image;
 pub mod labels;
 mod limits;
 mod model;
+mod pods_cgroup;
 mod sandbox_program;
 mod session;
 pub mod sim;
@@ -32,6 +33,7 @@ pub use model::{
     Mount, MountSource, PidNamespace, PodRef, PortMapping, Progress, Propagation, Protocol, PullProgress, PullSpec,
     Resources, Sandbox, SandboxSpec, Seccomp, Security, State,
 };
+pub use pods_cgroup::{PodsCgroup, PodsLimits};
 pub use session::{
     AttachSpec, Change, Connection, Duplex, Event, EventStream, ExecSpec, LogOptions, Output, OutputStream,
     ProbeOutcome, Session, SessionControl, Source, Stdin, TerminalSize,
