@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use base::LogLimit;
+use base::metrics::Exposition;
 use rbac::{Attributes, User};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -157,12 +158,11 @@ impl Log {
 
     /// Counters of written and of lost lines, as OpenMetrics families.
     pub fn exposition(&self) -> String {
-        let count = |name: &str, help: &str, count: &AtomicU64| {
-            let value = count.load(Ordering::Relaxed);
-            format!("# HELP {name} {help}.\n# TYPE {name} counter\n{name}_total {value}\n")
-        };
-        count("apiserver_audit_event", "Audit events written", &self.counts.written)
-            + &count("apiserver_audit_error", "Audit events that could not be written", &self.counts.lost)
+        let (written, lost) = (self.counts.written.load(Ordering::Relaxed), self.counts.lost.load(Ordering::Relaxed));
+        let mut text = Exposition::default();
+        text.counter("apiserver_audit_event_total", "Audit events written", written);
+        text.counter("apiserver_audit_error_total", "Audit events that could not be written", lost);
+        text.into_families()
     }
 }
 

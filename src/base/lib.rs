@@ -1,5 +1,6 @@
-//! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry, a
-//! limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files, and free ports.
+//! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry,
+//! metrics, a limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files,
+//! and free ports.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
@@ -10,6 +11,7 @@ pub mod deadline;
 mod error;
 pub mod files;
 pub mod log_limit;
+pub mod metrics;
 pub mod percent;
 pub mod ports;
 mod query;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::metrics::Exposition;
 use base::{Shutdown, Stopping, TaskGroup};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
@@ -398,17 +399,13 @@ impl Consensus {
     /// Counters in the Prometheus text format.
     pub fn metrics(&self) -> String {
         let status = self.status();
-        format!(
-            "{}# TYPE barque_raft_term gauge\nbarque_raft_term {}\n# TYPE barque_raft_leader gauge\n\
-             barque_raft_leader {}\n\
-             # TYPE barque_raft_applied_index gauge\nbarque_raft_applied_index {}\n\
-             # TYPE barque_raft_last_log_index gauge\nbarque_raft_last_log_index {}\n",
-            self.inner.counters.render(),
-            status.term,
-            u8::from(status.token.is_some()),
-            status.last_applied,
-            status.last_log,
-        )
+        let mut text = Exposition::default();
+        self.inner.counters.render(&mut text);
+        text.gauge("barque_raft_term", "The current Raft term", status.term);
+        text.gauge("barque_raft_leader", "Whether this master is the leader", status.token.is_some());
+        text.gauge("barque_raft_applied_index", "Index of the last applied log entry", status.last_applied);
+        text.gauge("barque_raft_last_log_index", "Index of the last log entry", status.last_log);
+        text.into_families()
     }
 
     /// Stops all tasks and waits for their end. What was acknowledged is on disk.

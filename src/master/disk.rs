@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::Stopping;
+use base::metrics::Exposition;
 use consensus::Consensus;
 use nix::sys::statvfs::statvfs;
 use storage::CompactionSpace;
@@ -102,14 +103,10 @@ impl Disk {
     /// Metrics in the Prometheus text format.
     pub fn metrics(&self) -> String {
         let (free, size) = self.seen();
-        format!(
-            "# HELP barque_disk_free_bytes Free space on the disk of the data directory.\n\
-             # TYPE barque_disk_free_bytes gauge\n\
-             barque_disk_free_bytes {free}\n\
-             # HELP barque_disk_size_bytes Size of that disk.\n\
-             # TYPE barque_disk_size_bytes gauge\n\
-             barque_disk_size_bytes {size}\n",
-        )
+        let mut text = Exposition::default();
+        text.gauge("barque_disk_free_bytes", "Free space on the disk of the data directory", free);
+        text.gauge("barque_disk_size_bytes", "Size of that disk", size);
+        text.into_families()
     }
 }
 

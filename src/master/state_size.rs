@@ -1,9 +1,9 @@
 //! Size of the state compared with its limit: a warning in the log before writes are refused, and metrics.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use base::Stopping;
+use base::metrics::{Exposition, Labels};
 use state::State;
 use store::Store;
 use tracing::warn;
@@ -70,23 +70,15 @@ fn largest(state: &State) -> String {
 /// The sizes in the Prometheus text format; upstream's names where the meaning is the same.
 pub fn metrics(store: &Store) -> String {
     let state = store.current();
-    let mut text = format!(
-        "# HELP apiserver_storage_size_bytes Size of all stored objects.\n\
-         # TYPE apiserver_storage_size_bytes gauge\napiserver_storage_size_bytes {}\n\
-         # HELP barque_storage_limit_bytes Size at which writes that make the state grow are refused.\n\
-         # TYPE barque_storage_limit_bytes gauge\nbarque_storage_limit_bytes {}\n\
-         # HELP apiserver_resource_size_estimate_bytes Size of the stored objects of a resource.\n\
-         # TYPE apiserver_resource_size_estimate_bytes gauge\n",
-        state.bytes(),
-        store.bytes_max(),
-    );
-    for (resource, bytes) in state.bytes_by_resource() {
-        let (group, plural) = (resource.group(), resource.plural());
-        // Writing to a string cannot fail.
-        let _ =
-            writeln!(text, "apiserver_resource_size_estimate_bytes{{group=\"{group}\",resource=\"{plural}\"}} {bytes}");
-    }
-    text
+    let mut text = Exposition::default();
+    text.gauge("apiserver_storage_size_bytes", "Size of all stored objects", state.bytes());
+    let help = "Size at which writes that make the state grow are refused";
+    text.gauge("barque_storage_limit_bytes", help, store.bytes_max());
+    let sizes = state.bytes_by_resource().map(|(resource, bytes)| {
+        (Labels::new([("group", resource.group())]).with("resource", resource.plural()), bytes)
+    });
+    text.gauges("apiserver_resource_size_estimate_bytes", "Size of the stored objects of a resource", sizes);
+    text.into_families()
 }
 
 #[cfg(test)]

@@ -3,14 +3,13 @@
 //! Each node has a router, a network namespace of its own between its pods and the machine. [`rules`] decides which
 //! packets of Services go to which pods, [`dns`] answers questions for names, and both work from a [`View`], the node's
 //! copy of Services, EndpointSlices and nodes. [`kernel`] makes the router and carries out what was decided; it is the
-//! only user of netlink, `ip` and `nft`. [`metrics`] is the form in which a node shows its numbers.
+//! only user of netlink, `ip` and `nft`.
 //!
 //! Not here: who has which address range (masters decide), and when a pod starts (the agent does).
 
 pub mod dns;
 mod ipv6;
 pub mod kernel;
-pub mod metrics;
 mod model;
 pub mod rules;
 

@@ -42,10 +42,10 @@ pub use router_probes::RouterProbes;
 pub use settings::{ClusterRanges, Ipv6Ranges};
 
 use addresses::Addresses;
+use base::metrics::Exposition;
 use drain::Drains;
 use ipnet::{IpNet, Ipv4Net};
 use network::kernel::Router;
-use network::metrics::Exposition;
 use network::{Protocol, View};
 use numbers::Numbers;
 use pods::dns;

@@ -1,9 +1,9 @@
 //! The network's numbers for Prometheus: those of rules for Services under the names of upstream's kube-proxy
 //! (`pkg/proxy/metrics/metrics.go`), those of the name server under CoreDNS', and Barque's own.
 
+use base::metrics::{Exposition, Histogram, Labels};
 use network::View;
 use network::dns::Counters;
-use network::metrics::{Exposition, Histogram};
 use pods::dns::CLUSTER_DOMAIN;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -15,13 +15,12 @@ use tokio::time::Instant;
 /// The first bucket for the duration of a synchronization, as upstream's, and how many there are.
 const FIRST: Duration = Duration::from_millis(1);
 const BUCKETS: usize = 15;
-const FAMILY: &str = "ip_family=\"IPv4\"";
 /// How long rules may fail to follow the cluster before the node counts as unfit for traffic, as upstream's.
 const LATE: Duration = Duration::from_secs(60);
 
 /// What the network of a node counts.
 pub(crate) struct Numbers {
-    took: Histogram<BUCKETS>,
+    took: Histogram,
     failures: AtomicU64,
     /// The time of the last success, in microseconds since 1970; 0 before the first.
     succeeded: AtomicU64,
@@ -35,7 +34,7 @@ pub(crate) struct Numbers {
 impl Default for Numbers {
     fn default() -> Self {
         Self {
-            took: Histogram::new(FIRST),
+            took: Histogram::doubling(FIRST, BUCKETS),
             failures: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
             failing: Mutex::default(),
@@ -80,14 +79,13 @@ impl Numbers {
 
     /// Adds all numbers of a node with a router to a text for Prometheus.
     pub fn show(&self, view: &View, node: &str, text: &mut Exposition) {
-        let family = || format!("{{{FAMILY}}}");
+        let family = || Labels::new([("ip_family", "IPv4")]);
         text.histograms(
             "kubeproxy_sync_proxy_rules_duration_seconds",
             "Time taken to sync Service rules",
-            [(FAMILY.to_owned(), &self.took)],
+            [(family(), &self.took)],
         );
-        let succeeded = self.succeeded.load(Ordering::Relaxed);
-        let succeeded = format!("{}.{:06}", succeeded / 1_000_000, succeeded % 1_000_000);
+        let succeeded = Duration::from_micros(self.succeeded.load(Ordering::Relaxed));
         text.gauges(
             "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
             "Time of the last successful sync of Service rules",
@@ -99,16 +97,11 @@ impl Numbers {
             [(family(), self.failures.load(Ordering::Relaxed))],
         );
         let endpoints: usize = view.slices.values().map(|slice| slice.endpoints.len()).sum();
-        let none = String::new;
-        text.gauges("barque_network_services", "Services known to the node", [(none(), view.services.len())]);
-        text.gauges("barque_network_endpoints", "Endpoints known to the node, ready or not", [(none(), endpoints)]);
+        text.gauge("barque_network_services", "Services known to the node", view.services.len());
+        text.gauge("barque_network_endpoints", "Endpoints known to the node, ready or not", endpoints);
         let others = view.nodes.values().filter(|other| other.name != node && other.ipv4_range().is_some()).count();
-        text.gauges("barque_network_peers", "Other nodes that have a pod CIDR", [(none(), others)]);
-        text.gauges(
-            "barque_network_dead_peers",
-            "Other nodes that are unreachable",
-            [(none(), self.dead.load(Ordering::Relaxed))],
-        );
+        text.gauge("barque_network_peers", "Other nodes that have a pod CIDR", others);
+        text.gauge("barque_network_dead_peers", "Other nodes that are unreachable", self.dead.load(Ordering::Relaxed));
         if let Some(counters) = &*self.dns.lock().unwrap_or_else(PoisonError::into_inner) {
             counters.show(CLUSTER_DOMAIN, text);
         }

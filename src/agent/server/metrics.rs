@@ -4,8 +4,8 @@
 use super::state::ServerState;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
+use base::metrics::{self, Exposition, Labels};
 use http::header::CONTENT_TYPE;
-use network::metrics::{self, Exposition};
 use pods::observed::RuntimeSnapshot;
 
 pub(super) async fn handle(State(server): State<ServerState>) -> Response {
@@ -18,7 +18,7 @@ pub(super) async fn handle(State(server): State<ServerState>) -> Response {
 }
 
 fn show_pods(text: &mut Exposition, node: &str, desired: usize, snapshot: &RuntimeSnapshot) {
-    let mut states = [("created", 0), ("exited", 0), ("running", 0)];
+    let mut states = [("created", 0_u64), ("exited", 0), ("running", 0)];
     for container in snapshot.pods.values().flat_map(|(_, observed)| &observed.containers) {
         states[match container.state {
             runtime::State::Created => 0,
@@ -28,9 +28,13 @@ fn show_pods(text: &mut Exposition, node: &str, desired: usize, snapshot: &Runti
         .1 += 1;
     }
     let running = snapshot.pods.values().filter(|(_, observed)| observed.sandbox().is_some()).count();
-    text.gauges("kubelet_node_name", "The node's name. The count is always 1.", [(format!("{{node=\"{node}\"}}"), 1)]);
-    text.gauges("kubelet_desired_pods", "Pods assigned to the node", [(String::new(), desired)]);
-    text.gauges("kubelet_running_pods", "Pods that have a running sandbox", [(String::new(), running)]);
-    let containers = states.map(|(state, count)| (format!("{{container_state=\"{state}\"}}"), count));
+    text.gauges(
+        "kubelet_node_name",
+        "The node's name. The count is always 1",
+        [(Labels::new([("node", node)]), 1_u64)],
+    );
+    text.gauge("kubelet_desired_pods", "Pods assigned to the node", desired);
+    text.gauge("kubelet_running_pods", "Pods that have a running sandbox", running);
+    let containers = states.map(|(state, count)| (Labels::new([("container_state", state)]), count));
     text.gauges("kubelet_running_containers", "Containers by state", containers);
 }

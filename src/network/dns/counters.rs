@@ -2,18 +2,17 @@
 //! `plugin/cache` and `plugin/forward` there). Single counts take no lock.
 
 use super::locked;
-use crate::metrics::{Exposition, Histogram};
+use base::metrics::{Exposition, Histogram, Labels};
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::RecordType;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// What all series have: the server's port, and no view, which CoreDNS has for several configurations.
-const SERVER: &str = "server=\"dns://:53\"";
+const SERVER: (&str, &str) = ("server", "dns://:53");
 const PROTOCOLS: [&str; 2] = ["udp", "tcp"];
 /// Types of questions that are counted by themselves.
 const TYPES: [(RecordType, &str); 11] = [
@@ -57,7 +56,7 @@ struct Zone {
     /// Questions by protocol, family and type.
     requests: [[Counts<{ TYPES.len() + 1 }>; 2]; 2],
     responses: Counts<{ CODES.len() }>,
-    took: Histogram<BUCKETS>,
+    took: Histogram,
 }
 
 /// A question that is being answered.
@@ -69,7 +68,11 @@ pub(super) struct Counted {
 
 impl Default for Counters {
     fn default() -> Self {
-        let zone = || Zone { requests: Default::default(), responses: Default::default(), took: Histogram::new(FIRST) };
+        let zone = || Zone {
+            requests: Default::default(),
+            responses: Default::default(),
+            took: Histogram::doubling(FIRST, BUCKETS),
+        };
         Self { zones: [zone(), zone()], hits: Default::default(), misses: AtomicU64::new(0), servers: Mutex::default() }
     }
 }
@@ -110,46 +113,41 @@ impl Counters {
     /// Adds all counts to a text for Prometheus. `zone` is that of the cluster, such as `cluster.local`.
     pub fn show(&self, zone: &str, text: &mut Exposition) {
         let zones = [format!("{}.", zone.trim_end_matches('.')), ".".to_owned()];
-        let labels: Vec<String> = zones.iter().map(|zone| format!("{SERVER},zone=\"{zone}\",view=\"\"")).collect();
+        let labels = zones.map(|zone| Labels::new([SERVER, ("zone", zone.as_str()), ("view", "")]));
         let all = || labels.iter().zip(&self.zones);
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
 
         let mut requests = Vec::new();
         for (labels, zone) in all() {
             for (protocol, families) in PROTOCOLS.iter().zip(&zone.requests) {
-                for (family, kinds) in (1..).zip(families) {
+                for (family, kinds) in ["1", "2"].iter().zip(families) {
                     let names = TYPES.iter().map(|(_, name)| *name).chain([OTHER]);
                     // Series come with their first question: most combinations never occur.
                     for (kind, number) in names.zip(kinds.iter().map(count)).filter(|(_, number)| *number > 0) {
-                        let mut row = format!("{{{labels}");
-                        // Writing to a string cannot fail.
-                        let _ = write!(row, ",proto=\"{protocol}\",family=\"{family}\",type=\"{kind}\"}}");
-                        requests.push((row, number));
+                        requests
+                            .push((labels.with("proto", protocol).with("family", family).with("type", kind), number));
                     }
                 }
             }
         }
         text.counters("coredns_dns_requests_total", "DNS queries received", requests);
         let responses = all().zip(["kubernetes", "forward"]).flat_map(|((labels, zone), plugin)| {
-            let row = move |code| format!("{{{labels},rcode=\"{code}\",plugin=\"{plugin}\"}}");
+            let row = move |code| labels.with("rcode", code).with("plugin", plugin);
             CODES.iter().map(row).zip(zone.responses.iter().map(count)).filter(|(_, number)| *number > 0)
         });
         text.counters("coredns_dns_responses_total", "DNS responses by response code", responses);
         let took = all().map(|(labels, zone)| (labels.clone(), &zone.took));
         text.histograms("coredns_dns_request_duration_seconds", "Time taken to answer DNS queries", took);
 
-        let cache = format!("{SERVER},zones=\".\",view=\"\"");
-        let hits = ["success", "denial"].map(|kind| format!("{{{SERVER},type=\"{kind}\",zones=\".\",view=\"\"}}"));
+        let cache = Labels::new([SERVER, ("zones", "."), ("view", "")]);
+        let hits =
+            ["success", "denial"].map(|kind| Labels::new([SERVER, ("type", kind), ("zones", "."), ("view", "")]));
         text.counters("coredns_cache_hits_total", "DNS cache hits", hits.into_iter().zip(self.hits.iter().map(count)));
         let searched = self.hits.iter().chain([&self.misses]).map(count).sum::<u64>();
-        text.counters("coredns_cache_requests_total", "DNS cache lookups", [(format!("{{{cache}}}"), searched)]);
-        text.counters(
-            "coredns_cache_misses_total",
-            "DNS cache misses",
-            [(format!("{{{cache}}}"), count(&self.misses))],
-        );
+        text.counters("coredns_cache_requests_total", "DNS cache lookups", [(cache.clone(), searched)]);
+        text.counters("coredns_cache_misses_total", "DNS cache misses", [(cache, count(&self.misses))]);
         let servers = locked(&self.servers).clone().into_iter();
-        let servers = servers.map(|(server, number)| (format!("{{to=\"{server}\"}}"), number));
+        let servers = servers.map(|(server, number)| (Labels::new([("to", server)]), number));
         text.counters("coredns_forward_requests_total", "DNS queries forwarded upstream", servers);
     }
 }
@@ -180,7 +178,7 @@ mod tests {
             r#"coredns_dns_requests_total{server="dns://:53",zone=".",view="",proto="tcp",family="1",type="other"} 1"#,
             r#"coredns_dns_responses_total{server="dns://:53",zone="cluster.local.",view="",rcode="NXDOMAIN",plugin="kubernetes"} 1"#,
             r#"coredns_dns_responses_total{server="dns://:53",zone=".",view="",rcode="other",plugin="forward"} 1"#,
-            r#"coredns_dns_request_duration_seconds_bucket{server="dns://:53",zone=".",view="",le="8.192"} 1"#,
+            r#"coredns_dns_request_duration_seconds_bucket{le="8.192",server="dns://:53",zone=".",view=""} 1"#,
             r#"coredns_cache_hits_total{server="dns://:53",type="success",zones=".",view=""} 2"#,
             r#"coredns_cache_hits_total{server="dns://:53",type="denial",zones=".",view=""} 1"#,
             r#"coredns_cache_requests_total{server="dns://:53",zones=".",view=""} 4"#,
