@@ -12,7 +12,7 @@ use serde::Deserialize;
 use state::{Change, Committed, Origin, Transaction};
 use storage::Storage;
 use store::proposer::BoxFuture;
-use store::{Error, NodeHeartbeat, Proposer};
+use store::{Error, NodeHeartbeat, Proposer, UsageRequest, UsageResponse};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -217,5 +217,9 @@ impl Proposer for Flawed {
 
     fn heartbeat(&self, beat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         self.own.heartbeat(beat, deadline)
+    }
+
+    fn usage(&self, request: UsageRequest, deadline: Instant) -> BoxFuture<'_, Result<UsageResponse, Error>> {
+        self.own.usage(request, deadline)
     }
 }

@@ -15,6 +15,7 @@ mod sealing;
 mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod usage;
 mod watch;
 
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub use limit::STATE_BYTES_MAX;
 pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;
 pub use replica::Replica;
+pub use usage::{UsageRequest, UsageResponse};
 pub use watch::Watch;
 
 /// How long a transaction or read may take where the caller has no deadline of its own: longer than any failover.
@@ -245,5 +247,14 @@ impl Store {
     /// [`Error::Unavailable`] when no leader received it: the agent should try another master.
     pub async fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> Result<Vec<String>, Error> {
         self.proposer.heartbeat(heartbeat, deadline).await
+    }
+
+    /// Sends a report or a lookup to the leader's [`usage::UsageTable`]. A leader of a release without that table drops
+    /// reports, and its responses are empty.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] when no leader could be reached by the deadline.
+    pub async fn usage(&self, request: UsageRequest, deadline: Instant) -> Result<UsageResponse, Error> {
+        self.proposer.usage(request, deadline).await
     }
 }

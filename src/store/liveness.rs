@@ -9,6 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 use tokio::time::Instant;
 
+use crate::usage::UsageTable;
+
 /// Most nodes in the table; far above what three masters can serve, and a bound against invented names.
 const NODES_MAX: usize = 10_000;
 /// Most routers that an agent probes per heartbeat, so that the cost is linear in the number of nodes.
@@ -55,10 +57,11 @@ fn none_if_absent<'de, D: Deserializer<'de>>(input: D) -> Result<Option<RouterPr
     Option::deserialize(input).or(Ok(None))
 }
 
-/// The leader's table of node heartbeats.
+/// The leader's table of node heartbeats, and beside it that of their usage.
 #[derive(Debug)]
 pub struct Liveness {
     table: Mutex<Table>,
+    usage: UsageTable,
 }
 
 #[derive(Debug)]
@@ -83,7 +86,7 @@ impl Default for Liveness {
             cursor: String::new(),
             round: (Instant::now(), 0),
         };
-        Self { table: Mutex::new(table) }
+        Self { table: Mutex::new(table), usage: UsageTable::default() }
     }
 }
 
@@ -108,6 +111,11 @@ impl Table {
 }
 
 impl Liveness {
+    /// The CPU and memory usage that agents reported. [`Liveness::reset`] keeps it, because it expires by itself.
+    pub fn usage(&self) -> &UsageTable {
+        &self.usage
+    }
+
     /// Records a heartbeat, and returns the nodes whose routers its sender is to probe. When the table is full, the
     /// heartbeat of an unknown node is dropped.
     pub fn record(&self, heartbeat: NodeHeartbeat) -> Vec<String> {
@@ -146,6 +154,7 @@ impl Liveness {
 
     /// Removes a deleted node, so that it takes no place in the table.
     pub fn forget(&self, node: &str) {
+        self.usage.forget(node);
         let mut table = self.lock();
         table.heartbeats.remove(node);
         table.suspects.remove(node);

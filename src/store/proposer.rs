@@ -7,7 +7,7 @@ use std::pin::Pin;
 use state::{Committed, Transaction};
 use tokio::time::Instant;
 
-use crate::{Error, NodeHeartbeat};
+use crate::{Error, NodeHeartbeat, UsageRequest, UsageResponse};
 
 /// A boxed future, because the trait is used as an object.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -34,4 +34,10 @@ pub trait Proposer: Send + Sync + 'static {
     /// # Errors
     /// [`Error::Unavailable`] when no leader could be reached by the deadline.
     fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>>;
+
+    /// See [`crate::Store::usage`].
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] when no leader could be reached by the deadline.
+    fn usage(&self, request: UsageRequest, deadline: Instant) -> BoxFuture<'_, Result<UsageResponse, Error>>;
 }

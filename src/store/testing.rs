@@ -10,7 +10,7 @@ use state::{Applied, Change, Command, Committed, Origin, State, Token, Transacti
 use tokio::time::Instant;
 
 use crate::proposer::BoxFuture;
-use crate::{Error, Liveness, NodeHeartbeat, Proposer, Replica, Store};
+use crate::{Error, Liveness, NodeHeartbeat, Proposer, Replica, Store, UsageRequest, UsageResponse};
 
 /// Checks a proposed transaction against the state before it.
 type Inspector = fn(&State, &Transaction);
@@ -137,6 +137,11 @@ impl Proposer for DirectProposer {
 
     fn heartbeat(&self, heartbeat: NodeHeartbeat, _: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         let outcome = self.failing().map(|()| self.liveness.record(heartbeat));
+        Box::pin(async move { outcome })
+    }
+
+    fn usage(&self, request: UsageRequest, _: Instant) -> BoxFuture<'_, Result<UsageResponse, Error>> {
+        let outcome = self.failing().map(|()| self.liveness.usage().handle(request));
         Box::pin(async move { outcome })
     }
 }

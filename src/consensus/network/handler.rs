@@ -113,12 +113,21 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             }
             Leadership::Follower { .. } => Response::Unavailable("this master is not the leader".into()),
         },
+        Request::Usage(request) => usage(&inner, request),
         Request::TimeoutNow => timeout_now(&inner, from).await,
         Request::AddMember(id, member) if id == from => done(membership::update_own_address(&inner, id, member).await),
         Request::AddMember(id, member) => done(membership::add_member_as_leader(&inner, id, member).await),
         Request::Announcement(message) => announcement(&inner, from, message).await,
         // No release sends it.
         Request::RemoveMember(_) => Response::Refused("masters are removed through the API".into()),
+    }
+}
+
+fn usage(inner: &Inner, request: store::UsageRequest) -> Response {
+    let view = *inner.leadership.borrow();
+    match view {
+        Leadership::Leader { .. } => Response::Usage(inner.liveness.usage().handle(request)),
+        Leadership::Follower { .. } => Response::Unavailable("this master is not the leader".into()),
     }
 }
 

@@ -7,7 +7,7 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 use state::Transaction;
-use store::NodeHeartbeat;
+use store::{NodeHeartbeat, UsageRequest, UsageResponse};
 
 use crate::Member;
 use crate::rollback::Report;
@@ -39,6 +39,14 @@ pub struct Process {
     pub incarnation: u128,
     /// The peer address in its configuration.
     pub address: String,
+}
+
+/// The requests that a master knows beyond those of every release, sent behind its [`Process`] in response to a hello.
+/// Older releases neither send nor read it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Features {
+    /// It knows [`Request::Usage`].
+    pub usage: bool,
 }
 
 /// Request for a pre-vote, sent before an election.
@@ -79,6 +87,8 @@ pub enum Request {
     Announcement(Vec<u8>),
     /// The report of the sender, which asks for that of the receiver.
     Report(Box<Report>),
+    /// To the leader, if its [`Features`] allow it: a report or a lookup of resource usage.
+    Usage(UsageRequest),
 }
 
 /// A response. The order of the variants must stay, as in [`Request`].
@@ -107,6 +117,8 @@ pub enum Response {
     Report(Box<Report>),
     /// Response to a [`Request::NodeHeartbeat`] with `probes`, which older releases do not send: the nodes to probe.
     ProbeRouters(Vec<String>),
+    /// Response to [`Request::Usage`].
+    Usage(UsageResponse),
 }
 
 /// Outcome of a proposed transaction.
@@ -195,6 +207,7 @@ mod tests {
             Request::AddMember(2, Member::default()),
             Request::Announcement(vec![1, 2, 3]),
             Request::Report(Box::default()),
+            Request::Usage(UsageRequest::Pods(vec![("d".into(), "a".into())])),
         ]
     }
 
@@ -213,6 +226,7 @@ mod tests {
                 ProposeOutcome::Unknown("the connection broke".into()),
             ]),
             Response::Refused("no".into()),
+            Response::Usage(UsageResponse { nodes: vec![None], pods: vec![Some(store::usage::PodUsage::default())] }),
         ]
     }
 

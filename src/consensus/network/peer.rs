@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info};
 
 use super::frame::{self, Kind};
-use super::message::{About, Hello, Process, Request, Response};
+use super::message::{About, Features, Hello, Process, Request, Response};
 use super::pipeline::DISTANT;
 use crate::removal::REMOVED_MARK;
 use crate::rollback::{Halt, Monitor};
@@ -235,6 +235,7 @@ struct Remote {
     /// The newest level of the cluster that it knows.
     level: u32,
     process: Option<Process>,
+    features: Features,
 }
 
 /// An established connection.
@@ -289,6 +290,11 @@ impl Peer {
     /// Time since which it is connected; `None` while it is not.
     pub fn connected_since(&self) -> Option<Instant> {
         self.shared.link().map(|link| link.since)
+    }
+
+    /// The optional requests that this master knows; `None` while it is not connected.
+    pub fn features(&self) -> Option<Features> {
+        self.shared.link().map(|link| link.remote.features)
     }
 
     /// Sends a request and waits for the response.
@@ -432,7 +438,8 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
             // An older release says nothing of itself, and knows the first level only.
             let level = answer.message::<(Response, About)>().map_or(1, |(_, about)| about.level);
             let process = answer.message::<(Response, About, Process)>().ok().map(|(_, _, process)| process);
-            Ok((Box::new(stream), Remote { level, process }))
+            let features = answer.message::<(Response, About, Process, Features)>().map(|(.., features)| features);
+            Ok((Box::new(stream), Remote { level, process, features: features.unwrap_or_default() }))
         }
         Response::Refused(reason) => {
             if reason.starts_with(REMOVED_MARK) {

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::frame::{self, Kind};
-use super::message::{About, Hello, Process, Request, Response};
+use super::message::{About, Features, Hello, Process, Request, Response};
 use super::peer::{Peers, write_frames};
 use crate::removal::{GIVEN_UP, REMOVED};
 
@@ -104,7 +104,8 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, fr
         return Err(io::Error::other(reason));
     }
     let about = About { level: state::level::known() };
-    output.write_all(&frame::encode(Kind::Hello, 0, &(Response::Done, about, server.peers.process()))?).await?;
+    let welcome = (Response::Done, about, server.peers.process(), Features { usage: true });
+    output.write_all(&frame::encode(Kind::Hello, 0, &welcome)?).await?;
     output.flush().await?;
 
     let (answers, outgoing) = mpsc::channel(ANSWERS_MAX);

@@ -6,13 +6,14 @@ pub mod commit_hints;
 pub mod forward;
 pub mod log_time;
 pub mod read_index;
+mod usage;
 
 use std::sync::PoisonError;
 use std::time::Duration;
 
 use state::{Committed, Origin, Refusal, Transaction};
 use store::proposer::BoxFuture;
-use store::{Error, NodeHeartbeat, Proposer};
+use store::{Error, NodeHeartbeat, Proposer, UsageRequest, UsageResponse};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -37,6 +38,10 @@ impl Proposer for Consensus {
 
     fn heartbeat(&self, heartbeat: NodeHeartbeat, deadline: Instant) -> BoxFuture<'_, Result<Vec<String>, Error>> {
         Box::pin(report_heartbeat(self.inner(), heartbeat, deadline))
+    }
+
+    fn usage(&self, request: UsageRequest, deadline: Instant) -> BoxFuture<'_, Result<UsageResponse, Error>> {
+        Box::pin(usage::forward(self.inner(), request, deadline))
     }
 }
 

@@ -104,6 +104,23 @@ fn heartbeats_reach_the_leader_through_any_master() {
 }
 
 #[test]
+fn usage_is_recorded_and_read_through_any_master() {
+    use store::usage::{NodeUsage, UsageReport, UsageRequest};
+    let cluster = Cluster::new(3);
+    cluster.wait_leader();
+    let usage = Some(NodeUsage { timestamp_ms: 1, window_ms: 2, cpu_nanocores: 3, memory_bytes: 4 });
+    for (position, node) in cluster.nodes.iter().enumerate() {
+        let request = UsageRequest::Record(UsageReport { node: format!("n{position}"), usage, pods: Vec::new() });
+        node.block_on(|consensus| async move { consensus.usage(request, soon()).await }).unwrap();
+    }
+    for node in &cluster.nodes {
+        let request = UsageRequest::Nodes(["n0", "n1", "other", "n2"].map(String::from).into());
+        let response = node.block_on(|consensus| async move { consensus.usage(request, soon()).await }).unwrap();
+        assert_eq!(response.nodes, [usage, usage, None, usage]);
+    }
+}
+
+#[test]
 fn a_duty_is_bound_to_its_tenure_and_its_master() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
