@@ -44,11 +44,23 @@ pub(crate) struct ControlPlane<'a> {
     registry: &'a Registry,
     access: RbacContext<'a>,
     deadline: Instant,
+    /// Whether webhooks see its writes of any kind.
+    is_like_client: bool,
 }
 
 impl<'a> ControlPlane<'a> {
     pub fn new(registry: &'a Registry, state: &'a State) -> Self {
-        Self { registry, access: RbacContext::new(state, &USER), deadline: Instant::now() + DEADLINE }
+        Self {
+            registry,
+            access: RbacContext::new(state, &USER),
+            deadline: Instant::now() + DEADLINE,
+            is_like_client: false,
+        }
+    }
+
+    /// For writes that the cluster does not need to recover, so that all webhooks may see them.
+    pub fn like_client(registry: &'a Registry, state: &'a State) -> Self {
+        Self { is_like_client: true, ..Self::new(registry, state) }
     }
 }
 
@@ -95,6 +107,6 @@ impl Writer for ControlPlane<'_> {
     }
 
     fn calls_webhooks(&self, kind: &Kind) -> bool {
-        WORKLOADS.contains(&kind.kind.as_str())
+        self.is_like_client || WORKLOADS.contains(&kind.kind.as_str())
     }
 }

@@ -38,6 +38,19 @@ pub trait ExtensionServers: Send + Sync {
         Box::pin(async { Err(Status::unavailable(UNREACHABLE)) })
     }
 
+    /// As [`ExtensionServers::request`], for whole objects: gets the JSON at a path, or puts `body` there.
+    ///
+    /// # Errors
+    /// As [`ExtensionServers::request`].
+    fn get_or_put<'a>(
+        &'a self,
+        _api_service: &'a Value,
+        _path: &'a str,
+        _body: Option<&'a Value>,
+    ) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async { Err(Status::unavailable(UNREACHABLE)) })
+    }
+
     /// Checks whether the server behind an APIService serves its group.
     ///
     /// # Errors

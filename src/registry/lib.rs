@@ -29,6 +29,7 @@ mod object;
 mod options;
 mod pod_ranges;
 mod replicas;
+pub mod scale;
 mod service_account;
 mod target;
 mod transaction;

@@ -175,7 +175,11 @@ pub async fn read_local(writer: &dyn Writer, target: &Target) -> Result<(Arc<Sto
     with_value(writer, target, stored).await
 }
 
-async fn with_value(writer: &dyn Writer, target: &Target, stored: Arc<Stored>) -> Result<(Arc<Stored>, Value), Status> {
+pub(crate) async fn with_value(
+    writer: &dyn Writer,
+    target: &Target,
+    stored: Arc<Stored>,
+) -> Result<(Arc<Stored>, Value), Status> {
     node::read_for_update(writer.caller(), target, &stored)?;
     let shown = writer.registry().conversions.read_one(&target.kind, Arc::clone(&stored), writer.deadline()).await?;
     let mut value = shown.to_value().map_err(Status::internal)?;

@@ -44,6 +44,15 @@ impl ExtensionServers for Outbound {
         Box::pin(probe::request(self, api_service, method, path))
     }
 
+    fn get_or_put<'a>(
+        &'a self,
+        api_service: &'a Value,
+        path: &'a str,
+        body: Option<&'a Value>,
+    ) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(probe::get_or_put(self, api_service, path, body))
+    }
+
     fn probe<'a>(&'a self, api_service: &'a Value) -> BoxFuture<'a, Result<(), (&'static str, String)>> {
         Box::pin(probe::probe(self, api_service))
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use objects::selector::Labels;
 use objects::{Kind, Status, canonical, kind, managed_fields, patch};
 use serde_json::{Value, json};
 use state::Stored;
@@ -18,10 +17,8 @@ use crate::http::reply::{self, Response};
 use crate::verbs::patch::Patch;
 use crate::verbs::{revision, write_options};
 use registry::Target;
+use registry::scale::{self, API_VERSION, MESSAGE};
 use registry::{ATTEMPTS_MAX, Replacement, WriteOptions, Written, admission};
-
-const MESSAGE: &str = "k8s.io.api.autoscaling.v1.Scale";
-const API_VERSION: &str = "autoscaling/v1";
 
 /// Answers a request to `/scale`.
 ///
@@ -48,7 +45,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
     for _ in 0..ATTEMPTS_MAX {
         let (old, mut old_value) = registry::read(context, target).await?;
         let path = path_of(&target.kind);
-        let mut before = scale_of(&target.kind, &old, &old_value)?;
+        let mut before = scale::of(&target.kind, &old, &old_value)?;
         if change.applies() {
             patch::owners_to_scale(&old_value, &path, &mut before);
         }
@@ -61,10 +58,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
         }
         registry::forget_revision(&mut old_value);
         let mut new = old_value.clone();
-        match &target.kind.custom {
-            Some(custom) => custom.set_scale(&mut new, replicas).map_err(Status::bad_request)?,
-            None => new["spec"]["replicas"] = json!(replicas),
-        }
+        scale::set(&target.kind, &mut new, replicas)?;
         if change.applies() {
             patch::owners_from_scale(&changed, &target.kind, &path, &mut new);
         } else {
@@ -138,7 +132,7 @@ fn check(kind: &Kind, old: &Stored, scale: &Value) -> Result<i64, Status> {
 
 /// The scale of an object, in the form that the client accepts.
 fn shown(context: &RequestContext, kind: &Kind, stored: &Stored) -> Result<Response, Status> {
-    let scale = scale_of(kind, stored, &object::shown(kind, stored)?)?;
+    let scale = scale::of(kind, stored, &object::shown(kind, stored)?)?;
     let value = match context.form {
         Form::Object => scale,
         Form::Metadata(version) => object::partial(version, &scale),
@@ -149,32 +143,4 @@ fn shown(context: &RequestContext, kind: &Kind, stored: &Stored) -> Result<Respo
         }
     };
     Ok(reply::value(200, &value))
-}
-
-fn scale_of(kind: &Kind, stored: &Stored, object: &Value) -> Result<Value, Status> {
-    let mut metadata =
-        json!({"name": &*stored.key.name, "namespace": &*stored.key.namespace, "uid": &*stored.meta().uid});
-    metadata["resourceVersion"] = json!(stored.revision.to_string());
-    metadata["creationTimestamp"] = object["metadata"]["creationTimestamp"].clone();
-    if let Some(custom) = &kind.custom {
-        let replicas = custom.scale(object).map_err(Status::internal)?;
-        let mut status = json!({"replicas": replicas.found});
-        if !replicas.selector.is_empty() {
-            status["selector"] = json!(replicas.selector);
-        }
-        return Ok(json!({
-            "kind": "Scale", "apiVersion": API_VERSION, "metadata": metadata,
-            "spec": {"replicas": replicas.wanted.unwrap_or(0)}, "status": status,
-        }));
-    }
-    // The selector of a replication controller is a plain map of labels.
-    let plain = stored.key.resource.group().is_empty();
-    let selector = object["spec"]["selector"].clone();
-    let selector = if plain { json!({ "matchLabels": selector }) } else { selector };
-    let selector = Labels::from_value(&selector)?.to_text();
-    Ok(json!({
-        "kind": "Scale", "apiVersion": API_VERSION, "metadata": metadata,
-        "spec": {"replicas": object["spec"]["replicas"].as_i64().unwrap_or(0)},
-        "status": {"replicas": object["status"]["replicas"].as_i64().unwrap_or(0), "selector": selector},
-    }))
 }

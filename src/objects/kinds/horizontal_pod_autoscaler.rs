@@ -9,6 +9,7 @@ use super::declaration::DefaultValue::Number;
 use super::declaration::{Conversion, Declaration};
 use crate::canonical;
 use crate::columns::{self, AGE, Column, NAME};
+use crate::quantity::Quantity;
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, ensure_struct, object, set_default};
 
@@ -27,7 +28,6 @@ pub(super) static V1: Declaration = Declaration {
 
 const fn both(version: &'static str) -> Declaration {
     Declaration {
-        stored_only: true,
         short_names: &["hpa"],
         categories: &["all"],
         status: true,
@@ -94,8 +94,13 @@ fn set_defaults(map: &mut Map<String, Value>) {
 fn validate(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
     let (least, most) = (&spec["minReplicas"], &spec["maxReplicas"]);
-    if least.as_i64().is_some_and(|least| least < 1) {
-        faults.invalid("spec.minReplicas", least, "must be greater than or equal to 1");
+    if least.as_i64().is_some_and(|least| least < 0) {
+        faults.invalid("spec.minReplicas", least, "must be greater than or equal to 0");
+    }
+    let needs_no_pods = |metric: &Value| matches!(text(metric, "type"), "Object" | "External");
+    if least.as_i64() == Some(0) && !values::list(&spec["metrics"]).iter().any(needs_no_pods) {
+        let detail = "must specify at least one Object or External metric to support scaling to zero replicas";
+        faults.forbidden("spec.metrics", detail);
     }
     if most.as_i64().unwrap_or(0) < 1 {
         faults.invalid("spec.maxReplicas", most, "must be greater than 0");
@@ -154,15 +159,47 @@ fn metric(faults: &mut Faults, path: &str, metric: &Value) {
             }
         }
     }
-    let target = &source["target"];
-    faults.supported(&at("target.type"), &target["type"], &["AverageValue", "Utilization", "Value"]);
-    if target["averageUtilization"].as_i64().is_some_and(|percent| percent < 1) {
-        faults.invalid(&at("target.averageUtilization"), &target["averageUtilization"], "must be greater than 0");
+    metric_target(faults, &at("target"), kind, &source["target"]);
+}
+
+/// The sign of a quantity; `None` for an absent one.
+fn sign(amount: &Value) -> Option<i32> {
+    Some(amount)
+        .filter(|amount| !amount.is_null())
+        .and_then(|amount| Quantity::from_value(amount).ok())
+        .map(Quantity::sign)
+}
+
+fn metric_target(faults: &mut Faults, path: &str, kind: &str, target: &Value) {
+    let at = |field: &str| format!("{path}.{field}");
+    faults.supported(&at("type"), &target["type"], &["AverageValue", "Utilization", "Value"]);
+    for field in ["value", "averageValue"] {
+        if sign(&target[field]).is_some_and(|sign| sign < 1) {
+            faults.invalid(&at(field), &target[field], "must be positive");
+        }
     }
-    let given = ["averageUtilization", "averageValue", "value"].iter().any(|one| !target[*one].is_null());
-    if !given {
-        let detail = "must set either a target raw value or a target utilization";
-        faults.required(&at("target"), detail);
+    if target["averageUtilization"].as_i64().is_some_and(|percent| percent < 1) {
+        faults.invalid(&at("averageUtilization"), &target["averageUtilization"], "must be greater than 0");
+    }
+    let has = |field: &str| !target[field].is_null();
+    match (kind, has("value"), has("averageValue"), has("averageUtilization")) {
+        ("Object", false, false, _) => {
+            faults.required(&at("averageValue"), "must set either a target value or averageValue");
+        }
+        ("External", false, false, _) => {
+            faults.required(&at("averageValue"), "must set either a target value for metric or a per-pod target");
+        }
+        ("External", true, true, _) => {
+            faults.forbidden(&at("value"), "may not set both a target value for metric and a per-pod target");
+        }
+        ("Pods", _, false, _) => faults.required(&at("averageValue"), "must specify a positive target averageValue"),
+        ("Resource" | "ContainerResource", _, false, false) => {
+            faults.required(&at("averageUtilization"), "must set either a target raw value or a target utilization");
+        }
+        ("Resource" | "ContainerResource", _, true, true) => {
+            faults.forbidden(&at("averageValue"), "may not set both a target raw value and a target utilization");
+        }
+        _ => {}
     }
 }
 
@@ -173,6 +210,9 @@ fn scaling(faults: &mut Faults, path: &str, rules: &Value) {
     let window = &rules["stabilizationWindowSeconds"];
     faults.between(&format!("{path}.stabilizationWindowSeconds"), window, 0, 3600);
     faults.one_of(&format!("{path}.selectPolicy"), &rules["selectPolicy"], &["Disabled", "Max", "Min"]);
+    if sign(&rules["tolerance"]).is_some_and(|sign| sign < 0) {
+        faults.invalid(&format!("{path}.tolerance"), &rules["tolerance"], "must be greater than or equal to 0");
+    }
     if is_empty(&rules["policies"]) {
         faults.required(&format!("{path}.policies"), "must specify at least one Policy");
     }

@@ -35,6 +35,11 @@ impl ServedKinds {
         self.by_group.get(group)?.iter().find(|kind| kind.version == version && kind.plural == plural)
     }
 
+    /// All versions of a kind, the preferred one first.
+    pub fn versions<'a>(&'a self, group: &str, name: &'a str) -> impl Iterator<Item = &'a Arc<Kind>> + use<'a> {
+        self.by_group.get(group).into_iter().flatten().filter(move |kind| kind.kind == name)
+    }
+
     fn of(mut kinds: Vec<Arc<Kind>>) -> Self {
         kinds.sort_by(|a, b| {
             let versions = || version_order(&a.version, &b.version);

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use http::Request;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource, Status};
 use serde_json::Value;
@@ -15,6 +15,7 @@ use super::discovery;
 use super::server::Server;
 use crate::outbound::{Backend, Fault, Outbound, Port, endpoints_of, service_host};
 
+const JSON: &str = "application/json";
 /// Lists are requested with metadata only, from servers that can do that, because a list has to fit into one response.
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
@@ -42,10 +43,35 @@ pub async fn probe(outbound: &Outbound, api_service: &Value) -> Result<(), (&'st
 /// The server's error, a redirect included; 404 for a group that masters serve themselves; 503 or 504 without a
 /// response.
 pub async fn request(outbound: &Outbound, api_service: &Value, method: &str, path: &str) -> Result<Value, Status> {
+    let wanted = if method == "GET" { METADATA } else { JSON };
+    let built = Request::builder().method(method).uri(path).header(ACCEPT, wanted).body(Bytes::new());
+    exchange(outbound, api_service, built).await
+}
+
+/// As [`request`], for whole objects: gets the JSON at a path, or puts `body` there.
+///
+/// # Errors
+/// As [`request`].
+pub async fn get_or_put(
+    outbound: &Outbound,
+    api_service: &Value,
+    path: &str,
+    body: Option<&Value>,
+) -> Result<Value, Status> {
+    let built = match body {
+        Some(body) => Request::put(path).header(ACCEPT, JSON).header(CONTENT_TYPE, JSON).body(body.to_string().into()),
+        None => Request::get(path).header(ACCEPT, JSON).body(Bytes::new()),
+    };
+    exchange(outbound, api_service, built).await
+}
+
+async fn exchange(
+    outbound: &Outbound,
+    api_service: &Value,
+    built: http::Result<Request<Bytes>>,
+) -> Result<Value, Status> {
     let server = Server::read(api_service).filter(|server| !server.is_built_in()).ok_or_else(Status::no_such_path)?;
     let tls = server.tls(outbound.cluster.front_proxy()).map_err(Fault::into_status)?;
-    let wanted = if method == "GET" { METADATA } else { "application/json" };
-    let built = Request::builder().method(method).uri(path).header(ACCEPT, wanted).body(Bytes::new());
     let request = built.map_err(|error| Fault::new(error).into_status())?;
     let answer = discovery::send(outbound, &server, tls, request).await.map_err(Fault::into_status)?;
     let value: Value = serde_json::from_slice(answer.body()).unwrap_or_default();

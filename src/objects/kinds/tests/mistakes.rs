@@ -381,6 +381,30 @@ fn scaling_without_policies_is_refused() {
 }
 
 #[test]
+fn autoscalers_with_absurd_targets_are_refused() {
+    let external =
+        |target: Value| json!([{"type": "External", "external": {"metric": {"name": "m"}, "target": target}}]);
+    let pods = json!([{"type": "Pods", "pods": {"metric": {"name": "m"}, "target": {"type": "Value", "value": "1"}}}]);
+    for (spec, expected) in [
+        (json!({"minReplicas": 0, "metrics": external(json!({"type": "Value", "value": "1"}))}), &[][..]),
+        (json!({"minReplicas": 0}), &["spec.metrics: Forbidden: must specify at least one Object or External metric"]),
+        (json!({"minReplicas": -1}), &["spec.minReplicas: Invalid value: -1"]),
+        (
+            json!({"metrics": external(json!({"type": "Value", "value": "0"}))}),
+            &["spec.metrics[0].external.target.value: Invalid value: \"0\": must be positive"],
+        ),
+        (
+            json!({"metrics": external(json!({"type": "Value", "value": "1", "averageValue": "1"}))}),
+            &["spec.metrics[0].external.target.value: Forbidden"],
+        ),
+        (json!({"metrics": pods}), &["spec.metrics[0].pods.target.averageValue: Required value"]),
+        (json!({"behavior": {"scaleUp": {"tolerance": "-1"}}}), &["spec.behavior.scaleUp.tolerance: Invalid value"]),
+    ] {
+        check("HorizontalPodAutoscaler", json!({"spec": spec}), expected);
+    }
+}
+
+#[test]
 fn a_stateful_set_whose_pods_could_have_no_host_name_is_refused() {
     check(
         "StatefulSet",
