@@ -77,6 +77,7 @@ fn crates_use_only_lower_levels() {
     let levels: BTreeMap<&str, u8> = [
         ("base", 0),
         ("objects", 0),
+        ("usage", 0),
         ("state", 1),
         ("storage", 1),
         ("identity", 1),

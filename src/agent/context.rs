@@ -9,6 +9,7 @@ use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL, VOLUME_UPDATES_PARA
 use crate::pod::admission::{admit, check_supported};
 use crate::pod::resize;
 use crate::runtime_cache::RuntimeCache;
+use crate::stats::Stats;
 use client::{Client, RevisionFloor};
 use fit::Amounts;
 use k8s_openapi::api::core::v1::Pod;
@@ -39,6 +40,8 @@ pub(crate) struct Context {
     pub lease_due: tokio::sync::Notify,
     pub data_folder: DataFolder,
     pub runtime_cache: RuntimeCache,
+    /// The resource usage of the node and its pods.
+    pub stats: Stats,
     pub configs: ConfigCache,
     pub tokens: TokenCache,
     pub events: EventRecorder,
@@ -113,6 +116,7 @@ impl Context {
             authorities: watch::Sender::new(data_folder.authorities()),
             data_folder,
             runtime_cache: RuntimeCache::new(),
+            stats: Stats::default(),
             events,
             allocatable,
             pods_cgroup: watch::Sender::new(None),

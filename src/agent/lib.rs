@@ -31,6 +31,7 @@ mod run;
 mod runtime_cache;
 mod server;
 mod shared_limits;
+mod stats;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issue_node_credential};
 pub use data_folder::{forget_authorities, read_authorities, read_epoch, read_masters};
