@@ -9,6 +9,7 @@ use state::{Precondition, Stored};
 use crate::{Draft, Error, kind_of};
 
 const CONDITION: &str = "PodScheduled";
+const NOMINATED: &str = "nominatedNodeName";
 /// The message of a pod's status in the field table.
 const STATUS: &str = "k8s.io.api.core.v1.PodStatus";
 
@@ -17,6 +18,7 @@ pub fn assign(pod: &mut Value, node: &str, now: Timestamp) {
     pod["spec"]["nodeName"] = json!(node);
     let generation = pod["metadata"]["generation"].as_i64().unwrap_or(0);
     set_condition(&mut pod["status"], scheduled(), generation, now);
+    set_nominated(&mut pod["status"], None);
 }
 
 impl Draft {
@@ -26,21 +28,36 @@ impl Draft {
     /// [`Error::Object`] when the stored pod does not decode.
     pub fn bind(&mut self, stored: &Stored, node: &str, node_uid: &str, now: Timestamp) -> Result<(), Error> {
         let spec = Map::from_iter([("nodeName".to_owned(), json!(node))]);
-        self.set_scheduled(stored, spec, scheduled(), now)?;
+        self.set_scheduled(stored, spec, scheduled(), None, now)?;
         self.require(Precondition::Exists { key: Key::new("nodes", "", node), uid: Some(node_uid.into()) });
         Ok(())
     }
 
-    /// Sets the condition `PodScheduled` of a pod to `False`, unless it has this message already.
+    /// Sets the condition `PodScheduled` of a pod to `False` and clears its nomination, unless both are so already.
     ///
     /// # Errors
     /// As [`Draft::bind`].
     pub fn mark_unschedulable(&mut self, stored: &Stored, message: &str, now: Timestamp) -> Result<(), Error> {
-        let mut condition = json!({"type": CONDITION, "status": "False", "reason": "Unschedulable"});
-        if !message.is_empty() {
-            condition["message"] = json!(message);
-        }
-        self.set_scheduled(stored, Map::new(), condition, now)
+        self.set_scheduled(stored, Map::new(), unschedulable(message), None, now)
+    }
+
+    /// Marks a pod as unschedulable, and names the node on which room is being made for it.
+    ///
+    /// # Errors
+    /// As [`Draft::bind`].
+    pub fn nominate(&mut self, stored: &Stored, node: &str, message: &str, now: Timestamp) -> Result<(), Error> {
+        self.require_unchanged(stored);
+        self.set_scheduled(stored, Map::new(), unschedulable(message), Some(node), now)
+    }
+
+    /// Clears the nomination of a pod.
+    ///
+    /// # Errors
+    /// As [`Draft::bind`].
+    pub fn clear_nomination(&mut self, stored: &Stored) -> Result<(), Error> {
+        self.edit_pod_status(stored, |status| {
+            set_nominated(status, None);
+        })
     }
 
     /// Changes the status of a pod, and parses nothing else. The new status is not validated.
@@ -60,18 +77,20 @@ impl Draft {
         Ok(())
     }
 
-    /// Sets fields of a pod's spec and the condition, if that changes anything.
+    /// Sets fields of a pod's spec, the condition and the nomination, if that changes anything.
     fn set_scheduled(
         &mut self,
         stored: &Stored,
         spec: Map<String, Value>,
         condition: Value,
+        nominated: Option<&str>,
         now: Timestamp,
     ) -> Result<(), Error> {
         let pod = stored.content()?;
         let parts = Parts::of(&pod)?;
         let mut status = parts.status()?;
-        if set_condition(&mut status, condition, stored.meta().generation, now) || !spec.is_empty() {
+        let is_changed = set_condition(&mut status, condition, stored.meta().generation, now);
+        if set_nominated(&mut status, nominated) || is_changed || !spec.is_empty() {
             canonical::canonicalize_message(STATUS, &mut status)?;
             self.replace(stored, parts.changed(&*kind_of(stored)?, spec, status)?);
         }
@@ -81,6 +100,24 @@ impl Draft {
 
 fn scheduled() -> Value {
     json!({"type": CONDITION, "status": "True"})
+}
+
+fn unschedulable(message: &str) -> Value {
+    let mut condition = json!({"type": CONDITION, "status": "False", "reason": "Unschedulable"});
+    if !message.is_empty() {
+        condition["message"] = json!(message);
+    }
+    condition
+}
+
+/// Sets or clears the nominated node; returns whether it changed.
+fn set_nominated(status: &mut Value, node: Option<&str>) -> bool {
+    let Some(status) = status.as_object_mut() else { return false };
+    let before = match node {
+        Some(node) => status.insert(NOMINATED.to_owned(), json!(node)),
+        None => status.remove(NOMINATED),
+    };
+    before.as_ref().and_then(Value::as_str) != node
 }
 
 /// Sets the condition; returns whether that changed more than its generation, which is 0 for a pod without one.

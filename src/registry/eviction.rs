@@ -3,15 +3,17 @@
 //! Follows upstream's `registry/core/pod/storage/eviction.go`. The budget is updated in the transaction that deletes
 //! the pod, so that no two evictions use the same disruption, even through different masters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use objects::lifecycle::DeleteOptions;
 use objects::selector::Labels;
-use objects::{Object, Status, conditions, kind};
+use objects::{Key, Object, Status, conditions, kind};
 use serde_json::{Value, json};
 use state::{Change, Precondition, State, Stored};
 
-use crate::{Deleted, SideChanges, Target, Writer, contended, delete_with, errors};
+use crate::{Deleted, Draft, Error, SideChanges, Target, Writer, contended, delete_with, errors, kind_of, value_of};
 
 /// The resource of disruption budgets.
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -38,6 +40,47 @@ pub async fn evict(writer: &dyn Writer, target: &Target, options: &DeleteOptions
     }
 }
 
+impl Draft {
+    /// Deletes the victims of a preemption with their grace periods, and charges their budgets in `state`. Unlike an eviction,
+    /// it is not refused by a budget that allows no more disruptions.
+    ///
+    /// # Errors
+    /// When a stored pod or budget is damaged.
+    pub fn preempt(&mut self, state: &State, victims: &[&Stored], message: &str, now: Timestamp) -> Result<(), Error> {
+        let mut charged: BTreeMap<&Key, (&Stored, Value)> = BTreeMap::new();
+        let resource = BUDGETS.into();
+        for pod in victims {
+            let mut is_ready = false;
+            self.delete_after(pod, &DeleteOptions::default(), now, |value| {
+                is_ready = conditions::is_true(&value["status"], "Ready");
+                let target = json!({"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",
+                    "message": message});
+                conditions::set(&mut value["status"], target, now);
+            })?;
+            for stored in state.list_in(&resource, &pod.key.namespace).filter(|_| is_disruption(pod)) {
+                let selector = stored.summary(BudgetSelector::of);
+                if !matches!(&selector.0, Ok(Some(labels)) if labels.matches(&pod.meta().labels)) {
+                    continue;
+                }
+                let budget =
+                    charged.get(&stored.key).map_or_else(|| value_of(stored), |(_, known)| Ok(known.clone()))?;
+                if let Ok(Some(taken)) = decide(&budget, stored.meta().generation, &stored.key.name, is_ready) {
+                    charged.insert(&stored.key, (&**stored, taken));
+                }
+            }
+        }
+        for (stored, budget) in charged.into_values() {
+            self.replace(stored, Object::new(&*kind_of(stored)?, &budget)?);
+        }
+        Ok(())
+    }
+}
+
+/// Pods that have ended, have not started or are being deleted do not count as disruptions.
+fn is_disruption(pod: &Stored) -> bool {
+    !pod.meta().deleting && !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed" | "Pending")
+}
+
 /// The selector of a budget, parsed once per revision; a budget without one selects no pod.
 struct BudgetSelector(Result<Option<Labels>, Status>);
 
@@ -53,8 +96,7 @@ impl BudgetSelector {
 /// The update of the pod's budget, if it has one.
 fn disrupt(state: &State, pod: &Stored, value: &Value) -> Result<SideChanges, Status> {
     let meta = pod.meta();
-    // Pods that have ended, have not started or are being deleted do not count as disruptions.
-    if meta.deleting || matches!(meta.field("status.phase"), "Succeeded" | "Failed" | "Pending") {
+    if !is_disruption(pod) {
         return Ok(SideChanges::default());
     }
     let mut budgets = Vec::new();

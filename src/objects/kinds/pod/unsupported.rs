@@ -117,11 +117,6 @@ impl Walk<'_> {
             ("PodSpec", "runtimeClassName") => {
                 (is_set, "Barque ignores the handler of the class: containers use the engine's default runtime")
             }
-            // Admission writes this policy into every pod. With priority 0 it would preempt hardly any.
-            ("PodSpec", "preemptionPolicy") => (
-                *value == "PreemptLowerPriority" && object["priority"].as_i64().is_none_or(|priority| priority > 0),
-                "Barque does not preempt pods",
-            ),
             ("PodSpec", "resources") => (
                 value["limits"].is_object() && long_running(object) > 1,
                 "Barque applies the pod's limits to each container, not to their sum",

@@ -19,6 +19,7 @@ const IMPLEMENTED: &[(&str, &str, &str)] = &[
     ("agent", "PodSpec", "hostname hostnameOverride subdomain setHostnameAsFQDN serviceAccountName imagePullSecrets"),
     ("agent", "PodSpec", "hostNetwork hostPID hostIPC shareProcessNamespace securityContext readinessGates"),
     ("scheduler", "PodSpec", "nodeName schedulerName schedulingGates priority affinity topologySpreadConstraints"),
+    ("scheduler", "PodSpec", "preemptionPolicy"),
     ("fit", "PodSpec", "nodeSelector tolerations overhead"),
     ("admission", "PodSpec", "priorityClassName"),
     ("objects/kinds/pod", "PodSpec", "serviceAccount automountServiceAccountToken"),
@@ -158,7 +159,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 fn partial() -> Vec<(&'static str, Value, Value)> {
     vec![
         ("PodSpec.hostUsers", json!(false), json!(true)),
-        ("PodSpec.preemptionPolicy", json!("PreemptLowerPriority"), json!("Never")),
         ("PodSpec.resources", json!({"limits": {"cpu": "1"}}), json!({"requests": {"cpu": "1"}})),
         ("PodSecurityContext.supplementalGroupsPolicy", json!("Strict"), json!("Merge")),
         ("SecurityContext.procMount", json!("Unmasked"), json!("Default")),
