@@ -8,6 +8,7 @@ use crate::images::Images;
 use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL, VOLUME_UPDATES_PARALLEL};
 use crate::pod::admission::{admit, check_supported};
 use crate::pod::resize;
+use crate::pod::termination::Eviction;
 use crate::runtime_cache::RuntimeCache;
 use crate::stats::Stats;
 use client::{Client, RevisionFloor};
@@ -79,7 +80,7 @@ struct PodEntry {
     /// Whether the pod was admitted and has not ended, so that its resources are in use.
     uses_resources: bool,
     /// Set when the pod was evicted.
-    eviction: Option<Failure>,
+    eviction: Option<Box<Eviction>>,
     /// The id of the instance that the newest status has as each container's `lastState`, by name.
     previous: BTreeMap<String, String>,
 }
@@ -172,17 +173,19 @@ impl Context {
         }
     }
 
-    /// Marks a pod as evicted. Its worker then ends it.
-    pub fn evict(&self, uid: &str, failure: Failure) {
+    /// Marks a pod as evicted. Its worker then ends it. A second eviction can only shorten the grace period.
+    pub fn evict(&self, uid: &str, eviction: Eviction) {
         if let Some(entry) = self.lock_pods().get_mut(uid) {
-            entry.eviction = Some(failure);
+            let grace_seconds_max = eviction.grace_seconds_max;
+            let first = entry.eviction.get_or_insert_with(|| Box::new(eviction));
+            first.grace_seconds_max = first.grace_seconds_max.min(grace_seconds_max);
         }
         // The next snapshot wakes its worker.
         self.runtime_cache.request_relist(uid);
     }
 
     /// Why a pod was evicted, if it was.
-    pub fn eviction(&self, uid: &str) -> Option<Failure> {
+    pub fn eviction(&self, uid: &str) -> Option<Box<Eviction>> {
         self.lock_pods().get(uid).and_then(|entry| entry.eviction.clone())
     }
 

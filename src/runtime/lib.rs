@@ -139,6 +139,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`Error::Invalid`] for a malformed reference.
     fn image_present<'a>(&'a self, reference: &'a str) -> Answer<'a, Option<Image>>;
 
+    /// Removes the image with this id, which was pulled under these `names`, and returns whether it is gone. It stays if
+    /// it has another name or no registry digest, or if any container of the engine was created from it.
+    fn remove_pulled_image<'a>(&'a self, id: &'a str, names: &'a [String]) -> Answer<'a, bool>;
+
     /// A container's output. The stream is read only as fast as it is polled, and ends when all is read or, with
     /// `follow`, when the container has ended.
     ///

@@ -4,10 +4,10 @@
 use crate::context::Context;
 use crate::data_folder::DiskSpace;
 use crate::limits::{DISK_CHECK_HEARTBEATS, DISK_FREE_MIN};
+use crate::pod::termination::Eviction;
 use base::Stopping;
 use base::blocking;
 use k8s_openapi::api::core::v1::Pod;
-use pods::failure::Failure;
 use pods::view;
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ async fn evict(context: &Context, space: DiskSpace) {
             space.free_bytes
         );
         tracing::warn!(uid, bytes, "evicting pod due to disk pressure");
-        context.evict(&uid, Failure { reason: "Evicted".to_owned(), message });
+        context.evict(&uid, Eviction::immediate(message));
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::backoff::{CrashLoopBackoff, RetryState};
 use super::resize::Allocation;
-use super::termination::{self, Stop, StopReason};
+use super::termination::{self, Eviction, Stop, StopReason};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container as Wanted;
 use pods::failure::Failure;
@@ -62,6 +62,8 @@ pub(crate) struct PodRecord {
     pub admitted: bool,
     /// Why the pod is not run, or no longer.
     pub failure: Option<Failure>,
+    /// How it is ended, if `failure` is that of an eviction.
+    pub eviction: Option<Box<Eviction>>,
     /// The resources allocated to its containers; `None` before the first decision.
     pub allocated: Option<Allocation>,
     /// Why they differ from the requested ones.

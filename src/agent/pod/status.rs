@@ -242,7 +242,12 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
         let problem = retry.filter(|it| !it.message.is_empty()).map(|it| ("Error", it.message.clone()));
         list.push(made("PodResizeInProgress", true, problem));
     }
+    let disruption = record.eviction.as_ref().filter(|it| it.is_disruption);
+    if let Some(eviction) = disruption {
+        list.push(made("DisruptionTarget", true, Some(("TerminationByKubelet", eviction.failure.message.clone()))));
+    }
     let foreign = last["conditions"].as_array().into_iter().flatten();
+    let foreign = foreign.filter(|it| disruption.is_none() || it["type"] != "DisruptionTarget");
     list.extend(foreign.filter(|it| !OWN_CONDITIONS.iter().any(|own| it["type"] == **own)).cloned());
     if !list.iter().any(|it| it["type"] == "PodScheduled") {
         let since = time::format(input.now);

@@ -367,15 +367,23 @@ impl<'a> Planner<'a> {
     }
 
     /// For a pod that has succeeded or failed: stops its containers, and removes its sandbox and its volumes. The
-    /// containers are kept for their logs.
+    /// containers are kept for their logs, unless it was evicted to free disk space.
     fn sync_ended_pod(&mut self, pod: &'a Pod) {
-        if self.stop_running(Some(pod), view::grace_seconds(pod), StopReason::Ended) {
+        let eviction = self.input.record.eviction.as_deref();
+        let grace = view::grace_seconds(pod).min(eviction.map_or(i64::MAX, |it| it.grace_seconds_max));
+        if self.stop_running(Some(pod), grace, StopReason::Ended) {
             return;
         }
         for sandbox in self.input.observed.sandboxes.iter() {
             self.act(Action::RemoveSandbox { id: sandbox.id.clone() });
         }
-        self.remove_old_instances();
+        if eviction.is_some_and(|it| it.removes_containers) {
+            for container in &self.input.observed.containers {
+                self.act(Action::Remove { container: container.name.clone(), id: container.id.clone() });
+            }
+        } else {
+            self.remove_old_instances();
+        }
         // A start in progress could still create a container, and may need the volumes.
         if !self.input.record.cleaned_up && !self.input.record.is_starting() {
             self.act(Action::CleanUp);

@@ -2,6 +2,7 @@
 //! Pure.
 
 use k8s_openapi::api::core::v1::{Container as Wanted, Pod};
+use pods::failure::Failure;
 use pods::observed::ObservedPod;
 use pods::view::{self, RestartPolicy};
 use runtime::Container;
@@ -25,6 +26,27 @@ pub(crate) enum StopReason {
     Resized,
     /// Its pod names another image for it.
     ImageChanged,
+}
+
+/// The decision of this node to end a pod as failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Eviction {
+    /// The reason and the message of the pod's status.
+    pub failure: Failure,
+    /// The limit of the pod's grace period.
+    pub grace_seconds_max: i64,
+    /// Whether the node is the cause, and not the pod, which then gets the condition `DisruptionTarget`.
+    pub is_disruption: bool,
+    /// Whether its containers are removed, with their logs, to free disk space.
+    pub removes_containers: bool,
+}
+
+impl Eviction {
+    /// An eviction for lack of a resource of the node, without a grace period.
+    pub fn immediate(message: String) -> Self {
+        let failure = Failure { reason: "Evicted".to_owned(), message };
+        Self { failure, grace_seconds_max: 0, is_disruption: true, removes_containers: false }
+    }
 }
 
 /// The stop of one instance of a container.

@@ -305,13 +305,17 @@ impl Worker {
 
     /// Ends a pod that was evicted.
     fn end_if_evicted(&mut self, pod: &Pod) {
-        if self.record.failure.is_some() || view::is_terminal(pod) || view::is_deleted(pod) {
+        let has_ended = self.record.failure.is_some() || view::is_terminal(pod) || view::is_deleted(pod);
+        if has_ended && self.record.eviction.is_none() {
             return;
         }
-        if let Some(failure) = self.context.eviction(&self.pod_ref.uid) {
-            self.context.record_event(&self.pod_ref, None, true, "Evicted", failure.message.clone());
-            self.record.failure = Some(failure);
+        let Some(eviction) = self.context.eviction(&self.pod_ref.uid) else { return };
+        if self.record.failure.is_none() {
+            let Failure { reason, message } = &eviction.failure;
+            self.context.record_event(&self.pod_ref, None, true, reason, message.clone());
+            self.record.failure = Some(eviction.failure.clone());
         }
+        self.record.eviction = Some(eviction);
     }
 
     /// The pod with its allocated resources: those in its spec, unless a resize is pending.

@@ -1,14 +1,15 @@
-//! Images on a Docker engine: inspect, pull, load, and the image of sandboxes.
+//! Images on a Docker engine: inspect, pull, load, remove, and the image of sandboxes.
 
 use super::engine::Docker;
 use crate::image::{Archive, Entry, hex_sha256, split_reference, tar};
-use crate::limits::{LOAD_DEADLINE, PULL_DEADLINE, PULL_SILENCE, QUERY_DEADLINE, REMOVE_DEADLINE};
+use crate::limits::{LIST_DEADLINE, LOAD_DEADLINE, PULL_DEADLINE, PULL_SILENCE, QUERY_DEADLINE, REMOVE_DEADLINE};
 use crate::{Error, Image, ImageUser, Progress, PullProgress, PullSpec, Result, sandbox_program};
 use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
-use bollard::query_parameters::{CreateImageOptions, ImportImageOptions, RemoveImageOptions};
+use bollard::query_parameters::{CreateImageOptions, ImportImageOptions, ListContainersOptions, RemoveImageOptions};
 use bytes::Bytes;
 use futures::stream::{Stream, StreamExt};
+use std::collections::HashMap;
 use std::time::Duration;
 use tracing::info;
 
@@ -103,6 +104,32 @@ impl Docker {
         }
     }
 
+    pub(super) async fn remove_pulled(&self, id: &str, names: &[String]) -> Result<bool> {
+        split_reference(id)?;
+        let call = |client: bollard::Docker| async move { client.inspect_image(id).await };
+        let image = match self.call("inspecting an image", QUERY_DEADLINE, call).await {
+            Ok(image) => image,
+            Err(Error::ImageMissing { .. } | Error::NotFound { .. }) => return Ok(true),
+            Err(error) => return Err(error),
+        };
+        let tags = image.repo_tags.unwrap_or_default();
+        let is_pulled = |tag: &String| names.iter().any(|name| is_same_name(name, tag));
+        if image.repo_digests.unwrap_or_default().is_empty() || !tags.iter().all(is_pulled) {
+            return Ok(false);
+        }
+        let filters = Some(HashMap::from([("ancestor".to_owned(), vec![id.to_owned()])]));
+        let options = ListContainersOptions { all: true, filters, ..Default::default() };
+        let call = |client: bollard::Docker| async move { client.list_containers(Some(options)).await };
+        if !self.call("listing the containers of an image", LIST_DEADLINE, call).await?.is_empty() {
+            return Ok(false);
+        }
+        // The engine removes an image by its id only if it has at most one name, and checks for containers again.
+        for tag in tags.iter().skip(1) {
+            self.remove_image(tag).await?;
+        }
+        self.remove_image(id).await.map(|()| true)
+    }
+
     /// The name of the sandbox image, which the engine had when it was last asked. Asking is expensive: the engine runs
     /// three programs to report its version.
     pub(super) async fn sandbox_image(&self) -> Result<String> {
@@ -147,6 +174,16 @@ impl Docker {
     }
 }
 
+/// Whether two references are spellings of one name, as `nginx` and `docker.io/library/nginx:latest`.
+fn is_same_name(one: &str, other: &str) -> bool {
+    fn short(reference: &str) -> Option<(&str, &str)> {
+        let (name, version) = split_reference(reference).ok()?;
+        let name = ["docker.io/", "index.docker.io/"].iter().find_map(|hub| name.strip_prefix(*hub)).unwrap_or(name);
+        Some((name.strip_prefix("library/").unwrap_or(name), version))
+    }
+    short(one).is_some_and(|one| Some(one) == short(other))
+}
+
 enum Drained {
     Done,
     Silent,
@@ -178,5 +215,25 @@ fn pull_report(report: CreateImageInfo) -> PullProgress {
         status: report.status.unwrap_or_default(),
         current_bytes: count(bytes.current),
         total_bytes: count(bytes.total),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_compared_as_the_engine_shortens_them() {
+        for (pulled, tag, same) in [
+            ("nginx", "nginx:latest", true),
+            ("docker.io/library/nginx:1", "nginx:1", true),
+            ("index.docker.io/team/app:1", "team/app:1", true),
+            ("h:5000/app", "h:5000/app:latest", true),
+            ("nginx:1", "nginx:2", false),
+            ("quay.io/library/nginx:1", "nginx:1", false),
+            ("nginx:1@sha256:0", "nginx:1", false),
+        ] {
+            assert_eq!(is_same_name(pulled, tag), same, "{pulled} {tag}");
+        }
     }
 }

@@ -112,6 +112,10 @@ impl Runtime for Docker {
         Box::pin(self.image(reference))
     }
 
+    fn remove_pulled_image<'a>(&'a self, id: &'a str, names: &'a [String]) -> Answer<'a, bool> {
+        Box::pin(self.remove_pulled(id, names))
+    }
+
     fn logs<'a>(&'a self, id: &'a str, options: LogOptions) -> Answer<'a, OutputStream> {
         Box::pin(self.read_logs(id, options))
     }

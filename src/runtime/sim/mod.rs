@@ -341,6 +341,11 @@ impl Runtime for Sim {
         })
     }
 
+    fn remove_pulled_image<'a>(&'a self, _id: &'a str, _names: &'a [String]) -> Answer<'a, bool> {
+        // Every image is always present.
+        Box::pin(async { self.shared.reach().map(|_| false) })
+    }
+
     fn logs<'a>(&'a self, id: &'a str, options: LogOptions) -> Answer<'a, OutputStream> {
         Box::pin(async move { self.shared.clone().logs(id, options) })
     }

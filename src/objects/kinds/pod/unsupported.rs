@@ -7,7 +7,6 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use crate::fields::{self, Label, Type};
-use crate::validation::text;
 use crate::values::list;
 
 /// The prefix of the names of a pod's messages.
@@ -121,13 +120,7 @@ impl Walk<'_> {
                 value["limits"].is_object() && long_running(object) > 1,
                 "Barque applies the pod's limits to each container, not to their sum",
             ),
-            ("ResourceRequirements", "limits") => {
-                (!value["ephemeral-storage"].is_null(), "Barque does not enforce the limit of ephemeral-storage")
-            }
             ("EmptyDirVolumeSource", "medium") => (is_set && *value != "Memory", NO_EFFECT),
-            ("EmptyDirVolumeSource", "sizeLimit") => {
-                (text(object, "medium") != "Memory", "Barque enforces this limit only with medium Memory")
-            }
             _ => return None,
         };
         applies.then_some(reason)

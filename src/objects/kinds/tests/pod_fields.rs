@@ -32,7 +32,7 @@ const IMPLEMENTED: &[(&str, &str, &str)] = &[
     ("agent", "EphemeralContainer", "stdin stdinOnce tty targetContainerName"),
     ("agent", "ContainerPort", "name containerPort hostPort hostIP protocol"),
     ("agent", "ContainerResizePolicy", "resourceName restartPolicy"),
-    ("agent", "ResourceRequirements", "requests"),
+    ("agent", "ResourceRequirements", "limits requests"),
     ("agent", "EnvVar", "name value valueFrom"),
     ("agent", "EnvVarSource", "fieldRef resourceFieldRef configMapKeyRef secretKeyRef fileKeyRef"),
     ("agent", "EnvFromSource", "prefix configMapRef secretRef"),
@@ -74,7 +74,7 @@ const IMPLEMENTED: &[(&str, &str, &str)] = &[
     ("agent", "Volume", "name hostPath emptyDir secret configMap downwardAPI projected nfs csi persistentVolumeClaim"),
     ("controllers", "Volume", "ephemeral"),
     ("agent", "HostPathVolumeSource", "path type"),
-    ("agent", "EmptyDirVolumeSource", "mode"),
+    ("agent", "EmptyDirVolumeSource", "mode sizeLimit"),
     ("agent", "SecretVolumeSource", "secretName items defaultMode defaultUser optional"),
     ("agent", "ConfigMapVolumeSource", "name items defaultMode defaultUser optional"),
     ("agent", "KeyToPath", "key path mode user"),
@@ -163,12 +163,10 @@ fn partial() -> Vec<(&'static str, Value, Value)> {
         ("PodSecurityContext.supplementalGroupsPolicy", json!("Strict"), json!("Merge")),
         ("SecurityContext.procMount", json!("Unmasked"), json!("Default")),
         ("Container.restartPolicy", json!("Never"), json!("Always")),
-        ("ResourceRequirements.limits", json!({"ephemeral-storage": "1Gi"}), json!({"memory": "1Gi"})),
         ("HTTPGetAction.protocol", json!("HTTP2"), json!("HTTP1")),
         ("GRPCAction.mode", json!("TLS"), json!("Plaintext")),
         ("VolumeMount.recursiveReadOnly", json!("Enabled"), json!("IfPossible")),
         ("EmptyDirVolumeSource.medium", json!("HugePages"), json!("Memory")),
-        ("EmptyDirVolumeSource.sizeLimit", json!("1Gi"), Value::Null),
     ]
 }
 
