@@ -8,9 +8,9 @@ kind: Policy
 omitStages: [RequestReceived, ResponseStarted]
 
 rules:
-  # Probes, discovery, and the cluster's own heartbeats.
+  # Probes, discovery, and the cluster's own heartbeats and usage reports.
   - level: None
-    nonResourceURLs: ["/healthz*", "/livez*", "/readyz*", "/version*", "/metrics", "/openapi/*", "/api*", "/barque/v1/heartbeat", "/barque/v1/status"]
+    nonResourceURLs: ["/healthz*", "/livez*", "/readyz*", "/version*", "/metrics", "/openapi/*", "/api*", "/barque/v1/heartbeat", "/barque/v1/status", "/barque/v1/usage"]
 
   # Events and leases.
   - level: None

@@ -17,6 +17,7 @@ mod rollout;
 mod scale;
 mod scheduling;
 mod swarm;
+mod top;
 mod tracker;
 mod usage;
 mod volumes;
@@ -67,6 +68,8 @@ enum What {
     Report(Options),
     /// The memory and CPU of an agent that runs 100 pods and is scraped; needs Docker
     Footprint(footprint::Arguments),
+    /// How soon `kubectl top` answers, and its error against a known load; needs Docker
+    Top(top::Arguments),
     /// Rules of Services beside iptables, names, and the throughput of VXLAN; needs root
     Network(network::Network),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
@@ -108,6 +111,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Footprint(arguments)) => footprint::measure(arguments),
+        Some(What::Top(arguments)) => top::measure(arguments),
         Some(What::Network(network)) => network::measure(network),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
         None => run(&cli.options, async |to| {

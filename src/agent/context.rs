@@ -60,6 +60,8 @@ pub(crate) struct Context {
     pub authorities: watch::Sender<Authorities>,
     /// Whether the last write of the list of masters failed.
     pub masters_unsaved: AtomicBool,
+    /// The master that accepted the last heartbeat, if it accepts usage reports too.
+    pub usage_recipient: watch::Sender<Option<UsageRecipient>>,
     /// The volumes of this node.
     pub volumes: Arc<volumes::Context>,
     /// The images of this node.
@@ -89,6 +91,14 @@ impl PodEntry {
     fn new(pod: &Arc<Pod>, uses_resources: bool) -> Self {
         Self { pod: pod.clone(), uses_resources, eviction: None, previous: BTreeMap::new() }
     }
+}
+
+/// A master that accepts usage reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct UsageRecipient {
+    pub master: client::Address,
+    /// The least time between two reports, which grows with the cluster.
+    pub interval: std::time::Duration,
 }
 
 impl Context {
@@ -123,6 +133,7 @@ impl Context {
             pods_cgroup: watch::Sender::new(None),
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
+            usage_recipient: watch::Sender::new(None),
             starts: Semaphore::new(STARTS_PARALLEL),
             volume_updates: Semaphore::new(VOLUME_UPDATES_PARALLEL),
             status_writes: Arc::new(Semaphore::new(STATUS_WRITES_PARALLEL)),

@@ -88,6 +88,7 @@ pub async fn run(
     let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
         tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
         tasks.spawn("disk", node::watch_disk_pressure(context.clone(), stopping.clone()));
+        tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
         if let Some(certificates) = context.options.certificates.clone() {
             let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());
             let renewing = renew_certificates(node, client.clone(), certificates, authorities, stopping.clone());

@@ -17,6 +17,7 @@ mod metrics;
 mod options;
 mod outbound;
 mod proxy;
+mod resource_metrics;
 mod reviews;
 mod route;
 mod router;

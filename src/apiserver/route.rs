@@ -26,7 +26,7 @@ pub enum Route {
     Document,
     /// A kind that is answered and never stored: group, plural and namespace (may be empty).
     Review(&'static str, &'static str, String),
-    /// A group that another server serves.
+    /// A group that an APIService can assign to another server.
     Delegated(Delegate),
     /// Objects of a kind.
     Resource(Target),
@@ -59,6 +59,8 @@ pub enum BarqueApi {
     Join,
     /// The heartbeat of a node agent.
     Heartbeat,
+    /// The usage report of a node agent.
+    Usage,
     /// The keys that seal Secrets.
     EncryptionKeys,
     /// The level of the cluster.
@@ -89,6 +91,7 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         "/barque/v1/status" => return Ok(Route::Barque(BarqueApi::Status)),
         "/barque/v1/join" => return Ok(Route::Barque(BarqueApi::Join)),
         "/barque/v1/heartbeat" => return Ok(Route::Barque(BarqueApi::Heartbeat)),
+        "/barque/v1/usage" => return Ok(Route::Barque(BarqueApi::Usage)),
         "/barque/v1/keys" => return Ok(Route::Barque(BarqueApi::EncryptionKeys)),
         "/barque/v1/keys/replace" => return Ok(Route::Barque(BarqueApi::KeyReplacement)),
         "/barque/v1/level" => return Ok(Route::Barque(BarqueApi::Level)),

@@ -29,15 +29,15 @@ use crate::http::negotiate::{self, Form};
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
 use crate::http::websocket::{self, Framing};
-use crate::outbound::aggregation::Delegate;
 use crate::outbound::aggregation::discovery::add_to_index;
 use crate::outbound::aggregation::request_info::RequestInfo;
+use crate::outbound::aggregation::{Delegate, metrics_api};
 use crate::proxy::aggregated;
 use crate::proxy::forward::ClientStream;
 use crate::route::{self, BarqueApi, Route};
 use crate::subresource::{self, Subresource};
 use crate::verbs::{create, delete, get, list, patch, update, watch};
-use crate::{errors, metrics, reviews};
+use crate::{errors, metrics, resource_metrics, reviews};
 use registry::Target;
 use registry::custom_resources::crd;
 
@@ -237,14 +237,20 @@ async fn dispatch(
             let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
             within(deadline, document(&context)).await
         }
-        Route::Delegated(delegate) => {
+        Route::Delegated(Delegate::Metrics(version)) => {
             let request = RequestInfo::read(&context.method, context.uri.path(), &context.query)?;
             summary.verb = request.verb;
-            if let Delegate::Server(server) = &delegate {
-                summary.resource = format!("*.{}", server.group);
-            }
+            summary.resource = format!("*.{}", metrics_api::GROUP);
+            within(deadline, context.authorize(&request.attributes())).await?;
+            let permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            within(deadline, Box::pin(resource_metrics::answer(&context, &request, version, permit))).await
+        }
+        Route::Delegated(Delegate::Server(server)) => {
+            let request = RequestInfo::read(&context.method, context.uri.path(), &context.query)?;
+            summary.verb = request.verb;
+            summary.resource = format!("*.{}", server.group);
             let permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
-            aggregated::answer(&context, &request, &delegate, ClientStream { body, upgrade, permit }).await
+            aggregated::answer(&context, &request, &server, ClientStream { body, upgrade, permit }).await
         }
         Route::Review(group, plural, namespace) => {
             if context.method != Method::POST {

@@ -37,7 +37,7 @@ pub struct ContainerUsage {
     pub name: String,
     /// Mean CPU usage over the window of the pod's sample, in billionths of a core.
     pub cpu_nanocores: u64,
-    /// Working set: memory in use without the inactive file cache.
+    /// Working set: memory in use without the inactive file cache. Zero means unknown: the node has no memory controller.
     pub memory_bytes: u64,
 }
 
@@ -69,7 +69,7 @@ pub struct NodeUsage {
     pub window_ms: u64,
     /// Mean CPU usage over the window, in billionths of a core.
     pub cpu_nanocores: u64,
-    /// Working set of the machine.
+    /// Working set of the machine; zero means unknown.
     pub memory_bytes: u64,
 }
 

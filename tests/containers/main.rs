@@ -2,6 +2,7 @@
 
 mod commands;
 mod private_images;
+mod top;
 mod volumes;
 mod webhook;
 

@@ -2,7 +2,7 @@
 //! masters of the cluster, which the agent saves, and the silent nodes whose routers it is to probe.
 
 use super::authorities;
-use crate::context::Context;
+use crate::context::{Context, UsageRecipient};
 use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_LATENESS_MAX, HEARTBEAT_SLOWDOWN_MAX};
 use base::Stopping;
 use client::{Address, Call, Response};
@@ -119,6 +119,12 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
+                let recipient = usage_recipient_of(master, &answer);
+                context.usage_recipient.send_if_modified(|known| {
+                    let changed = *known != recipient;
+                    *known = recipient;
+                    changed
+                });
                 let probe = serde_json::from_value(answer["probe"].clone()).unwrap_or_default();
                 return Outcome::Accepted(Instructions { probe, slowdown: slowdown_of(&answer) });
             }
@@ -172,6 +178,12 @@ fn slowdown_of(answer: &Value) -> Duration {
     interval.saturating_sub(Duration::from_secs(1)).min(HEARTBEAT_SLOWDOWN_MAX)
 }
 
+/// The master of a response, if it accepts usage reports. Older masters would log each one as a denied request.
+fn usage_recipient_of(master: Address, answer: &Value) -> Option<UsageRecipient> {
+    let interval = Duration::from_secs(1) + slowdown_of(answer);
+    (answer["acceptsUsage"] == true).then_some(UsageRecipient { master, interval })
+}
+
 /// Uses the cluster's list of masters from now on, beside the configured ones, and saves it.
 async fn update_masters(context: &Context, masters: &[Address]) {
     let endpoints = context.client.endpoints();
@@ -216,6 +228,14 @@ mod tests {
         for (interval, seconds) in [(json!(null), 0), (json!(10), 0), (json!(2_000), 1), (json!(u64::MAX), 29)] {
             assert_eq!(slowdown_of(&json!({"intervalMs": interval})), Duration::from_secs(seconds), "{interval}");
         }
+    }
+
+    #[test]
+    fn usage_goes_only_to_masters_that_accept_it_and_as_rarely_as_heartbeats() {
+        let seconds = |answer: Value| Some(usage_recipient_of("a:1".parse().unwrap(), &answer)?.interval.as_secs());
+        assert_eq!(seconds(json!({"masters": []})), None);
+        assert_eq!(seconds(json!({"acceptsUsage": true})), Some(1));
+        assert_eq!(seconds(json!({"acceptsUsage": true, "intervalMs": 10_000})), Some(10));
     }
 
     #[test]

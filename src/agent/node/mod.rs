@@ -8,6 +8,7 @@ mod heartbeat;
 mod lease;
 mod registration;
 mod status;
+mod usage_report;
 
 pub use announcement::{StopCause, announce_stop};
 pub(crate) use disk_pressure::{check_disk, watch_disk_pressure};
@@ -16,3 +17,4 @@ pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;
 pub(crate) use registration::keep_registered;
 pub(crate) use status::NodeFacts;
+pub(crate) use usage_report::report_usage;

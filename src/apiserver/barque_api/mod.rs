@@ -1,9 +1,10 @@
-//! Barque's own API: status, join, heartbeat, encryption keys. And the other paths that are no resources: health,
-//! version, metrics, OpenID discovery.
+//! Barque's own API: status, join, heartbeat, usage, encryption keys. And the other paths that are no resources:
+//! health, version, metrics, OpenID discovery.
 
 mod backups;
 mod encryption_keys;
 pub mod openid;
+mod usage;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -84,6 +85,7 @@ pub async fn answer(context: &RequestContext, which: BarqueApi, body: body::Inco
     match (which, &context.method) {
         (BarqueApi::Status, &Method::GET) => Ok(reply::value(200, &context.api.cluster.status())),
         (BarqueApi::Heartbeat, &Method::POST) => heartbeat(context, body).await,
+        (BarqueApi::Usage, &Method::POST) => usage::report(context, body).await,
         (BarqueApi::EncryptionKeys, &Method::GET) => encryption_keys::list(context).await,
         (BarqueApi::EncryptionKeys, &Method::POST) => encryption_keys::retire(context, body).await,
         (BarqueApi::Level, &Method::POST) => {
@@ -221,7 +223,8 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
                 Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}"))
             })?;
     }
-    let mut answer = json!({"masters": context.api.cluster.masters()});
+    // Older masters would log every usage report as a denied request, so agents wait for this invitation.
+    let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true});
     if !to_probe.is_empty() {
         answer["probe"] = json!(to_probe);
     }

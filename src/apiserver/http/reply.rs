@@ -3,11 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
 use objects::{Kind, Status};
 use serde_json::{Value, json};
+use tokio::sync::mpsc;
 
 /// A response's body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -41,6 +44,23 @@ pub struct Formattable;
 pub fn json(code: u16, bytes: impl Into<Bytes>) -> Response {
     let mut response = of(code, "application/json", bytes);
     response.extensions_mut().insert(Formattable);
+    response
+}
+
+/// A list that is sent while it is rendered. Each chunk of `rest` says whether it is the last; if the sender ends before
+/// that one, the response breaks off.
+pub fn json_in_chunks(first: Bytes, rest: mpsc::Receiver<io::Result<(Bytes, bool)>>) -> Response {
+    let rest = stream::try_unfold((rest, false), |(mut rest, ended)| async move {
+        if ended {
+            return Ok::<_, io::Error>(None);
+        }
+        let late = || io::Error::new(io::ErrorKind::TimedOut, "timed out reading the list");
+        let (bytes, last) = rest.recv().await.ok_or_else(late)??;
+        Ok(Some((bytes, (rest, last))))
+    });
+    let body = stream::once(async move { Ok(first) }).chain(rest);
+    let mut response = json(200, Bytes::new());
+    *response.body_mut() = StreamBody::new(body.map_ok(Frame::data)).boxed_unsync();
     response
 }
 

@@ -10,8 +10,9 @@ use super::forward::{ClientStream, forward, forwarded_headers};
 use crate::context::RequestContext;
 use crate::http::reply::Response;
 use crate::outbound::Fault;
+use crate::outbound::aggregation::front_proxy;
 use crate::outbound::aggregation::request_info::RequestInfo;
-use crate::outbound::aggregation::{Delegate, front_proxy, metrics_api};
+use crate::outbound::aggregation::server::Server;
 
 /// How long connecting to a server may take, however many endpoints are tried.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(15);
@@ -23,14 +24,10 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(15);
 pub async fn answer(
     context: &RequestContext,
     request: &RequestInfo,
-    delegate: &Delegate,
+    server: &Server,
     stream: ClientStream,
 ) -> Result<Response, Status> {
     context.authorize(&request.attributes()).await?;
-    let server = match delegate {
-        Delegate::Server(server) => server,
-        Delegate::EmptyMetrics => return metrics_api::answer(request),
-    };
     if !server.available {
         return Err(Status::unavailable("the server is currently unable to handle the request"));
     }

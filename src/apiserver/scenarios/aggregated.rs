@@ -307,27 +307,28 @@ async fn what_masters_serve_nobody_takes_over() {
 }
 
 #[tokio::test]
-async fn usage_is_there_and_empty_until_somebody_feeds_it() {
+async fn a_metrics_server_takes_over_its_group_until_it_is_removed() {
     let (served, wardle) = with_wardle().await;
     let world = &served.world;
-    let below = "/apis/metrics.k8s.io/v1beta1";
-    assert_eq!(discovered(world, "metrics.k8s.io").await["versions"][0]["resources"][1]["resource"], "pods");
-    assert_eq!(world.get(below).await.expect(200)["resources"][0]["kind"], "NodeMetrics");
-    for (path, kind) in
-        [("nodes", "NodeMetricsList"), ("pods", "PodMetricsList"), ("namespaces/d/pods", "PodMetricsList")]
-    {
-        let list = world.get(&format!("{below}/{path}")).await.expect(200);
-        assert_eq!((&list["kind"], &list["items"]), (&json!(kind), &json!([])));
-    }
-    let status = world.get(&format!("{below}/nodes/n1")).await.expect(404);
-    assert_eq!(status["message"], "nodemetrics.metrics.k8s.io \"n1\" not found");
-    for path in ["volumes", "namespaces/d/nodes", "nodes/n1/status"] {
-        world.get(&format!("{below}/{path}")).await.expect(404);
-    }
-    world.post(&format!("{below}/nodes"), &json!({})).await.expect(405);
-    world.by("eve", "GET", &format!("{below}/nodes"), &Value::Null).await.expect(403);
-    // A metrics server that is installed takes its place.
+    let assert_built_in = async || {
+        let group = discovered(world, "metrics.k8s.io").await;
+        for (position, version) in ["v1", "v1beta1"].into_iter().enumerate() {
+            let found = &group["versions"][position];
+            assert_eq!((&found["version"], &found["resources"][1]["resource"]), (&json!(version), &json!("pods")));
+            let below = format!("/apis/metrics.k8s.io/{version}");
+            let nodes = world.get(&below).await.expect(200)["resources"][0].clone();
+            assert_eq!((&nodes["kind"], &nodes["verbs"]), (&json!("NodeMetrics"), &json!(["get", "list"])));
+            assert_eq!(world.get(&format!("{below}/pods")).await.expect(200)["items"], json!([]));
+        }
+    };
+    assert_built_in().await;
     world.post(SERVICES, &registered("v1beta1.metrics.k8s.io", &wardle.ca_bundle)).await.expect(201);
     settle(world, "v1beta1.metrics.k8s.io").await;
-    assert_eq!(world.get(&format!("{below}/nodes")).await.expect(200)["asked"], format!("{below}/nodes"));
+    let nodes = "/apis/metrics.k8s.io/v1beta1/nodes";
+    assert_eq!(world.get(nodes).await.expect(200)["asked"], nodes);
+    let versions = json!([{"groupVersion": "metrics.k8s.io/v1beta1", "version": "v1beta1"}]);
+    assert_eq!(world.get("/apis/metrics.k8s.io").await.expect(200)["versions"], versions);
+    world.get("/apis/metrics.k8s.io/v1/nodes").await.expect(404);
+    world.delete(&format!("{SERVICES}/v1beta1.metrics.k8s.io")).await.expect(200);
+    assert_built_in().await;
 }

@@ -32,6 +32,7 @@ mod proxying;
 mod reads;
 mod refusal_table;
 mod refusals;
+mod resource_metrics;
 mod roles;
 mod sealed;
 mod services;

@@ -6,9 +6,6 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, stream};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
 use objects::{Key, Kind, Status, sealing};
 use serde_json::Value;
 use state::{State, Stored};
@@ -101,18 +98,7 @@ impl Page {
                 }
             }
         });
-        let rest = stream::try_unfold((read, false), |(mut read, ended)| async move {
-            if ended {
-                return Ok(None);
-            }
-            let late = || io::Error::new(io::ErrorKind::TimedOut, "timed out reading the list");
-            let (bytes, last) = read.recv().await.ok_or_else(late)??;
-            Ok(Some((bytes, (read, last))))
-        });
-        let body = stream::once(async move { Ok(out.freeze()) }).chain(rest);
-        let mut response = reply::json(200, Bytes::new());
-        *response.body_mut() = StreamBody::new(body.map_ok(Frame::data)).boxed_unsync();
-        Ok(response)
+        Ok(reply::json_in_chunks(out.freeze(), read))
     }
 
     /// Checks that all objects of the page can be decrypted.

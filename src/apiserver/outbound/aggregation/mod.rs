@@ -22,13 +22,13 @@ use cached_view::CachedView;
 use discovery::{Discovered, Slot};
 use server::Server;
 
-/// The server of a group that masters do not serve themselves.
+/// The server of a group that is not built in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delegate {
     /// An aggregated API server.
     Server(Arc<Server>),
-    /// `metrics.k8s.io` without a server: it has no metrics yet.
-    EmptyMetrics,
+    /// This version of `metrics.k8s.io`, which masters serve while it has no other server.
+    Metrics(&'static str),
 }
 
 /// All aggregated API servers, and the results of their discovery.
@@ -55,18 +55,17 @@ impl Aggregation {
         if let Some(server) = servers.iter().find(|server| server.group == group && server.version == version) {
             return Some(Delegate::Server(Arc::clone(server)));
         }
-        let metrics = (group, version) == (metrics_api::GROUP, metrics_api::VERSION) && !rest.is_empty();
-        (metrics && path.starts_with("/apis/")).then_some(Delegate::EmptyMetrics)
+        if group != metrics_api::GROUP || rest.is_empty() || !path.starts_with("/apis/") {
+            return None;
+        }
+        own_metrics_versions(&servers).iter().copied().find(|own| *own == version).map(Delegate::Metrics)
     }
 
     /// The discovery of all groups and versions that other servers serve, by priority.
     pub async fn discover(&self) -> Vec<Discovered> {
         let servers = self.servers.get();
         let mut found = join_all(servers.iter().map(|server| discover_one(self, server))).await;
-        let is_metrics = |one: &Discovered| one.group == metrics_api::GROUP && one.version == metrics_api::VERSION;
-        if !found.iter().any(is_metrics) {
-            found.push(metrics_api::discovered());
-        }
+        found.extend(own_metrics_versions(&servers).iter().copied().map(metrics_api::discovered));
         found
     }
 
@@ -78,6 +77,12 @@ impl Aggregation {
         slots.retain(|path, _| servers.iter().any(|server| server.path() == *path));
         Arc::clone(slots.entry(server.path()).or_default())
     }
+}
+
+/// The versions of `metrics.k8s.io` that masters serve. A server for one version takes over the whole group, or the
+/// figures that a client sees would depend on the version that it prefers.
+fn own_metrics_versions(servers: &[Arc<Server>]) -> &'static [&'static str] {
+    if servers.iter().any(|server| server.group == metrics_api::GROUP) { &[] } else { &metrics_api::VERSIONS }
 }
 
 async fn discover_one(aggregation: &Aggregation, server: &Arc<Server>) -> Discovered {
