@@ -14,7 +14,7 @@ masters: ["10.0.0.1:6443", "10.0.0.2:6443", "10.0.0.3:6443"]
 # error for each address.
 tokenFile: /etc/barque/token
 
-# Address advertised to masters and other nodes, and the port on which the agent listens (mutual TLS).
+# Address advertised to masters and other nodes, and the port on which the agent listens (TLS).
 address: 10.0.0.11
 port: 10250
 

@@ -195,7 +195,7 @@ async fn strangers_are_refused_and_the_log_names_them() {
     let from = turned_away(house.peers, intruder, name).await;
     house.logged("master-1", &["rejected peer connection", &format!("from={from}"), "another authority"]);
 
-    // The agent's port: masters, and nodes that send volumes.
+    // The agent's port accepts certificates only of masters, and of nodes that send volumes.
     let config = read_json(&folder.join("config.json"));
     let agent = format!("{}:{}", config["address"].as_str().expect("the agent's address"), config["port"])
         .parse()
@@ -204,7 +204,6 @@ async fn strangers_are_refused_and_the_log_names_them() {
     let serving = house.authority.serving().expect("the serving authority");
     let client = |own: Credential| tls::agent_client(&serving, reloadable(own)).expect("a caller's TLS");
     for (tls, reason) in [
-        (tls::insecure_client().expect("a client without a certificate"), "a client certificate is required"),
         (client(foreign.master_client(house.master).expect("a foreign credential")), "issued by another authority"),
         (client(house.authority.administrator("admin").expect("a credential")), "neither to a master nor to a node"),
     ] {

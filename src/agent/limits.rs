@@ -137,6 +137,34 @@ pub(crate) const SESSIONS_MAX: usize = 256;
 /// Concurrent connections to the agent's server.
 pub(crate) const CONNECTIONS_MAX: usize = 512;
 
+/// Those of them that have no client certificate, so that the others remain for masters.
+pub(crate) const SCRAPER_CONNECTIONS_MAX: usize = 64;
+
+/// Concurrent requests on one such connection.
+pub(crate) const SCRAPER_STREAMS_MAX: u32 = 8;
+
+/// The longest head of such a request, with its token.
+pub(crate) const SCRAPER_HEAD_BYTES_MAX: u16 = 16 * 1024;
+
+/// How long such a connection stays open without an allowed request, and how long the last response may take.
+pub(crate) const SCRAPER_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
+
+/// How long it stays open after an allowed request: longer than the usual scrape intervals.
+pub(crate) const SCRAPER_IDLE_MAX: Duration = Duration::from_secs(150);
+
+/// Concurrent reviews of bearer tokens. Anybody can cause one, and the masters do the work.
+pub(crate) const REVIEWS_PARALLEL: usize = 2;
+
+/// The deadline for a review, including the wait for its turn: within Prometheus' default timeout of ten seconds.
+pub(crate) const REVIEW_DEADLINE: Duration = Duration::from_secs(8);
+
+/// The cached verdicts about bearer tokens.
+pub(crate) const VERDICTS_MAX: usize = 256;
+
+/// How long a permission is cached, as long as upstream's kubelet caches a TokenReview; and how long a refusal.
+pub(crate) const VERDICT_ALLOWED_TTL: Duration = Duration::from_secs(120);
+pub(crate) const VERDICT_DENIED_TTL: Duration = Duration::from_secs(10);
+
 /// How long a session may be idle before it is ended, as upstream's kubelet.
 pub(crate) const SESSION_IDLE_MAX: Duration = Duration::from_secs(4 * 3600);
 

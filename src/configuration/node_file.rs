@@ -25,7 +25,7 @@ pub struct NodeFile {
     pub address: Option<IpAddr>,
     /// Public address of a node behind NAT; shown in the status of LoadBalancer Services.
     pub external_address: Option<IpAddr>,
-    /// Port on which the agent listens (mutual TLS).
+    /// Port on which the agent listens (TLS).
     pub port: Option<u16>,
     /// Address on which host ports are bound.
     pub host_port_address: Option<IpAddr>,

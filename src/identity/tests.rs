@@ -174,7 +174,7 @@ async fn a_pin_of_another_cluster_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn agents_answer_masters_and_nodes_only_and_under_their_own_name() {
+async fn agents_accept_certificates_of_masters_and_nodes_only_and_under_their_own_name() {
     let authority = authority();
     let own = reloadable(agent(&authority, "n1"));
     let server = tls::agent_server(&authority.clients().unwrap(), own).unwrap();
@@ -187,6 +187,7 @@ async fn agents_answer_masters_and_nodes_only_and_under_their_own_name() {
     assert_eq!(caller.master(), Some(2));
     assert!(call(authority.master_client(2).unwrap(), "n2").await.is_err(), "n1 passed for n2");
     assert_eq!(call(node(&authority, "n2"), "n1").await.unwrap().node(), Some("n2"));
+    assert!(meet(&server, &tls::insecure_client().unwrap(), anywhere()).await.unwrap().is_anonymous());
     let outcome = call(authority.administrator("admin").unwrap(), "n1").await;
     assert!(matches!(outcome, Err(Error::Handshake(_))), "{outcome:?}");
 }

@@ -66,14 +66,14 @@ pub fn api_client(serving: &impl Trust, own: Option<Arc<ReloadableCert>>) -> Res
     client_of(AcceptedServers::Masters(TrustAnchor::Authorities(serving.reloadable()?)), own, &ALPN_HTTP)
 }
 
-/// For an agent's own port: the caller must show a certificate of the `clients` authority for a master or a node. Nodes may only
-/// send volumes, which the agent's server sees to.
+/// For an agent's own port: a client certificate is optional, and must be of the `clients` authority, for a master or a
+/// node. The agent's server restricts nodes to sending volumes, and callers without a certificate to metrics.
 /// Offers HTTP/2 and HTTP/1.1.
 ///
 /// # Errors
 /// As [`peer_server`].
 pub fn agent_server(clients: &impl Trust, own: Arc<ReloadableCert>) -> Result<Arc<ServerTls>, Error> {
-    server(caller_verifier(clients, true, true)?, own, &ALPN_HTTP)
+    server(caller_verifier(clients, false, true)?, own, &ALPN_HTTP)
 }
 
 /// For a master or an agent that calls an agent. Verify it under [`crate::names::agent_server_name`]. Speaks

@@ -46,6 +46,8 @@ pub(super) struct Cluster {
     pub interval_ms: Mutex<Option<u64>>,
     /// Requests for tokens, by path; the n-th is answered with `token-n`.
     pub token_requests: Mutex<Vec<(String, Value)>>,
+    /// The specs of token reviews and access reviews. The token `may-X` is that of a user who may get `nodes/X`.
+    pub reviews: Mutex<Vec<Value>>,
     /// How long tokens are valid, whatever is requested.
     pub token_seconds: Mutex<u64>,
     /// How long writing a pod's status takes.
@@ -66,6 +68,7 @@ impl Cluster {
             masters: Mutex::default(),
             interval_ms: Mutex::default(),
             token_requests: Mutex::default(),
+            reviews: Mutex::default(),
             token_seconds: Mutex::new(3607),
             status_write: Mutex::default(),
             statuses: AtomicUsize::new(0),
@@ -213,6 +216,19 @@ impl Cluster {
                 let seconds = *self.token_seconds.lock().unwrap();
                 let status = json!({"token": format!("token-{}", requests.len())});
                 reply(201, &json!({"spec": {"expirationSeconds": seconds}, "status": status}))
+            }
+            "POST" if path.ends_with("reviews") => {
+                let spec = &body["spec"];
+                self.reviews.lock().unwrap().push(spec.clone());
+                let status = match (spec["token"].as_str(), spec["resourceAttributes"]["subresource"].as_str()) {
+                    (Some("old-master"), _) => return reply(403, &json!({"reason": "Forbidden", "code": 403})),
+                    (Some(token), _) if token.starts_with("may-") => {
+                        json!({"authenticated": true, "user": {"username": token, "groups": ["scrapers"]}})
+                    }
+                    (_, Some(subresource)) => json!({"allowed": spec["user"] == format!("may-{subresource}")}),
+                    _ => json!({"user": {}}),
+                };
+                reply(201, &json!({"status": status}))
             }
             "POST" => {
                 let name = body["metadata"]["name"].as_str().unwrap_or_default().to_owned();

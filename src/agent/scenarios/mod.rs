@@ -13,6 +13,7 @@ mod masters;
 mod nfs;
 mod probes;
 mod rollback;
+mod scrapers;
 mod server;
 mod spdy_streams;
 

@@ -1,5 +1,6 @@
 //! The agent's HTTP server, with the endpoints of a kubelet: logs, exec, attach, port-forward, pods, metrics, and
-//! connections to pods. These are for masters only. Other nodes may send volumes that are to belong to this one.
+//! connections to pods. These are for masters only. Other nodes may send volumes that are to belong to this one, and
+//! callers with a bearer token may read metrics.
 
 mod dial;
 mod logs;
@@ -9,6 +10,7 @@ mod pod_ports;
 mod portforward;
 mod query;
 mod remotecommand;
+mod scrapers;
 mod state;
 mod upgrade;
 mod volumes;
@@ -25,6 +27,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use identity::tls::ServerTls;
 use objects::Status;
+use scrapers::Scrapers;
 use state::{ServerState, error_response};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +36,7 @@ use tokio::sync::Semaphore;
 
 /// Serves on `listener` until `stopping`.
 pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc<ServerTls>, stopping: Stopping) {
+    let scrapers = Scrapers::new(context.client.clone(), &context.options.node);
     let state = ServerState {
         context,
         sessions: Arc::new(Semaphore::new(SESSIONS_MAX)),
@@ -61,7 +65,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
             continue;
         };
         let (tls, handshake_errors) = (tls.clone(), Arc::clone(&handshake_errors));
-        let (for_masters, for_nodes) = (for_masters.clone(), for_nodes.clone());
+        let (for_masters, for_nodes, scrapers) = (for_masters.clone(), for_nodes.clone(), scrapers.clone());
         tasks.spawn("connection", async move {
             let _permit = permit;
             let (stream, caller) = match identity::handshake::accept(tls, stream).await {
@@ -79,6 +83,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
             let router = match caller.node() {
                 Some(node) => for_nodes.layer(Extension(volumes::Sender(node.to_owned()))),
                 None if caller.master().is_some() => for_masters,
+                None if caller.is_anonymous() => return Box::pin(scrapers.serve(stream, from, for_masters)).await,
                 None => return,
             };
             let service = TowerToHyperService::new(router);

@@ -222,6 +222,9 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         ("", "secrets" | "configmaps" | "serviceaccounts", ..) => {
             none("can only read individual resources of this type")
         }
+        // For scrapers that send a bearer token to the node's own port.
+        ("authentication.k8s.io", "tokenreviews", "", "create")
+        | ("authorization.k8s.io", "subjectaccessreviews", "", "create") => NodeDecision::Allow,
         ("", "events", "", "create" | "update" | "patch") => NodeDecision::Allow,
         // Admission checks for whom: that is in the body.
         ("certificates.k8s.io", "certificatesigningrequests", "", "create" | "get" | "list" | "watch") => {
@@ -260,6 +263,8 @@ mod tests {
             "leases" => "coordination.k8s.io",
             "certificatesigningrequests" => "certificates.k8s.io",
             "endpointslices" => "discovery.k8s.io",
+            "tokenreviews" => "authentication.k8s.io",
+            "subjectaccessreviews" => "authorization.k8s.io",
             "csidrivers" | "csinodes" | "volumeattachments" => "storage.k8s.io",
             "volumesnapshotcontents" | "volumesnapshots" => "snapshot.storage.k8s.io",
             _ => "",
@@ -311,7 +316,8 @@ mod tests {
             ("create", "serviceaccounts/token", "d", "s", "related"),
             ("create", "serviceaccounts", "d", "", "none"),
             ("update", "serviceaccounts/token", "d", "s", "none"),
-            ("create", "tokenreviews", "", "", "none"),
+            ("create", "tokenreviews", "", "", "allow"),
+            ("create", "subjectaccessreviews", "", "", "allow"),
             ("create", "events", "d", "", "allow"),
             ("delete", "events", "d", "e", "none"),
             ("get", "namespaces", "d", "d", "none"),
