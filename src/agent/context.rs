@@ -238,10 +238,15 @@ impl Context {
         self.lock_pods().values().map(|entry| entry.pod.clone()).collect()
     }
 
-    /// This node's addresses: its own, and an IPv6 address beside it if it has one and the cluster uses IPv6.
+    /// The address at which pods reach this node: its own, unless that is a loopback address and it has a router.
+    pub fn host_address(&self) -> IpAddr {
+        self.network.local_address().map_or(self.options.address, IpAddr::V4)
+    }
+
+    /// This node's addresses: its host address, and an IPv6 address beside it if it has one and the cluster uses IPv6.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let ipv6 = self.network.host_ipv6().map(IpAddr::V6);
-        std::iter::once(self.options.address).chain(ipv6).collect()
+        std::iter::once(self.host_address()).chain(ipv6).collect()
     }
 
     /// The values of the downward API for a pod with these addresses.

@@ -62,6 +62,7 @@ pub async fn run_hollow(
     let facts = NodeFacts {
         options: options.clone(),
         ipv6: None,
+        local_address: None,
         info,
         allocatable: allocatable.clone(),
         port: 0,

@@ -15,6 +15,7 @@ pub(crate) fn network_context(context: &Arc<Context>) -> pod_network::Context {
         cluster: options.cluster.clone(),
         node: options.node.clone(),
         address: options.address,
+        agent: options.listen,
         external_address: options.external_address,
         host_port_address: options.host_port_address,
         health_port: options.health_port,

@@ -29,7 +29,8 @@ pub struct Options {
     pub kubelet_dir: PathBuf,
     /// The address of the agent's server for logs, exec, attach and port-forward.
     pub listen: SocketAddr,
-    /// The address under which masters reach this node; it is also the host address of its pods.
+    /// The address under which masters reach this node. Unless it is a loopback address, it is also the host address of
+    /// its pods.
     pub address: IpAddr,
     /// The address under which the world reaches this node, where it is another one.
     pub external_address: Option<IpAddr>,

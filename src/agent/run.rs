@@ -64,6 +64,7 @@ pub async fn run(
     let facts = NodeFacts {
         options: options.clone(),
         ipv6: None,
+        local_address: None,
         info,
         allocatable: allocatable.clone(),
         port,
@@ -81,6 +82,7 @@ pub async fn run(
     ));
     let floor = context.floor.clone();
     floor.restore(seen);
+    context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
     volumes::report_attached(&context.volumes).await;
     // The node's first status must not invite pods to a full disk.
     node::check_disk(&context).await;

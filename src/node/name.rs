@@ -71,10 +71,12 @@ pub(crate) async fn claim(
 fn alive_elsewhere(node: &Value, boot: &str, address: IpAddr) -> Option<String> {
     let status = &node["status"];
     let ready = status["conditions"].as_array()?.iter().find(|condition| condition["type"] == "Ready")?;
-    let mut addresses = status["addresses"].as_array().into_iter().flatten();
-    let other = addresses.find(|known| known["type"] == "InternalIP")?["address"].as_str()?;
+    let addresses = status["addresses"].as_array()?.iter().filter(|known| known["type"] == "InternalIP");
+    let addresses: Vec<&str> = addresses.filter_map(|known| known["address"].as_str()).collect();
+    let other = *addresses.first()?;
     let known = status["nodeInfo"]["bootID"].as_str().filter(|id| !id.is_empty())?;
-    (ready["status"] != "Unknown" && known != boot && other != address.to_string()).then(|| other.to_owned())
+    (ready["status"] != "Unknown" && known != boot && !addresses.contains(&address.to_string().as_str()))
+        .then(|| other.to_owned())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pods::events::EventRecorder;
 use pods::observed::RuntimeSnapshot;
 use runtime::{Runtime, Sandbox};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ pub struct Context {
     pub node: String,
     /// The node's address.
     pub address: IpAddr,
+    /// Where the agent's server listens.
+    pub agent: SocketAddr,
     /// The node's public address, where it is another one.
     pub external_address: Option<IpAddr>,
     /// The address of host ports that name none; `None` means all.

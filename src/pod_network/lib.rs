@@ -18,6 +18,7 @@ mod findings;
 mod health;
 mod health_ports;
 mod listeners;
+mod loopback;
 mod maintain;
 mod masters;
 mod mirror;
@@ -55,7 +56,7 @@ use settings::Settings;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use taken::Taken;
 use tokio::sync::watch;
@@ -120,6 +121,8 @@ pub struct PodNetwork {
     ranges: watch::Sender<Option<Option<ClusterRanges>>>,
     /// The node's own IPv6 address, in a cluster with IPv6.
     host_ipv6: watch::Sender<Option<Ipv6Addr>>,
+    /// What [`PodNetwork::local_address`] was before this agent started.
+    inherited_address: OnceLock<Ipv4Addr>,
     view: watch::Sender<Option<View>>,
     /// The revision of the EndpointSlices that the router's rules follow.
     applied: watch::Sender<u64>,
@@ -142,6 +145,7 @@ impl PodNetwork {
             mode: watch::Sender::new(mode),
             ranges: watch::Sender::new(None),
             host_ipv6: watch::Sender::new(None),
+            inherited_address: OnceLock::new(),
             view: watch::Sender::new(None),
             applied: watch::Sender::new(0),
             addresses: Mutex::default(),
@@ -203,6 +207,26 @@ impl PodNetwork {
                 std::iter::once(IpNet::V4(*pods)).chain(ipv6_pods.map(IpNet::V6)).collect()
             }
             Mode::Pending(_) | Mode::NoRange(_) | Mode::Bridge(_) => Vec::new(),
+        }
+    }
+
+    /// The address at which pods reach a node whose own address is a loopback address: the machine's end of the link to
+    /// its router. `None` for other nodes, and without a router.
+    pub fn local_address(&self) -> Option<Ipv4Addr> {
+        match &*self.mode.borrow() {
+            Mode::Routed(routed) => routed.settings.local_address(),
+            Mode::Pending(_) => self.inherited_address.get().copied(),
+            Mode::NoRange(_) | Mode::Bridge(_) => None,
+        }
+    }
+
+    /// Takes the local address from an existing router, so that a restart of the agent changes no address in the status
+    /// of the Node or its pods.
+    pub fn inherit_local_address(&self, cluster: &str, node: &str, address: IpAddr) {
+        if address.is_loopback()
+            && let Some(uplink) = Router::uplink_address(cluster, node)
+        {
+            self.inherited_address.get_or_init(|| uplink);
         }
     }
 

@@ -6,6 +6,7 @@
 
 use crate::context::Context;
 use crate::context::NetworkOptions;
+use crate::loopback::{self, LoopbackRelays};
 use crate::mirror::{Entrances, Mirror};
 use crate::relays::{Relays, Targets};
 use crate::settings::Settings;
@@ -280,6 +281,7 @@ impl Upkeep {
         }
 
         let (mut links, mut relays, mut planner) = (BTreeMap::new(), Relays::default(), Planner::default());
+        let mut to_loopback = LoopbackRelays::new(&routed);
         self.attach(&routed, &mut links).await;
         let mut snapshots = context.snapshots.clone();
         // The rules of the last agent know the pods' host ports. They stay until this one knows them, too.
@@ -314,6 +316,7 @@ impl Upkeep {
             }
             let own = Own { gone: gone.borrow_and_update().clone(), ..self.own(&routed, &view, &busy) };
             relays.set(&self.relayed(&routed, &view), &self.stopping);
+            to_loopback.set(&routed, context.agent, &context.client.endpoints().addresses(), &self.stopping);
             let began = Instant::now();
             let reached = masters::left_out(view.clone(), context.client.endpoints());
             let applied = apply(&routed.router, &mut planner, &reached, &own).await;
@@ -428,7 +431,8 @@ impl Upkeep {
         let node = &self.context.node;
         let zone = view.nodes.get(node).and_then(|node| node.zone.clone());
         let ports = self.host_ports(routed).into_iter();
-        let host_ports = ports.filter(|port| !port.host.is_some_and(|host| host.is_loopback())).collect();
+        let (address, local) = (routed.settings.address, routed.settings.local_address());
+        let host_ports = ports.filter_map(|port| loopback::forwarded(port, address, local)).collect();
         let own = routed.settings.own(node, zone);
         let ipv6_hosts = match &own.ipv6 {
             // As for IPv4: others do not reach loopback addresses.
@@ -523,7 +527,8 @@ async fn apply(router: &Router, planner: &mut Planner, view: &View, own: &Own) -
         router.apply(&inside, &outside).await?;
     }
     let peers = view.nodes.values().filter(|node| node.name != own.node).filter_map(|node| {
-        let address = node.addresses.iter().copied().find_map(v4)?;
+        // A loopback address shows that the node is on this machine, also while it has no router.
+        let address = node.addresses.iter().copied().filter_map(v4).min_by_key(|address| !address.is_loopback())?;
         let (range, ipv6_range) = (node.ipv4_range()?, node.ipv6_range());
         Some(Peer { name: node.name.clone(), address, range, ipv6_range })
     });

@@ -1,8 +1,10 @@
-//! Ports on the machine's loopback addresses that lead to pods. The kernel forwards nothing that is sent to such an
-//! address, so the agent passes the bytes on.
+//! Ports on the machine's loopback addresses that lead to pods, and ports for pods that lead to loopback addresses. The
+//! kernel forwards nothing to or from such an address, so the agent passes the bytes on.
 
 use base::{Shutdown, Stopping};
+use ipnet::Ipv4Net;
 use network::Protocol;
+use network::kernel::Router;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -31,6 +33,29 @@ pub(crate) type Targets = BTreeMap<(Protocol, SocketAddrV4), SocketAddrV4>;
 #[derive(Default)]
 pub(crate) struct Relays {
     running: BTreeMap<(Protocol, SocketAddrV4), Relay>,
+    entrance: Entrance,
+}
+
+/// Where TCP relays listen, and for whom.
+#[derive(Default, Clone)]
+struct Entrance {
+    /// In this router; `None` is the machine itself.
+    router: Option<Router>,
+    /// The addresses that clients must have; `None` allows all.
+    clients: Option<Ipv4Net>,
+}
+
+impl Entrance {
+    async fn listen(&self, address: SocketAddrV4) -> io::Result<TcpListener> {
+        match &self.router {
+            Some(router) => router.listen(address).await.map_err(io::Error::other),
+            None => TcpListener::bind(address).await,
+        }
+    }
+
+    fn admits(&self, client: SocketAddr) -> bool {
+        self.clients.is_none_or(|clients| matches!(client, SocketAddr::V4(client) if clients.contains(client.ip())))
+    }
 }
 
 struct Relay {
@@ -41,6 +66,11 @@ struct Relay {
 }
 
 impl Relays {
+    /// TCP relays for `clients` only, which listen in a `router` or else on the machine.
+    pub fn restricted(clients: Ipv4Net, router: Option<Router>) -> Self {
+        Self { running: BTreeMap::new(), entrance: Entrance { router, clients: Some(clients) } }
+    }
+
     /// Starts and ends relays until there are just these. Connections through a relay that ends are closed.
     pub fn set(&mut self, targets: &Targets, stopping: &Stopping) {
         self.running.retain(|port, relay| {
@@ -56,10 +86,10 @@ impl Relays {
             }
             let (end, taken) = (stopping.child(), Arc::new(AtomicBool::new(false)));
             self.running.insert(*port, Relay { target: *target, end: end.clone(), taken: taken.clone() });
-            let ((protocol, listen), target) = (*port, *target);
+            let ((protocol, listen), target, entrance) = (*port, *target, self.entrance.clone());
             base::task::spawn(format!("relay {listen}/{protocol}"), async move {
                 let stopping = end.stopping();
-                stopping.unless(relay(protocol, listen, target, &taken, &stopping)).await;
+                stopping.unless(relay(&entrance, protocol, listen, target, &taken, &stopping)).await;
             });
         }
     }
@@ -78,6 +108,7 @@ impl Drop for Relays {
 }
 
 async fn relay(
+    entrance: &Entrance,
     protocol: Protocol,
     listen: SocketAddrV4,
     target: SocketAddrV4,
@@ -87,10 +118,10 @@ async fn relay(
     let mut told = false;
     loop {
         let ended = match protocol {
-            Protocol::Tcp => match TcpListener::bind(listen).await {
+            Protocol::Tcp => match entrance.listen(listen).await {
                 Ok(listener) => {
                     taken.store(false, Ordering::Relaxed);
-                    tcp(listener, target, stopping).await
+                    tcp(entrance, listener, target, stopping).await
                 }
                 Err(error) => Err(error),
             },
@@ -107,16 +138,19 @@ async fn relay(
         if let Err(error) = ended
             && !std::mem::replace(&mut told, true)
         {
-            tracing::warn!(%listen, %protocol, %error, "failed to relay port to pod, retrying");
+            tracing::warn!(%listen, %protocol, %error, "failed to relay port, retrying");
         }
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn tcp(listener: TcpListener, target: SocketAddrV4, stopping: &Stopping) -> io::Result<()> {
+async fn tcp(entrance: &Entrance, listener: TcpListener, target: SocketAddrV4, stopping: &Stopping) -> io::Result<()> {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let (mut client, _) = listener.accept().await?;
+        let (mut client, from) = listener.accept().await?;
+        if !entrance.admits(from) {
+            continue;
+        }
         let Ok(place) = places.clone().try_acquire_owned() else { continue };
         let stopping = stopping.clone();
         base::task::spawn("relayed connection", async move {

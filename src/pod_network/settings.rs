@@ -106,7 +106,12 @@ impl Settings {
     /// The addresses of this node that others send to. One on the loopback interface leads nowhere beyond this machine,
     /// so the host's end of the link to the router takes its place.
     pub fn hosts(&self) -> Vec<Ipv4Addr> {
-        vec![if self.address.is_loopback() { self.uplink() } else { self.address }]
+        vec![self.local_address().unwrap_or(self.address)]
+    }
+
+    /// The address that takes the place of a loopback address; `None` if the node has another one.
+    pub fn local_address(&self) -> Option<Ipv4Addr> {
+        self.address.is_loopback().then(|| self.uplink())
     }
 
     /// What rules are made from, without ports and dead pods.

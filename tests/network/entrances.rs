@@ -14,12 +14,12 @@ use super::{Api, BARQUE, Site, service};
 const NODE_PORTS: std::ops::Range<u16> = 30_000..32_768;
 
 impl Site {
-    /// A node's own address.
+    /// A node's loopback address.
     pub fn address(&self, node: &str) -> IpAddr {
         let object = self.get(&format!("node {node}"));
         let addresses = object["status"]["addresses"].as_array().expect("addresses");
-        let inner = addresses.iter().find(|address| address["type"] == "InternalIP").expect("its own address");
-        inner["address"].as_str().and_then(|address| address.parse().ok()).expect("an address")
+        let mut addresses = addresses.iter().filter_map(|address| address["address"].as_str()?.parse::<IpAddr>().ok());
+        addresses.find(IpAddr::is_loopback).expect("a loopback address")
     }
 }
 

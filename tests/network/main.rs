@@ -8,6 +8,7 @@ mod machines;
 mod names;
 mod pod;
 mod restarts;
+mod scraping;
 mod services;
 mod updates;
 

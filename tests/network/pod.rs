@@ -126,21 +126,25 @@ impl Pod {
         let environment = self.says("echo $KUBERNETES_SERVICE_HOST $KUBERNETES_SERVICE_PORT")?;
         let (address, port) = environment.trim().split_once(' ').ok_or_else(|| Error::Answer(environment.clone()))?;
         let token = self.says(&format!("cat {ACCOUNT}/token"))?;
+        let header = format!("Authorization: Bearer {}", token.trim());
+        let host = host.unwrap_or(address);
+        let (resolve, url) =
+            (format!("{host}:{port}:{address}"), format!("https://{host}:{port}/api/v1/namespaces/net/pods"));
+        // It may not list pods, and is told so under its own name.
+        let answer = self.curl(&["--header", &header, "--resolve", &resolve, &url])?;
+        let known = answer.contains("system:serviceaccount:net:default");
+        if known { Ok(Some(())) } else { Err(Error::Answer(answer)) }
+    }
+
+    /// Runs curl in the pod's network, trusting the CA in the pod's files; returns what it printed.
+    pub fn curl(&self, arguments: &[&str]) -> Result<String, Error> {
         let certificates = self.says(&format!("cat {ACCOUNT}/ca.crt"))?;
         let authority = tempfile::NamedTempFile::new().map_err(Error::system("make a file"))?;
         std::fs::write(authority.path(), certificates).map_err(Error::system("write the certificates"))?;
         let mut curl = Command::new("nsenter");
         curl.arg(format!("--net=/proc/{}/ns/net", self.process));
         curl.args(["--", "curl", "--silent", "--show-error", "--noproxy", "*", "--max-time", "10", "--cacert"]);
-        curl.arg(authority.path()).args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
-        if let Some(host) = host {
-            curl.args(["--resolve", &format!("{host}:{port}:{address}")]);
-        }
-        curl.arg(format!("https://{}:{port}/api/v1/namespaces/net/pods", host.unwrap_or(address)));
-        // It may not list pods, and is told so under its own name.
-        let answer = said(ended(&mut curl))?;
-        let known = answer.contains("system:serviceaccount:net:default");
-        if known { Ok(Some(())) } else { Err(Error::Answer(answer)) }
+        said(ended(curl.arg(authority.path()).args(arguments)))
     }
 }
 

@@ -62,6 +62,8 @@ pub(crate) async fn keep_registered(
             |node: &Value| node["metadata"]["resourceVersion"] != written_version && is_marked_unreachable(node);
         let marked = seen.as_deref().is_some_and(is_marked) && problems.runtime.is_none();
         facts.ipv6 = *ipv6.borrow_and_update();
+        // It changes together with `connected`.
+        facts.local_address = context.network.local_address().map(Into::into);
         {
             // While it is borrowed no pod adds a volume, which would take an outdated listing for its own.
             let in_use = attached.borrow_and_update();

@@ -32,6 +32,8 @@ pub(crate) struct NodeFacts {
     pub options: Options,
     /// The node's IPv6 address beside that of the options, in a cluster with IPv6.
     pub ipv6: Option<Ipv6Addr>,
+    /// The address at which pods reach a node that has a loopback address.
+    pub local_address: Option<IpAddr>,
     pub info: Info,
     pub allocatable: Amounts,
     /// The port under which masters reach this agent.
@@ -96,7 +98,8 @@ impl NodeFacts {
         if let Some(room) = volume_room {
             capacity[claims::ROOM] = json!(kibibytes(i64::try_from(room).unwrap_or(i64::MAX)));
         }
-        let own = std::iter::once(self.options.address).chain(self.ipv6.map(IpAddr::V6));
+        // Scrapers take the first InternalIP.
+        let own = self.local_address.into_iter().chain([self.options.address]).chain(self.ipv6.map(IpAddr::V6));
         // Nothing must connect to a hollow node, or route to it.
         let own = own.filter(|_| !self.options.hollow).map(|address| ("InternalIP", address.to_string()));
         let external = self.options.external_address.map(|address| ("ExternalIP", address.to_string()));
@@ -247,6 +250,7 @@ mod tests {
         NodeFacts {
             options,
             ipv6: "fd00::7".parse().ok(),
+            local_address: None,
             info,
             allocatable,
             port: 10250,

@@ -56,7 +56,7 @@ impl Target {
             return Ok(Some(Box::pin(stream)));
         }
         let sandbox = self.sandbox()?;
-        match self.context.runtime.probe(&sandbox, self.context.options.address, port).await? {
+        match self.context.runtime.probe(&sandbox, self.context.host_address(), port).await? {
             ProbeOutcome::Open(stream) => Ok(Some(stream)),
             ProbeOutcome::Healthy => Ok(None),
         }
@@ -65,7 +65,7 @@ impl Target {
     /// The address at which [`Self::connect`] reaches the pod, for the host of a request.
     pub(super) fn address(&self) -> Result<String, CheckError> {
         let sandbox = self.sandbox()?;
-        let address = if sandbox.host_network { Some(self.context.options.address) } else { sandbox.address };
+        let address = if sandbox.host_network { Some(self.context.host_address()) } else { sandbox.address };
         address
             .map(|address| address.to_string())
             .ok_or_else(|| CheckError::Unknown("the pod has no IP address".to_owned()))

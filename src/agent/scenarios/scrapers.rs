@@ -34,7 +34,8 @@ async fn a_token_opens_only_the_metrics_that_its_user_may_read() {
 
     let (code, body) = ask(agent.port, "GET", "/metrics", Some("may-metrics")).await;
     assert!(code == 200 && body.contains("\nkubelet_desired_pods 1\n"), "{code} {body}");
-    let attributes = json!({"verb": "get", "version": "v1", "resource": "nodes", "subresource": "metrics", "name": "n"});
+    let attributes =
+        json!({"verb": "get", "version": "v1", "resource": "nodes", "subresource": "metrics", "name": "n"});
     let access = json!({"user": "may-metrics", "groups": ["scrapers"], "resourceAttributes": attributes});
     assert_eq!(reviews(), [json!({"token": "may-metrics"}), access]);
 

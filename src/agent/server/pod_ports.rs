@@ -39,8 +39,8 @@ impl PodPorts {
     /// Connects to a port as other machines do: at the pod's address, not at its loopback address.
     pub async fn dial_from_outside(&self, port: u16) -> Result<PodConnection, String> {
         let (permit, sandbox) = self.permit_and_sandbox()?;
-        let Context { runtime, options, .. } = &*self.server.context;
-        match runtime.probe(&sandbox, options.address, port).await.map_err(|error| error.to_string())? {
+        let context: &Context = &self.server.context;
+        match context.runtime.probe(&sandbox, context.host_address(), port).await.map_err(|error| error.to_string())? {
             ProbeOutcome::Open(connection) => Ok(self.connection(permit, connection)),
             ProbeOutcome::Healthy => {
                 Err(format!("port {port}: connection refused: no simulated program listens there"))

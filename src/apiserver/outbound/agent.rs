@@ -66,8 +66,10 @@ impl AgentAddress {
             .as_array()
             .into_iter()
             .flatten()
-            .find(|address| address["type"] == "InternalIP")
-            .and_then(|address| address["address"].as_str()?.parse::<IpAddr>().ok());
+            .filter(|address| address["type"] == "InternalIP")
+            .filter_map(|address| address["address"].as_str()?.parse::<IpAddr>().ok())
+            // The agent of a local cluster listens on its loopback address, and only relays from the other one.
+            .min_by_key(|address| !address.is_loopback());
         let port =
             status["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64().and_then(|port| u16::try_from(port).ok());
         match (address, port) {

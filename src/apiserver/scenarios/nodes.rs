@@ -102,6 +102,11 @@ async fn a_second_machine_of_one_name_does_not_get_the_node() {
         let answer = world.agent("PATCH", &status, &said(boot, address, ready)).await;
         assert_eq!(answer.code, code, "{boot} {address} {ready}: {}", answer.text);
     }
+    // After a reboot, a node of a local cluster reports only its loopback address at first.
+    let mut routed = said("c", "10.130.0.254", "True");
+    routed["status"]["addresses"].as_array_mut().unwrap().push(json!({"type": "InternalIP", "address": "127.0.0.11"}));
+    world.agent("PATCH", &status, &routed).await.expect(200);
+    world.agent("PATCH", &status, &said("d", "127.0.0.11", "True")).await.expect(200);
     world.patch(&status, "merge-patch", &said("c", "10.0.0.3", "Unknown")).await.expect(200);
     world.agent("PATCH", &status, &said("b", "10.0.0.2", "True")).await.expect(200);
     // Until it has the Node, its heartbeats do not speak over those of the machine that has it.

@@ -1,7 +1,8 @@
 //! The Service `kubernetes`, whose endpoints are the masters.
 //!
 //! As upstream's `controlplane/controller/kubernetesservice` and `controlplane/reconcilers`. Masters whose URL contains
-//! a host name are left out, because Endpoints contain addresses only.
+//! a host name are left out, because Endpoints contain addresses only. Masters on a loopback address, which pods cannot
+//! reach, are listed at the Service's cluster IP with their own ports: agents relay those (`pod_network/loopback.rs`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -45,7 +46,7 @@ impl KubernetesService {
 
     async fn reconcile(&self) -> Result<Requeue, Error> {
         let state = self.context.store.current();
-        let masters = masters(&(self.context.options.master_urls)());
+        let masters = masters(&(self.context.options.master_urls)(), self.context.options.network.api());
         self.service(&state, masters.keys().next().map_or(API_PORT, |(_, port)| *port)).await?;
         // While no master has an address, the endpoints stay as they are.
         if !masters.is_empty() {
@@ -158,13 +159,14 @@ fn slice_name(first: bool, family: &str, port: u16) -> String {
 }
 
 /// Masters by address type and port, from the URLs of their APIs.
-fn masters(urls: &[String]) -> Masters {
+fn masters(urls: &[String], cluster_ip: IpAddr) -> Masters {
     let mut masters = Masters::new();
     for url in urls {
         let host = url.strip_prefix("https://").unwrap_or(url).trim_end_matches('/');
         let Some((host, port)) = host.rsplit_once(':') else { continue };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse()) else { continue };
+        let address = if address.is_ipv4() && address.is_loopback() { cluster_ip } else { address };
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         masters.entry((family, port)).or_default().push(address);
     }
@@ -217,9 +219,11 @@ mod tests {
             "",
         ];
         let urls: Vec<String> = urls.map(str::to_owned).into();
-        let found: Vec<String> =
-            masters(&urls).into_iter().map(|((family, port), all)| format!("{family} {port} {all:?}")).collect();
-        assert_eq!(found, ["IPv4 6443 [10.0.0.1, 10.0.0.2]", "IPv4 7443 [127.0.0.1]", "IPv6 6443 [fd00::1]"]);
+        let found: Vec<String> = masters(&urls, [10, 96, 0, 1].into())
+            .into_iter()
+            .map(|((family, port), all)| format!("{family} {port} {all:?}"))
+            .collect();
+        assert_eq!(found, ["IPv4 6443 [10.0.0.1, 10.0.0.2]", "IPv4 7443 [10.96.0.1]", "IPv6 6443 [fd00::1]"]);
         assert_eq!(
             (slice_name(true, "IPv4", 1), slice_name(false, "IPv6", 1)),
             ("kubernetes".into(), "kubernetes-ipv6-1".into())

@@ -142,6 +142,13 @@ impl Router {
         Names::new(cluster, node).path().exists()
     }
 
+    /// The machine's address on the link to the node's router, if that link exists.
+    pub fn uplink_address(cluster: &str, node: &str) -> Option<Ipv4Addr> {
+        let uplink = Names::new(cluster, node).uplink;
+        let mut own = nix::ifaddrs::getifaddrs().ok()?.filter(|it| it.interface_name == uplink);
+        own.find_map(|it| Some(it.address?.as_sockaddr_in()?.ip()))
+    }
+
     /// Makes the node's router, or takes over the one that is there.
     ///
     /// # Errors

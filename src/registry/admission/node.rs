@@ -187,4 +187,11 @@ fn is_alive_elsewhere(old: &Value, new: &Value) -> bool {
     ready.is_some_and(|ready| ready["status"] != "Unknown")
         && differs("/status/nodeInfo/bootID")
         && differs("/status/addresses")
+        // Some addresses are reported only once the node's router exists again.
+        && !internal_ips(old).any(|known| internal_ips(new).any(|address| address == known))
+}
+
+fn internal_ips(node: &Value) -> impl Iterator<Item = &Value> {
+    let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+    addresses.filter(|address| address["type"] == "InternalIP").map(|address| &address["address"])
 }

@@ -12,7 +12,9 @@ pub(super) enum Verdict {
     /// The token is not valid.
     InvalidToken,
     /// The token's user lacks the right.
-    Denied { user: String },
+    Denied {
+        user: String,
+    },
 }
 
 /// A token's hash and a subresource.
