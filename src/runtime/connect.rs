@@ -95,7 +95,7 @@ pub struct Removed {
     pub networks: usize,
 }
 
-/// Removes every container, sandbox and network of a cluster, of all its nodes on this machine, whether they run or
+/// Removes every container, sandbox, cgroup and network of a cluster, of all its nodes on this machine, whether they run or
 /// not. Nothing else is touched; images stay. Simulated containers are those under `sim_folder`.
 ///
 /// With [`Backend::Auto`] an absent Docker engine is no error. Repeating it changes nothing.

@@ -104,6 +104,12 @@ pub enum Error {
         /// The engine's message.
         message: String,
     },
+    /// The parent cgroup of the node's pods cannot be set up.
+    #[error("failed to set up the cgroup of the node's pods: {reason}")]
+    Cgroup {
+        /// Why, with the remedy.
+        reason: String,
+    },
     /// The simulated runtime cannot keep its state on disk.
     #[error("cannot store simulated containers in {}: {source}", path.display())]
     State {
@@ -124,6 +130,7 @@ impl Error {
             | Error::PortClosed { .. }
             | Error::Timeout { .. }
             | Error::Engine { .. }
+            | Error::Cgroup { .. }
             | Error::State { .. } => true,
             Error::ImageMissing { .. }
             | Error::NameConflict { .. }

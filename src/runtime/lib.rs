@@ -61,6 +61,13 @@ pub trait Runtime: Send + Sync + 'static {
     /// Whether the engine sees what this process mounts from now on, so that it may be sent there.
     fn shares_mounts(&self) -> Answer<'_, bool>;
 
+    /// Creates the parent cgroup of the sandboxes and containers that are created from now on, or updates its limits.
+    /// The memory limit is not lowered below what pods use. `None` for simulated containers.
+    ///
+    /// # Errors
+    /// [`Error::Cgroup`]; pods then run where the engine puts them.
+    fn limit_pods(&self, limits: PodsLimits) -> Answer<'_, Option<PodsCgroup>>;
+
     /// Makes sure that the cluster's network exists on this engine and returns its address range (CIDR).
     /// Called implicitly by [`run_sandbox`](Self::run_sandbox) for a sandbox on it.
     fn ensure_network(&self) -> Answer<'_, String>;

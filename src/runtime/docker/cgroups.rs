@@ -1,6 +1,7 @@
 //! `memory.oom.group`: on cgroup v2 the kernel kills all processes of a container that runs out of memory, as with a
 //! kubelet. Docker has no option for it.
 
+use crate::pods_cgroup::CGROUP_ROOT as ROOT;
 use bollard::models::ContainerInspectResponse;
 use std::collections::HashMap;
 use std::io;
@@ -8,9 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use tokio::fs;
 use tracing::warn;
-
-/// Where the unified hierarchy is mounted.
-const ROOT: &str = "/sys/fs/cgroup";
 
 /// The annotation that runc passes on to the container's systemd scope. The value is a D-Bus variant.
 const OOM_POLICY: (&str, &str) = ("org.systemd.property.OOMPolicy", "'kill'");
@@ -46,7 +44,18 @@ impl OomGroup {
 
 /// Creates the cgroup of a container next to that of its sandbox, where the engine will use it. Returns its path.
 pub(super) async fn create_beside(sandbox: &ContainerInspectResponse, id: &str) -> Option<PathBuf> {
-    let cgroup = main_process(sandbox).await?.1.with_file_name(id);
+    create(main_process(sandbox).await?.1.with_file_name(id)).await
+}
+
+/// The same below the parent cgroup of the node's pods.
+pub(super) async fn create_below(parent: &str, id: &str) -> Option<PathBuf> {
+    let parent = Path::new(ROOT).join(parent.trim_start_matches('/'));
+    // The engine enables it only with the first container there, which may be this one.
+    let _ = fs::write(parent.join("cgroup.subtree_control"), "+memory").await;
+    create(parent.join(id)).await
+}
+
+async fn create(cgroup: PathBuf) -> Option<PathBuf> {
     fs::create_dir_all(&cgroup).await.inspect_err(|error| warn_once(&cgroup, error)).ok()?;
     set_oom_group(&cgroup).await;
     Some(cgroup)

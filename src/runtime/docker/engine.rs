@@ -4,8 +4,9 @@ use super::errors;
 use super::features::{self, Detected};
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
+use super::pods_cgroup::Driver;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
-use crate::{Error, Info, Result, Scope};
+use crate::{Error, Info, PodsLimits, Result, Scope};
 use http::HeaderValue;
 use std::collections::HashMap;
 use std::future::Future;
@@ -43,6 +44,8 @@ struct Shared {
     // Held while the image is loaded, so that pods that start together load it once.
     sandbox_image: tokio::sync::Mutex<Option<String>>,
     lowers_oom_score: OnceLock<bool>,
+    // How the parent cgroup of the pods was set up, once it was.
+    pods_cgroup: Mutex<Option<(Driver, PodsLimits)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
 }
@@ -125,17 +128,17 @@ impl Docker {
         self.call("reading the engine's info", QUERY_DEADLINE, |client| async move { client.info().await }).await
     }
 
-    /// Whether the engine's process is in this process' mount namespace. One that cannot be seen, as from a container,
-    /// is not.
-    pub(super) async fn shares_mount_namespace(&self) -> Result<bool> {
+    /// Whether the engine's process is in this process' namespace of a kind, such as `mnt`. One that cannot be seen, as
+    /// from a container, is not.
+    pub(super) async fn shares_namespace(&self, kind: &str) -> Result<bool> {
         let translate = |error: std::io::Error| errors::translate(&self.socket, "connecting", error.into());
         let connecting = UnixStream::connect(&*self.socket);
         let stream = base::within(QUERY_DEADLINE, "connecting to the engine", connecting).await?;
         let engine = stream.and_then(|stream| stream.peer_cred()).map_err(translate)?.pid();
         let Some(engine) = engine.filter(|id| *id > 0) else { return Ok(false) };
         let (ours, theirs) = tokio::join!(
-            tokio::fs::read_link("/proc/self/ns/mnt"),
-            tokio::fs::read_link(format!("/proc/{engine}/ns/mnt")),
+            tokio::fs::read_link(format!("/proc/self/ns/{kind}")),
+            tokio::fs::read_link(format!("/proc/{engine}/ns/{kind}")),
         );
         Ok(matches!((ours, theirs), (Ok(ours), Ok(theirs)) if ours == theirs))
     }
@@ -213,6 +216,10 @@ impl Docker {
         *self.shared.lowers_oom_score.get_or_init(|| {
             std::fs::read_to_string("/proc/self/status").is_ok_and(|status| may_lower_oom_score(&status))
         })
+    }
+
+    pub(super) fn pods_cgroup(&self) -> MutexGuard<'_, Option<(Driver, PodsLimits)>> {
+        self.shared.pods_cgroup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {

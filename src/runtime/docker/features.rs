@@ -1,6 +1,7 @@
 //! Detection of what the engine and its machine support. Done once per connection.
 
 use super::cgroups::OomGroup;
+use super::pods_cgroup;
 use crate::limits::QUERY_DEADLINE;
 use crate::{Features, Unenforced};
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum as Driver, SystemInfoCgroupVersionEnum as Version};
@@ -15,6 +16,7 @@ const API_ANNOTATIONS: (u32, u32) = (1, 43);
 pub(super) struct Detected {
     pub features: Features,
     pub oom_group: OomGroup,
+    pub cgroup_driver: Option<pods_cgroup::Driver>,
 }
 
 /// Detects what the engine with this description and API version supports.
@@ -28,7 +30,7 @@ pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
         OomGroup::AfterStart if api >= API_ANNOTATIONS && scopes_have_oom_policy().await => OomGroup::Systemd,
         other => other,
     };
-    Detected { features: features(info, swaps.lines().count() > 1), oom_group }
+    Detected { features: features(info, swaps.lines().count() > 1), oom_group, cgroup_driver: pods_cgroup::Driver::of(info) }
 }
 
 fn features(info: &SystemInfo, has_swap: bool) -> Features {

@@ -2,8 +2,8 @@
 //!
 //! This file maps each call of [`Runtime`] to its module: `engine` holds the connection and sets deadlines, `convert`
 //! and `errors` convert values and errors (both pure), `pods` manages sandboxes and containers; `network`, `images`,
-//! `features`, `cgroups`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and `port_forward` do
-//! the rest.
+//! `features`, `cgroups`, `pods_cgroup`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and
+//! `port_forward` do the rest.
 //!
 //! Any engine from API 1.40 (Docker 19.03) on will do; the version is negotiated. Podman's Docker socket is not tested.
 
@@ -21,6 +21,7 @@ mod network;
 mod oom;
 mod open_files;
 mod pods;
+mod pods_cgroup;
 mod port_forward;
 mod resumed_log;
 mod streams;
@@ -49,7 +50,11 @@ impl Runtime for Docker {
     }
 
     fn shares_mounts(&self) -> Answer<'_, bool> {
-        Box::pin(self.shares_mount_namespace())
+        Box::pin(self.shares_namespace("mnt"))
+    }
+
+    fn limit_pods(&self, limits: crate::PodsLimits) -> Answer<'_, Option<crate::PodsCgroup>> {
+        Box::pin(async move { self.set_up_pods_cgroup(limits).await.map(Some) })
     }
 
     fn ensure_network(&self) -> Answer<'_, String> {
@@ -141,7 +146,7 @@ impl Runtime for Docker {
     }
 }
 
-/// Removes every container and network of a cluster from the engine, whichever node they belong to.
+/// Removes every container, cgroup and network of a cluster from the engine, whichever node they belong to.
 ///
 /// # Errors
 /// [`Error::EngineUnreachable`](crate::Error::EngineUnreachable), and the first refusal after everything was tried.
@@ -149,6 +154,7 @@ pub async fn remove_cluster(docker_host: Option<&str>, cluster: &str) -> Result<
     // The scope's node does not matter: containers are found by the cluster's label alone.
     let docker = Docker::new(Scope::new(cluster, "sweep")?, docker_host)?;
     let containers = docker.remove_cluster_containers().await?;
+    pods_cgroup::remove_all(cluster).await;
     let networks = docker.remove_cluster_networks().await?;
     Ok(Removed { containers, networks })
 }

@@ -222,7 +222,8 @@ impl Docker {
         self.create_named(name, body).await
     }
 
-    async fn create_named(&self, name: String, body: ContainerCreateBody) -> Result<String> {
+    async fn create_named(&self, name: String, mut body: ContainerCreateBody) -> Result<String> {
+        body.host_config.get_or_insert_default().cgroup_parent = self.cgroup_parent().await?;
         let options = CreateContainerOptions { name: Some(name), ..Default::default() };
         let call = |client: bollard::Docker| async move { client.create_container(Some(options), body).await };
         let created = self.call("creating a container", CREATE_DEADLINE, call).await?;
@@ -258,8 +259,13 @@ impl Docker {
 
     /// Creates the cgroup of a container before its start, and returns its path. A sandbox needs none.
     async fn create_cgroup(&self, id: &str) -> Result<Option<PathBuf>> {
-        let labels = self.inspect(id).await?.config.and_then(|config| config.labels).unwrap_or_default();
+        let inspected = self.inspect(id).await?;
+        let labels = inspected.config.and_then(|config| config.labels).unwrap_or_default();
         let Some(sandbox) = labels.value(SANDBOX_ID) else { return Ok(None) };
+        let parent = inspected.host_config.and_then(|host| host.cgroup_parent).filter(|parent| !parent.is_empty());
+        if let Some(parent) = parent {
+            return Ok(cgroups::create_below(&parent, id).await);
+        }
         Ok(cgroups::create_beside(&self.inspect(sandbox).await?, id).await)
     }
 

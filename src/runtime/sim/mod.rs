@@ -258,6 +258,10 @@ impl Runtime for Sim {
         Box::pin(async { Ok(false) })
     }
 
+    fn limit_pods(&self, _: crate::PodsLimits) -> Answer<'_, Option<crate::PodsCgroup>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn ensure_network(&self) -> Answer<'_, String> {
         Box::pin(async {
             let _reachable = self.shared.reach()?;
