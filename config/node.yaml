@@ -60,6 +60,19 @@ log:
 # Number of agents on this machine; each reports its share of the CPU and memory.
 share: 1
 
+# Resources of the machine that pods cannot use, as quoted quantities ("500m", "1Gi"). By default: 100m of CPU, 256 MiB plus 5% of
+# the memory and 2% of the disk, each twice if a master runs on this machine; and a fifth of the process ids.
+reserved:
+  cpu: null
+  memory: null
+  ephemeralStorage: null
+  pids: null
+
+# Upper limits for the grace periods of pods when the machine reboots or is powered off. Critical pods are stopped last.
+shutdown:
+  graceSeconds: 90
+  criticalGraceSeconds: 30
+
 # Labels to set on the Node object. Restricted kubernetes.io labels, such as node-role.kubernetes.io/…, must be set by an
 # administrator with `kubectl label node`.
 labels: {}

@@ -10,6 +10,7 @@ use crate::pod::admission::{admit, check_supported};
 use crate::pod::resize;
 use crate::pod::termination::Eviction;
 use crate::runtime_cache::RuntimeCache;
+use crate::shutdown::state::ShutdownState;
 use crate::stats::Stats;
 use client::{Client, RevisionFloor};
 use fit::Amounts;
@@ -52,6 +53,9 @@ pub(crate) struct Context {
     pub allocatable: Amounts,
     /// The parent cgroup of all pods, with its limits; `None` while there is none, as with simulated containers.
     pub pods_cgroup: watch::Sender<Option<runtime::PodsCgroup>>,
+    /// The message of the node's condition ReservationNotEnforced; `None` while it does not hold.
+    pub reservation_problem: watch::Sender<Option<String>>,
+    pub shutdown: ShutdownState,
     /// The message of the node's condition DiskPressure; `None` while it does not hold.
     pub disk_pressure: watch::Sender<Option<String>>,
     /// Pods that run here and that the cluster does not know since it was rebuilt or restored.
@@ -131,6 +135,8 @@ impl Context {
             events,
             allocatable,
             pods_cgroup: watch::Sender::new(None),
+            reservation_problem: watch::Sender::new(None),
+            shutdown: ShutdownState::default(),
             disk_pressure: watch::Sender::new(None),
             masters_unsaved: AtomicBool::new(false),
             usage_recipient: watch::Sender::new(None),

@@ -58,12 +58,13 @@ pub async fn run_hollow(
         Options { labels, taints, pods_max, registered, hollow: true, shared_limits: Some(limits), ..defaults };
     options.check()?;
     let info = runtime.info().await?;
-    let allocatable = NodeFacts::allocatable(&options, &info, DISK_BYTES);
+    let allocatable = NodeFacts::capacity(&options, &info, DISK_BYTES);
     let facts = NodeFacts {
         options: options.clone(),
         ipv6: None,
         local_address: None,
         info,
+        capacity: allocatable.clone(),
         allocatable: allocatable.clone(),
         port: 0,
         machine: Default::default(),

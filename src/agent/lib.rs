@@ -27,10 +27,12 @@ mod options;
 mod pod;
 mod pod_workers;
 mod probes;
+mod reservation;
 mod run;
 mod runtime_cache;
 mod server;
 mod shared_limits;
+mod shutdown;
 mod stats;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issue_node_credential};
@@ -39,11 +41,13 @@ pub use decoders::Decoders;
 pub use error::Error;
 pub use hollow::{HollowOptions, run_hollow};
 pub use network_context::remove_router;
-pub use node::{StopCause, announce_stop};
+pub use node::announce_restart;
 pub use options::{GatewayOptions, Options};
 pub use pod_network::NetworkOptions;
+pub use reservation::budget::Reserved;
 pub use run::run;
 pub use shared_limits::SharedLimits;
+pub use shutdown::state::{MachineStop, ShutdownOptions};
 pub use volumes::{MemoryFolders, delete_memory_volumes};
 
 #[cfg(test)]

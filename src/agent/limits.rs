@@ -19,6 +19,23 @@ pub(crate) const STATUS_WRITES_PARALLEL: usize = 4;
 /// same machine and stops too.
 pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);
 
+/// How long a planned shutdown waits for a status of the Node to be written: enough for a change of leader.
+pub(crate) const SHUTDOWN_NODE_DEADLINE: Duration = Duration::from_secs(3);
+
+/// How much longer than their grace period it waits for pods: they leave their Services first, which takes up to 5 s, and
+/// a container gets 2 s after a preStop hook that has used up the grace period.
+pub(crate) const SHUTDOWN_STOP_MARGIN: Duration = Duration::from_secs(10);
+
+/// How long it then waits for their volumes to be unmounted and their statuses to be written. Without a quorum, as when a
+/// whole cluster is shut down, all of it is lost.
+pub(crate) const SHUTDOWN_REPORT_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The interval in which it looks for pods that have disappeared.
+pub(crate) const SHUTDOWN_RECHECK: Duration = Duration::from_millis(200);
+
+/// The pause before limits of the pods' cgroup that are not in force are set again.
+pub(crate) const PODS_CGROUP_RETRY: Duration = Duration::from_secs(60);
+
 /// The interval in which the node's Lease is renewed, as upstream's kubelet.
 pub(crate) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 

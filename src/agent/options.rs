@@ -1,6 +1,7 @@
 //! The options of an agent.
 
 use crate::{Certificates, Error, MemoryFolders, SharedLimits, Trust};
+use crate::{MachineStop, Reserved, ShutdownOptions};
 use pod_network::NetworkOptions;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -41,6 +42,14 @@ pub struct Options {
     /// How many agents share this machine. Each reports its part of the processors, the memory and the
     /// disk. Must not be 0.
     pub share: u32,
+    /// What is kept from the pods of this machine.
+    pub reserved: Reserved,
+    /// Whether a master runs on this machine, for which more is reserved by default.
+    pub beside_master: bool,
+    /// The limits of a planned shutdown.
+    pub shutdown: ShutdownOptions,
+    /// To be set when the machine goes down. The agent then stops its pods, and ends.
+    pub machine_stop: watch::Sender<Option<MachineStop>>,
     /// The maximum number of pods on the node.
     pub pods_max: u32,
     /// The address on which host ports are opened where a pod names none; `None` means all.
@@ -112,6 +121,10 @@ impl Options {
             port: None,
             labels: BTreeMap::new(),
             share: 1,
+            reserved: Reserved::default(),
+            beside_master: false,
+            shutdown: ShutdownOptions::default(),
+            machine_stop: watch::Sender::new(None),
             pods_max: 110,
             host_port_address: None,
             allowed_unsafe_sysctls: Vec::new(),

@@ -6,7 +6,7 @@ use crate::data_folder::DataFolder;
 use crate::limits::{HOLLOW_RESYNC_INTERVAL, RELIST_INTERVAL};
 use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
-use crate::{Error, Options, pod_workers, server};
+use crate::{Error, Options, pod_workers, reservation, server, shutdown};
 use base::{Shutdown, Stopping, TaskGroup};
 use client::{Client, Gateway};
 use identity::tls::ServerTls;
@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 /// Runs a node agent until `stopping`. The containers go on without it, and an agent that is started with the same data
-/// folder adopts them.
+/// folder adopts them. After [`Options::machine_stop`] it stops them, and returns by itself.
 ///
 /// `client` must use the node's client certificate; `tls` is the configuration of the agent's server
 /// (`identity::tls::agent_server`).
@@ -54,18 +54,21 @@ pub async fn run(
     let volumes = options.volumes(engine_shares_mounts);
     let volumes = volumes::Context::open(volumes, data_folder.pods.clone(), client.clone(), events.clone()).await;
     let info = runtime.info().await?;
-    let mut allocatable = NodeFacts::allocatable(&options, &info, disk_bytes);
+    let mut capacity = NodeFacts::capacity(&options, &info, disk_bytes);
     if options.volumes_dir.is_none() {
         // Pods' own files and their volumes share the disk.
         let room = i64::try_from(volumes.room().unwrap_or(0)).unwrap_or(0);
-        allocatable.ephemeral_storage = allocatable.ephemeral_storage.saturating_sub(room);
+        capacity.ephemeral_storage = capacity.ephemeral_storage.saturating_sub(room);
     }
+    let budget = reservation::plan(&options, &info, &capacity, disk_bytes);
+    let allocatable = budget.allocatable.clone();
     let machine = (read_id("/etc/machine-id"), read_id("/proc/sys/kernel/random/boot_id"));
     let facts = NodeFacts {
         options: options.clone(),
         ipv6: None,
         local_address: None,
         info,
+        capacity,
         allocatable: allocatable.clone(),
         port,
         machine,
@@ -82,12 +85,23 @@ pub async fn run(
     ));
     let floor = context.floor.clone();
     floor.restore(seen);
+    // Before the first container is created.
+    let is_enforced = Box::pin(reservation::enforce(&context, &budget)).await;
+    let ending = stopping.child();
     context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
     volumes::report_attached(&context.volumes).await;
     // The node's first status must not invite pods to a full disk.
     node::check_disk(&context).await;
 
     let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
+        if !is_enforced {
+            tasks.spawn("reservation", reservation::retry(context.clone(), budget, stopping.clone()));
+        }
+        let (going_down, ending) = (context.clone(), ending.clone());
+        tasks.spawn("shutdown", async move {
+            Box::pin(shutdown::run(&going_down)).await;
+            ending.trigger();
+        });
         tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
         tasks.spawn("disk", node::watch_disk_pressure(context.clone(), stopping.clone()));
         tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
@@ -107,7 +121,7 @@ pub async fn run(
             tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
         }
     };
-    let outcome = run_node(context.clone(), facts, queued_events, stopping, spawn_host_tasks).await;
+    let outcome = run_node(context.clone(), facts, queued_events, ending.stopping(), spawn_host_tasks).await;
     context.data_folder.pods.close();
     outcome
 }

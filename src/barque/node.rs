@@ -13,8 +13,12 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
     let file: NodeFile = args.config.as_deref().map(configuration::read).transpose()?.unwrap_or_default();
     logging::init(&args.log, file.log.as_ref())?;
     let settings = settings(args, file)?;
-    let hooks =
-        Hooks { ready: notify::ready, stopping: process::announce_ending, stop_cause: || Box::pin(node_stop::cause()) };
+    let hooks = Hooks {
+        ready: notify::ready,
+        stopping: process::announce_ending,
+        machine_stop: || Box::pin(node_stop::cause()),
+        delays_stop: notify::extend_timeout,
+    };
     Ok(node::run(settings, base::shutdown::signals()?, hooks).await?)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent::StopCause;
+use agent::MachineStop;
 
 use crate::machine::{program, systemd};
 
@@ -11,27 +11,27 @@ const DEADLINE: Duration = Duration::from_secs(2);
 
 /// Asks systemd, which queues the job for its final target before it stops any unit. Without an answer it is a restart
 /// of the agent: if the machine goes down after all, other nodes notice that its router is gone.
-pub async fn cause() -> StopCause {
+pub async fn cause() -> Option<MachineStop> {
     if !systemd::is_booted() {
-        return StopCause::AgentRestart;
+        return None;
     }
     match program::run("systemctl", &["list-jobs", "--no-legend", "--full"], DEADLINE).await {
         Ok(jobs) => cause_in(&jobs),
         Err(error) => {
             tracing::warn!(%error, "failed to list systemd's jobs, assuming that only the agent stops");
-            StopCause::AgentRestart
+            None
         }
     }
 }
 
 /// Reads lines of job id, unit, type and state.
-fn cause_in(jobs: &str) -> StopCause {
+fn cause_in(jobs: &str) -> Option<MachineStop> {
     let of_job = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, "reboot.target" | "kexec.target" | "soft-reboot.target", "start", ..] => Some(StopCause::Reboot),
-        [_, "poweroff.target" | "halt.target" | "exit.target", "start", ..] => Some(StopCause::Shutdown),
+        [_, "reboot.target" | "kexec.target" | "soft-reboot.target", "start", ..] => Some(MachineStop::Reboot),
+        [_, "poweroff.target" | "halt.target" | "exit.target", "start", ..] => Some(MachineStop::PowerOff),
         _ => None,
     };
-    jobs.lines().find_map(of_job).unwrap_or(StopCause::AgentRestart)
+    jobs.lines().find_map(of_job)
 }
 
 #[cfg(test)]
@@ -41,16 +41,16 @@ mod tests {
     #[test]
     fn the_pending_target_tells_a_reboot_from_a_shutdown() {
         for (target, expected) in [
-            ("multi-user.target", StopCause::AgentRestart),
-            ("reboot.target", StopCause::Reboot),
-            ("kexec.target", StopCause::Reboot),
-            ("soft-reboot.target", StopCause::Reboot),
-            ("poweroff.target", StopCause::Shutdown),
-            ("halt.target", StopCause::Shutdown),
+            ("multi-user.target", None),
+            ("reboot.target", Some(MachineStop::Reboot)),
+            ("kexec.target", Some(MachineStop::Reboot)),
+            ("soft-reboot.target", Some(MachineStop::Reboot)),
+            ("poweroff.target", Some(MachineStop::PowerOff)),
+            ("halt.target", Some(MachineStop::PowerOff)),
         ] {
             let jobs = format!("412 barque-node.service stop  running\n371 {target}       start waiting\n");
             assert_eq!(cause_in(&jobs), expected, "{target}");
         }
-        assert_eq!(cause_in(""), StopCause::AgentRestart);
+        assert_eq!(cause_in(""), None);
     }
 }

@@ -22,6 +22,14 @@ pub fn ready() {
     }
 }
 
+/// Asks systemd to wait at least this long for the process to stop, whatever `TimeoutStopSec` says.
+pub fn extend_timeout(needed: Duration) {
+    let Some(socket) = std::env::var_os(SOCKET) else { return };
+    if let Err(error) = send(&socket, format!("EXTEND_TIMEOUT_USEC={}", needed.as_micros()).as_bytes()) {
+        warn!(socket = %socket.display(), %error, "failed to extend systemd's stop timeout");
+    }
+}
+
 fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     // An @ stands for the zero byte with which names begin that are in no folder.
     let address = match socket.as_bytes().strip_prefix(b"@") {

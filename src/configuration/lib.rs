@@ -16,4 +16,4 @@ pub use files::{read, read_token, write};
 pub use join_token::Invitation;
 pub use log_file::LogFile;
 pub use master_file::{AuditFile, AuditMode, BackupsFile, JoinFile, MasterFile, PortFile, TimersFile};
-pub use node_file::{NodeFile, PodNetwork, RuntimeChoice};
+pub use node_file::{NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};

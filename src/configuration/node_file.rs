@@ -48,6 +48,12 @@ pub struct NodeFile {
     pub kubelet_dir: Option<PathBuf>,
     /// Number of agents on this machine; each reports its share of the CPU and memory.
     pub share: Option<u32>,
+    /// Resources of the machine that pods cannot use, for the system and for a master beside the agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved: Option<ReservedFile>,
+    /// How long a reboot or shutdown of the machine waits for pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<ShutdownFile>,
     /// Log level and format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogFile>,
@@ -59,6 +65,30 @@ pub struct NodeFile {
     // Left out of files that `barque up` writes: older releases refuse unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seccomp_default: Option<bool>,
+}
+
+/// The resources that are kept from pods. Each amount is for the whole machine.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct ReservedFile {
+    /// CPU, such as `500m`. Defaults to `100m`, twice that beside a master.
+    pub cpu: Option<String>,
+    /// Memory, such as `1Gi`. Defaults to 256 MiB plus 5%, at most 2 GiB; twice that beside a master.
+    pub memory: Option<String>,
+    /// Disk space in `dir`, such as `5Gi`. Defaults to 2%, at most 512 MiB; twice that beside a master.
+    pub ephemeral_storage: Option<String>,
+    /// Processes and threads. Defaults to a fifth of the kernel's limit, at least 4096.
+    pub pids: Option<u64>,
+}
+
+/// The limits of a planned shutdown.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct ShutdownFile {
+    /// Upper limit for the grace periods of ordinary pods.
+    pub grace_seconds: Option<u32>,
+    /// Upper limit for the grace periods of critical pods, which are stopped afterwards.
+    pub critical_grace_seconds: Option<u32>,
 }
 
 /// The pod network mode of a node.

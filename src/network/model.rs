@@ -154,7 +154,7 @@ pub struct Node {
     pub zone: Option<String>,
     /// Whether it is Ready.
     pub ready: bool,
-    /// Whether it is being deleted, or about to be by the cluster autoscaler.
+    /// Whether it is being deleted, or about to be by the cluster autoscaler, or its machine goes down.
     #[serde(default)]
     pub leaving: bool,
     /// Whether its pods are on the container engine's bridge: it has no router.
@@ -272,6 +272,10 @@ impl Node {
             ready: objects::conditions::is_true(status, "Ready"),
             bridged: objects::conditions::is_true(status, "PodsOnBridge"),
             leaving: !metadata["deletionTimestamp"].is_null()
+                || matches!(
+                    objects::conditions::field(status, "Ready", "reason"),
+                    "NodeRebooting" | "NodeShuttingDown"
+                )
                 || list(&spec["taints"]).iter().any(|taint| taint["key"] == TO_BE_DELETED),
         }
     }

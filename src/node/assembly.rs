@@ -1,6 +1,6 @@
 //! The parts that the agent of a node runs with: certificates, client, gateway, container runtime and options.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,6 +16,9 @@ use crate::settings::{KUBELET_DIR, Settings};
 
 /// The port at which load balancers ask for a node's health, as that of kube-proxy.
 const HEALTH_PORT: u16 = 10_256;
+
+/// The configuration of a master that `barque init` or `barque join` has set up.
+const MASTER_CONFIGURATION: &str = "/etc/barque/master.yaml";
 
 /// What a node that has joined reaches its cluster with.
 pub(crate) struct Access {
@@ -87,6 +90,10 @@ impl Node {
         options.allowed_unsafe_sysctls.clone_from(&settings.allowed_unsafe_sysctls);
         options.seccomp_default = settings.seccomp_default;
         options.share = settings.share;
+        options.reserved = settings.reserved;
+        options.beside_master =
+            Path::new(MASTER_CONFIGURATION).exists() || access.masters.addresses().iter().any(is_local);
+        options.shutdown = settings.shutdown;
         options.volumes_dir.clone_from(&settings.volumes_dir);
         // Agents that share a machine would share the drivers' folder as well.
         let kubelet_dir = settings.kubelet_dir.clone();
@@ -107,6 +114,11 @@ impl Node {
         options.gateway = settings.gateway.map(|listen| agent::GatewayOptions { listen, tls: to_api });
         Ok(Self { options, runtime, client: Arc::new(client), tls, access })
     }
+}
+
+/// Whether a master's address is one of this machine. Names are not resolved, and nothing is sent.
+fn is_local(master: &Address) -> bool {
+    master.host() == "localhost" || master.host().parse::<IpAddr>().is_ok_and(|ip| UdpSocket::bind((ip, 0)).is_ok())
 }
 
 /// The authorities with which the node has joined, or those that have replaced them.

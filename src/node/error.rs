@@ -22,6 +22,9 @@ pub enum Error {
     /// A join answer without what a node needs.
     #[error("the join response is missing {0}: check that the cluster runs the same release")]
     JoinAnswer(&'static str),
+    /// The operating system refuses a signal handler.
+    #[error("failed to install the handler for SIGPWR: {0}")]
+    Signal(std::io::Error),
     /// The node's configuration.
     #[error(transparent)]
     Configuration(#[from] configuration::Error),

@@ -3,12 +3,14 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::time::Duration;
 
-use agent::StopCause;
+use agent::MachineStop;
 use base::shutdown::Signals;
 use client::Endpoints;
 use configuration::first_start;
 use futures::future::BoxFuture;
+use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
 use crate::assembly::{Access, Node, open_runtime};
@@ -22,15 +24,19 @@ pub struct Hooks {
     pub ready: fn(),
     /// The node has received a signal, and stops.
     pub stopping: fn(),
-    /// Finds out why it stops, for the announcement to the cluster.
-    pub stop_cause: fn() -> BoxFuture<'static, StopCause>,
+    /// Finds out whether the machine goes down, or only the agent stops.
+    pub machine_stop: fn() -> BoxFuture<'static, Option<MachineStop>>,
+    /// The node needs up to this long to stop its pods.
+    pub delays_stop: fn(Duration),
 }
 
-/// Runs a node until a signal comes. Its containers go on. A second signal skips the orderly stop.
+/// Runs a node until a signal comes. Its containers go on, unless the machine goes down, which SIGPWR also announces. A
+/// second signal skips the orderly stop.
 ///
 /// # Errors
 /// When the node cannot join, another machine has its name, or its agent fails.
 pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Result<(), Error> {
+    let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
     let mut record = enrol(&settings).await?;
     let runtime = open_runtime(&settings, &record).await?;
     loop {
@@ -47,17 +53,41 @@ pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Resu
             }
         });
         let (client, has_registered) = (Arc::clone(&node.client), node.options.registered.subscribe());
+        let (machine_stop, mut cause) = (node.options.machine_stop.clone(), None);
         let shutdown = base::Shutdown::new();
         let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
         let rejoined = tokio::select! {
             outcome = &mut running => return Ok(outcome?),
             joined = Box::pin(node.access.rejoin(&settings, &record).when_locked_out()) => Some(joined),
             signal = signals.next() => {
-                (hooks.stopping)();
-                info!(signal, "stopping agent, containers keep running");
+                info!(signal, "received a signal to stop");
+                None
+            }
+            _ = power.recv() => {
+                cause = Some(MachineStop::PowerOff);
                 None
             }
         };
+        if rejoined.is_none() {
+            (hooks.stopping)();
+            if cause.is_none() {
+                cause = tokio::select! {
+                    outcome = &mut running => return Ok(outcome?),
+                    cause = (hooks.machine_stop)() => cause,
+                };
+            }
+            if let Some(cause) = cause {
+                info!(?cause, "the machine goes down, stopping pods");
+                let deadline = settings.shutdown.duration_max();
+                (hooks.delays_stop)(deadline);
+                machine_stop.send_replace(Some(cause));
+                return tokio::select! {
+                    outcome = tokio::time::timeout(deadline, running) => Ok(outcome.unwrap_or(Ok(()))?),
+                    _ = signals.next() => Ok(()),
+                };
+            }
+            info!("stopping agent, containers keep running");
+        }
         shutdown.trigger();
         tokio::select! {
             outcome = running => outcome?,
@@ -66,10 +96,8 @@ pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Resu
         let Some(joined) = rejoined else {
             // Until then the Node may be that of another machine, or have the announcement of the last agent.
             if *has_registered.borrow() {
-                let announcing =
-                    async { agent::announce_stop(&client, &record.name, (hooks.stop_cause)().await).await };
                 tokio::select! {
-                    () = Box::pin(announcing) => {}
+                    () = Box::pin(agent::announce_restart(&client, &record.name)) => {}
                     _ = signals.next() => {}
                 }
             }

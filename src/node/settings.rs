@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::files::DiskError;
-use configuration::{Invitation, NodeFile, PodNetwork, RuntimeChoice};
+use configuration::{Invitation, NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};
 use identity::{JoinToken, node_labels};
 use objects::quantity::Quantity;
 use objects::sysctls;
@@ -17,6 +17,8 @@ use crate::Error;
 const PORT: u16 = 10_250;
 /// The port that VXLAN has been given (RFC 7348).
 const VXLAN_PORT: u16 = 4789;
+/// The longest shutdown for pods: after 30 minutes systemd reboots or powers off by force.
+const SHUTDOWN_SECONDS_MAX: u32 = 1500;
 /// Where the manifests of storage drivers look for a node's agent.
 pub(crate) const KUBELET_DIR: &str = "/var/lib/kubelet";
 
@@ -41,6 +43,8 @@ pub struct Settings {
     pub(crate) kubelet_dir: Option<PathBuf>,
     pub(crate) volumes_bytes: Option<u64>,
     pub(crate) share: u32,
+    pub(crate) reserved: agent::Reserved,
+    pub(crate) shutdown: agent::ShutdownOptions,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) allowed_unsafe_sysctls: Vec<String>,
     pub(crate) seccomp_default: bool,
@@ -100,6 +104,8 @@ impl Settings {
             kubelet_dir: file.kubelet_dir,
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
             share: file.share.unwrap_or(1),
+            reserved: reserved(&file.reserved.unwrap_or_default())?,
+            shutdown: shutdown(&file.shutdown.unwrap_or_default())?,
             labels: file.labels,
             allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,
             seccomp_default: file.seccomp_default.unwrap_or(true),
@@ -117,6 +123,10 @@ impl Settings {
             "vxlanPort": self.vxlan_port,
             "kubeletDir": self.kubelet_dir.as_deref().unwrap_or(Path::new(KUBELET_DIR)),
             "share": self.share,
+            "shutdown": {
+                "graceSeconds": self.shutdown.grace_seconds,
+                "criticalGraceSeconds": self.shutdown.critical_grace_seconds,
+            },
             "seccompDefault": self.seccomp_default,
         })
     }
@@ -127,6 +137,34 @@ fn size(text: &str) -> Result<u64, Error> {
     let amount: Option<Quantity> = text.trim().parse().ok();
     let bytes = amount.and_then(|amount| u64::try_from(amount.to_bytes()).ok()).filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| Error::invalid(format!("volumesSize: invalid size {text:?}: use a quantity such as 200Gi")))
+}
+
+fn reserved(file: &ReservedFile) -> Result<agent::Reserved, Error> {
+    let amount = |key: &str, text: &Option<String>, unit: fn(Quantity) -> i64, example: &str| {
+        let Some(text) = text else { return Ok(None) };
+        let amount = text.trim().parse().ok().and_then(|amount| u64::try_from(unit(amount)).ok());
+        let invalid = || format!("reserved.{key}: invalid amount {text:?}: use a quantity such as {example}");
+        amount.map(Some).ok_or_else(|| Error::invalid(invalid()))
+    };
+    Ok(agent::Reserved {
+        cpu_milli: amount("cpu", &file.cpu, Quantity::to_milli, "500m")?,
+        memory: amount("memory", &file.memory, Quantity::to_bytes, "1Gi")?,
+        ephemeral_storage: amount("ephemeralStorage", &file.ephemeral_storage, Quantity::to_bytes, "5Gi")?,
+        pids: file.pids,
+    })
+}
+
+fn shutdown(file: &ShutdownFile) -> Result<agent::ShutdownOptions, Error> {
+    let default = agent::ShutdownOptions::default();
+    let grace_seconds = file.grace_seconds.unwrap_or(default.grace_seconds);
+    let critical_grace_seconds = file.critical_grace_seconds.unwrap_or(default.critical_grace_seconds);
+    if grace_seconds.saturating_add(critical_grace_seconds) > SHUTDOWN_SECONDS_MAX {
+        return Err(Error::invalid(format!(
+            "shutdown: graceSeconds and criticalGraceSeconds must add up to at most {SHUTDOWN_SECONDS_MAX}, because \
+             systemd does not wait longer: run `kubectl drain` first for pods that need more"
+        )));
+    }
+    Ok(agent::ShutdownOptions { grace_seconds, critical_grace_seconds })
 }
 
 /// Refuses an external address that nobody outside can reach.
@@ -183,6 +221,18 @@ fn default_address() -> Result<IpAddr, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reservations_are_quantities_and_a_shutdown_ends_before_systemd_forces_it() {
+        let file = |cpu: &str| ReservedFile { cpu: Some(cpu.into()), memory: Some("0".into()), ..Default::default() };
+        let expected = agent::Reserved { cpu_milli: Some(1500), memory: Some(0), ..Default::default() };
+        assert_eq!(reserved(&file("1.5")).unwrap(), expected);
+        for text in ["-1", "much", "10%"] {
+            assert!(reserved(&file(text)).unwrap_err().to_string().contains("reserved.cpu"), "{text}");
+        }
+        let lasting = |seconds| shutdown(&ShutdownFile { grace_seconds: Some(seconds), ..Default::default() });
+        assert!(lasting(0).is_ok() && lasting(1470).is_ok() && lasting(1471).is_err() && lasting(u32::MAX).is_err());
+    }
 
     #[test]
     fn an_external_address_is_one_that_others_reach() {

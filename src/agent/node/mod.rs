@@ -10,7 +10,7 @@ mod registration;
 mod status;
 mod usage_report;
 
-pub use announcement::{StopCause, announce_stop};
+pub use announcement::announce_restart;
 pub(crate) use disk_pressure::{check_disk, watch_disk_pressure};
 pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;

@@ -36,6 +36,7 @@ pub(crate) async fn keep_registered(
     let (mut disk, mut ipv6) = (context.disk_pressure.subscribe(), context.network.subscribe_host_ipv6());
     let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
     let mut unknown = context.unknown_pods.subscribe();
+    let (mut reservation, mut shutdown) = (context.reservation_problem.subscribe(), context.shutdown.0.subscribe());
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
@@ -55,12 +56,15 @@ pub(crate) async fn keep_registered(
             network: connected,
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
             rollback: unacknowledged_rollback(&context, seen.as_deref()),
+            reservation: reservation.borrow_and_update().clone(),
+            shutdown: context.shutdown.cause(),
         };
         let missing = reflector.snapshot().synced && seen.is_none();
         // A taint stays for a moment after the status was written. Writing it again would only delay the leader.
         let is_marked =
             |node: &Value| node["metadata"]["resourceVersion"] != written_version && is_marked_unreachable(node);
-        let marked = seen.as_deref().is_some_and(is_marked) && problems.runtime.is_none();
+        let marked =
+            seen.as_deref().is_some_and(is_marked) && problems.runtime.is_none() && problems.shutdown.is_none();
         facts.ipv6 = *ipv6.borrow_and_update();
         // It changes together with `connected`.
         facts.local_address = context.network.local_address().map(Into::into);
@@ -79,6 +83,9 @@ pub(crate) async fn keep_registered(
                 Some(Ok(node)) => {
                     pause.reset();
                     context.volumes.set_listed(facts.volumes_in_use.clone());
+                    if state.0.shutdown.is_some() {
+                        context.shutdown.record_announcement(&facts.volumes_in_use);
+                    }
                     written_version = node["metadata"]["resourceVersion"].clone();
                     let found = node["metadata"]["uid"].as_str().map(str::to_owned);
                     uid.send_if_modified(|known| {
@@ -116,6 +123,8 @@ pub(crate) async fn keep_registered(
             changed = ipv6.changed() => if changed.is_err() { return },
             changed = network.changed() => if changed.is_err() { return },
             changed = attached.changed() => if changed.is_err() { return },
+            changed = reservation.changed() => if changed.is_err() { return },
+            changed = shutdown.changed() => if changed.is_err() { return },
             changed = unknown.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(NODE_STATUS_INTERVAL) => {}
         }

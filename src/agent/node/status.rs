@@ -1,6 +1,6 @@
 //! The Node object and its status. Pure.
 
-use crate::Options;
+use crate::{MachineStop, Options};
 use client::Rollback;
 use fit::Amounts;
 use jiff::Timestamp;
@@ -23,6 +23,8 @@ const UNKNOWN_PODS: &str = "UnknownPods";
 const WENT_BACK: &str = "ClusterWentBack";
 /// Whether the kernel lacks a cgroup controller for the limits of containers; absent on other nodes.
 const LIMITS_NOT_ENFORCED: &str = "LimitsNotEnforced";
+/// Whether pods can take what is reserved for the system; absent on other nodes.
+const RESERVATION_NOT_ENFORCED: &str = "ReservationNotEnforced";
 /// The annotation of a Node that acknowledges all rollbacks up to a time, in seconds since 1970.
 const ACKNOWLEDGED: &str = "barque.io/rollback-acknowledged";
 
@@ -35,6 +37,7 @@ pub(crate) struct NodeFacts {
     /// The address at which pods reach a node that has a loopback address.
     pub local_address: Option<IpAddr>,
     pub info: Info,
+    pub capacity: Amounts,
     pub allocatable: Amounts,
     /// The port under which masters reach this agent.
     pub port: u16,
@@ -46,7 +49,7 @@ pub(crate) struct NodeFacts {
 
 impl NodeFacts {
     /// The node's part of the machine's resources; `disk_bytes` is the size of the disk for pods.
-    pub fn allocatable(options: &Options, info: &Info, disk_bytes: u64) -> Amounts {
+    pub fn capacity(options: &Options, info: &Info, disk_bytes: u64) -> Amounts {
         let part = |whole: u64| i64::try_from(whole / u64::from(options.share.max(1))).unwrap_or(i64::MAX);
         Amounts {
             cpu_milli: part(info.cpu_millis),
@@ -89,15 +92,18 @@ impl NodeFacts {
     /// The Node's status; `last` is the present one, and `volume_room` the bytes that local volumes may take.
     pub fn status(&self, last: &Value, problems: &NodeProblems, volume_room: Option<u64>, now: Timestamp) -> Value {
         let kibibytes = |bytes: i64| Quantity::from_bytes(bytes / 1024 * 1024).to_string();
-        let mut capacity = json!({
-            "cpu": Quantity::from_milli(self.allocatable.cpu_milli).to_string(),
-            "memory": kibibytes(self.allocatable.memory),
-            "ephemeral-storage": kibibytes(self.allocatable.ephemeral_storage),
-            "pods": self.allocatable.pods.to_string(),
-        });
-        if let Some(room) = volume_room {
-            capacity[claims::ROOM] = json!(kibibytes(i64::try_from(room).unwrap_or(i64::MAX)));
-        }
+        let list = |amounts: &Amounts| {
+            let mut list = json!({
+                "cpu": Quantity::from_milli(amounts.cpu_milli).to_string(),
+                "memory": kibibytes(amounts.memory),
+                "ephemeral-storage": kibibytes(amounts.ephemeral_storage),
+                "pods": amounts.pods.to_string(),
+            });
+            if let Some(room) = volume_room {
+                list[claims::ROOM] = json!(kibibytes(i64::try_from(room).unwrap_or(i64::MAX)));
+            }
+            list
+        };
         // Scrapers take the first InternalIP.
         let own = self.local_address.into_iter().chain([self.options.address]).chain(self.ipv6.map(IpAddr::V6));
         // Nothing must connect to a hollow node, or route to it.
@@ -106,8 +112,8 @@ impl NodeFacts {
         let addresses = own.chain(external).chain([("Hostname", self.options.node.clone())]);
         let addresses = addresses.map(|(kind, address)| json!({"type": kind, "address": address}));
         json!({
-            "capacity": capacity,
-            "allocatable": capacity,
+            "capacity": list(&self.capacity),
+            "allocatable": list(&self.allocatable),
             "addresses": addresses.collect::<Vec<_>>(),
             "conditions": own_and_others(last, problems, self.info.features.unenforced.message(), now),
             "daemonEndpoints": {"kubeletEndpoint": {"Port": self.port}},
@@ -144,6 +150,10 @@ pub(crate) struct NodeProblems {
     pub unknown_pods: Option<String>,
     /// The message of the condition ClusterWentBack.
     pub rollback: Option<String>,
+    /// The message of the condition ReservationNotEnforced.
+    pub reservation: Option<String>,
+    /// How the machine goes down, if it does.
+    pub shutdown: Option<MachineStop>,
 }
 
 /// The time up to which rollbacks are acknowledged in the `node`.
@@ -167,6 +177,12 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
 /// The conditions of this agent, after those of others.
 fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
     let ready = match &problems.runtime {
+        _ if problems.shutdown == Some(MachineStop::Reboot) => {
+            ("False", fit::ready_reason::REBOOTING, "The machine is rebooting.".to_owned())
+        }
+        _ if problems.shutdown.is_some() => {
+            ("False", fit::ready_reason::SHUTTING_DOWN, "The machine is shutting down.".to_owned())
+        }
         None => ("True", "KubeletReady", "kubelet is posting ready status".to_owned()),
         Some(error) if problems.containers_survive => (
             "False",
@@ -196,11 +212,16 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
     let rollback = problems.rollback.clone().map(|message| (WENT_BACK, ("True", "WritesLost", message)));
     let network = network.map(|network| (PODS_ON_BRIDGE, network));
     let limits = unenforced.map(|message| (LIMITS_NOT_ENFORCED, ("True", "CgroupControllerMissing", message)));
+    let reservation =
+        problems.reservation.clone().map(|message| (RESERVATION_NOT_ENFORCED, ("True", "SystemUnprotected", message)));
+    let limits = limits.into_iter().chain(reservation);
     let own: Vec<_> = network.into_iter().chain(limits).chain(unknown).chain(rollback).chain(own).collect();
     let others = last["conditions"].as_array().into_iter().flatten();
     let mut list: Vec<Value> = others
         .filter(|it| {
-            ![UNKNOWN_PODS, WENT_BACK, LIMITS_NOT_ENFORCED].iter().any(|name| it["type"] == *name)
+            ![UNKNOWN_PODS, WENT_BACK, RESERVATION_NOT_ENFORCED, LIMITS_NOT_ENFORCED]
+                .iter()
+                .any(|name| it["type"] == *name)
                 && !own.iter().any(|(name, _)| it["type"] == *name)
         })
         .cloned()
@@ -246,13 +267,14 @@ mod tests {
             features: runtime::Features::default(),
             address_range: None,
         };
-        let allocatable = NodeFacts::allocatable(&options, &info, 20 << 30);
+        let capacity = NodeFacts::capacity(&options, &info, 20 << 30);
         NodeFacts {
             options,
             ipv6: "fd00::7".parse().ok(),
             local_address: None,
             info,
-            allocatable,
+            allocatable: Amounts { memory: 3 << 30, ..capacity.clone() },
+            capacity,
             port: 10250,
             machine: ("m".into(), "b".into()),
             volumes_in_use: BTreeSet::new(),
@@ -266,6 +288,7 @@ mod tests {
             status["capacity"],
             json!({"cpu": "2500m", "memory": "4Gi", "ephemeral-storage": "10Gi", "pods": "110"})
         );
+        assert_eq!(status["allocatable"]["memory"], "3Gi");
         let addresses: Vec<&str> =
             status["addresses"].as_array().unwrap().iter().map(|one| one["address"].as_str().unwrap()).collect();
         assert_eq!(addresses, ["10.0.0.7", "fd00::7", "n1"]);
@@ -281,6 +304,16 @@ mod tests {
         assert_eq!((&labels["kubernetes.io/hostname"], &labels["zone"]), (&json!("n1"), &json!("a")));
         let node = json!({"metadata": {"name": "n1"}, "status": status});
         assert!(serde_json::from_value::<k8s_openapi::api::core::v1::Node>(node).is_ok());
+    }
+
+    #[test]
+    fn a_reservation_that_is_not_enforced_is_a_condition_while_that_lasts() {
+        let find = |status: &Value| conditions::field(status, RESERVATION_NOT_ENFORCED, "message").to_owned();
+        let problems = NodeProblems { reservation: Some("why".into()), ..NodeProblems::default() };
+        let during = facts().status(&Value::Null, &problems, None, Timestamp::UNIX_EPOCH);
+        let after = facts().status(&during, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        assert_eq!([find(&during), find(&after)], ["why", ""]);
+        assert!(conditions::is_true(&during, "Ready"));
     }
 
     #[test]
@@ -300,6 +333,8 @@ mod tests {
             runtime: Some("no engine".into()),
             containers_survive: false,
             rollback: None,
+            reservation: None,
+            shutdown: None,
             disk: Some("the disk is full".into()),
             network: Some(Err("nft is missing".into())),
             unknown_pods: Some("d/web-0".into()),

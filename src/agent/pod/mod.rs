@@ -5,6 +5,7 @@ pub(crate) mod backoff;
 pub(crate) mod record;
 pub(crate) mod resize;
 pub(crate) mod service_env;
+pub(crate) mod shutdown;
 pub(crate) mod status;
 pub(crate) mod sync;
 pub(crate) mod termination;

@@ -3,7 +3,7 @@
 
 use super::backoff::{CrashLoopBackoff, RetryState};
 use super::resize::Allocation;
-use super::termination::{self, Eviction, Stop, StopReason};
+use super::termination::{self, Eviction, Stop, StopReason, Turn};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container as Wanted;
 use pods::failure::Failure;
@@ -64,6 +64,8 @@ pub(crate) struct PodRecord {
     pub failure: Option<Failure>,
     /// How it is ended, if `failure` is that of an eviction.
     pub eviction: Option<Box<Eviction>>,
+    /// When it is stopped, during a planned shutdown.
+    pub shutdown: Option<Turn>,
     /// The resources allocated to its containers; `None` before the first decision.
     pub allocated: Option<Allocation>,
     /// Why they differ from the requested ones.

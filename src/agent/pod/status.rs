@@ -194,8 +194,11 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
         ),
         (
             "Ready",
-            containers_ready && gates_open,
+            containers_ready && gates_open && record.shutdown.is_none(),
             match (containers_ready, gates_open) {
+                (true, _) if record.shutdown.is_some() => {
+                    Some(("NodeShutdown", "the node is shutting down".to_owned()))
+                }
                 (true, true) => None,
                 (true, false) => Some(("ReadinessGatesNotReady", "a readiness gate is not satisfied".to_owned())),
                 (false, _) => Some(not_ready()),

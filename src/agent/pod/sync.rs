@@ -4,7 +4,7 @@
 
 use super::record::{ImageState, PodRecord, SANDBOX, start_key};
 use super::resize;
-use super::termination::{self, Stop, StopReason};
+use super::termination::{self, Stop, StopReason, Turn};
 use crate::limits::{FORCED_GRACE_SECONDS, INSTANCES_MAX};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, EphemeralContainer, Pod};
@@ -89,6 +89,7 @@ pub(crate) struct SyncInput<'a> {
 pub(crate) fn sync(input: &SyncInput<'_>) -> Plan {
     let mut planner = Planner { input: *input, plan: Plan::default(), held: false };
     match input.pod {
+        _ if input.record.shutdown == Some(Turn::Later) => {}
         Some(pod) if !input.gone && !view::is_deleted(pod) => planner.sync_pod(pod),
         pod => planner.sync_deleted_pod(pod),
     }
@@ -169,6 +170,11 @@ impl<'a> Planner<'a> {
         }
         if has_succeeded(pod, observed, record).is_some() {
             return self.sync_ended_pod(pod);
+        }
+        if record.shutdown.is_some() {
+            // It has not failed, and runs again after the boot.
+            self.stop_running(Some(pod), view::grace_seconds(pod), StopReason::Shutdown);
+            return;
         }
         self.remove_old_instances();
         if !record.volumes_ready {
@@ -429,6 +435,10 @@ impl<'a> Planner<'a> {
     /// Stops the running containers for good, and returns whether any was running.
     fn stop_running(&mut self, pod: Option<&Pod>, grace: i64, reason: StopReason) -> bool {
         self.plan.terminating = true;
+        let (grace, reason) = match self.input.record.shutdown {
+            Some(Turn::Now { grace_seconds_max }) => (grace.min(grace_seconds_max), StopReason::Shutdown),
+            _ => (grace, reason),
+        };
         let stops = termination::stop_all(pod, self.input.observed, grace, reason);
         let any = !stops.is_empty();
         stops.into_iter().for_each(|stop| self.stop(stop));

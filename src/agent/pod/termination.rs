@@ -26,6 +26,15 @@ pub(crate) enum StopReason {
     Resized,
     /// Its pod names another image for it.
     ImageChanged,
+    /// The machine goes down.
+    Shutdown,
+}
+
+/// When a planned shutdown stops a pod. Either way it is not ready, and none of its containers is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    Later,
+    Now { grace_seconds_max: i64 },
 }
 
 /// The decision of this node to end a pod as failed.
@@ -76,7 +85,7 @@ impl Stop {
             StopReason::ImageChanged => "definition changed",
             StopReason::Resized => return format!("Container {name} resize requires restart"),
             StopReason::PostStartHook => return "FailedPostStartHook".to_owned(),
-            StopReason::Deleted | StopReason::Ended | StopReason::SandboxGone => {
+            StopReason::Deleted | StopReason::Ended | StopReason::SandboxGone | StopReason::Shutdown => {
                 return format!("Stopping container {name}");
             }
         };
@@ -134,11 +143,12 @@ pub(crate) fn image_changed(container: &Wanted, instance: &Container) -> bool {
     !instance.image.is_empty() && container.image.as_ref().is_some_and(|image| *image != instance.image)
 }
 
-/// Whether a container that is to be stopped waits for other nodes first: when its pod is being deleted, and not by
-/// force. Force shows in a grace period below that of the deletion, or in a pod that was never marked as deleted.
+/// Whether a container that is to be stopped waits for other nodes first: in a planned shutdown, and when its pod is being
+/// deleted, and not by force. Force shows in a grace period below that of the deletion, or in a pod that was never marked
+/// as deleted.
 pub(crate) fn must_drain(pod: &Pod, grace_seconds: i64, reason: StopReason) -> bool {
     let is_regular = view::is_deleted(pod) && grace_seconds >= view::grace_seconds(pod);
-    reason == StopReason::Deleted && grace_seconds > 0 && is_regular
+    reason == StopReason::Shutdown || (reason == StopReason::Deleted && grace_seconds > 0 && is_regular)
 }
 
 #[cfg(test)]

@@ -14,9 +14,10 @@ use crate::pod::admission::{check_affinity, selects_nodes};
 use crate::pod::backoff::RetryState;
 use crate::pod::record::{ImageState, PodRecord};
 use crate::pod::resize;
+use crate::pod::shutdown;
 use crate::pod::status::{StatusInput, previous_instances, status};
 use crate::pod::sync::{Action, Plan, SyncInput, sync};
-use crate::pod::termination::{StopReason, image_changed};
+use crate::pod::termination::{StopReason, Turn, image_changed};
 use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
 use crate::runtime_cache::RuntimeCache;
 use futures::FutureExt;
@@ -207,6 +208,7 @@ impl Worker {
     async fn sync(&mut self, observed: &ObservedPod) -> Plan {
         let mut desired = self.desired.borrow_and_update().clone();
         let now = base::clock::now();
+        self.record.shutdown = self.context.shutdown.turn(desired.pod.as_deref(), &self.context.options.shutdown);
         if let Some(pod) = &desired.pod {
             self.restore_record(pod, observed, desired.from_disk);
             self.admit(pod, observed, now).await;
@@ -241,6 +243,12 @@ impl Worker {
         let has_to_wait = |action: &Action| desired.from_disk && matches!(action, Action::Finalize);
         for action in plan.actions.iter().filter(|action| !has_to_wait(action)).cloned() {
             self.start_action(action, desired.pod.as_ref(), observed, now);
+        }
+        if matches!(self.record.shutdown, Some(Turn::Now { .. })) {
+            let listed = desired.pod.as_deref().filter(|_| !desired.gone && !desired.from_disk);
+            self.context
+                .shutdown
+                .record_progress(&self.pod_ref.uid, shutdown::progress(listed, observed, &self.record));
         }
         plan
     }
@@ -286,9 +294,17 @@ impl Worker {
             return;
         }
         let is_new = observed.is_empty() && self.record.start_time.is_none();
-        let selected =
-            if is_new && selects_nodes(pod) { Box::pin(check_node(&self.context, pod)).await } else { Ok(()) };
-        match selected.and_then(|()| self.context.admit(pod, !observed.is_empty())) {
+        let selected = if is_new && self.record.shutdown.is_some() {
+            // Unless it is rejected, it waits for the boot.
+            let Some(rejection) = shutdown::rejection(pod) else { return };
+            Err(rejection)
+        } else if is_new && selects_nodes(pod) {
+            Box::pin(check_node(&self.context, pod)).await
+        } else {
+            Ok(())
+        };
+        // An earlier agent may have admitted it with less reserved.
+        match selected.and_then(|()| self.context.admit(pod, !is_new)) {
             Ok(()) => {
                 self.record.admitted = true;
                 self.record.start_time.get_or_insert(now);
@@ -412,8 +428,9 @@ impl Worker {
         }
         let needless = match (&action, pod) {
             (Action::PullImage { container, .. }, Some(pod)) => {
-                until_image_is_needless(self.desired.clone(), container.clone(), view::image(pod, container).to_owned())
-                    .boxed()
+                let (desired, image) = (self.desired.clone(), view::image(pod, container));
+                let replaced = until_image_is_needless(desired, container.clone(), image).boxed();
+                futures::future::select(replaced, self.context.shutdown.begun().boxed()).map(drop).boxed()
             }
             _ => std::future::pending().boxed(),
         };

@@ -15,6 +15,7 @@ mod probes;
 mod rollback;
 mod scrapers;
 mod server;
+mod shutdown;
 mod spdy_streams;
 
 use crate::{GatewayOptions, Options, run};
@@ -43,6 +44,7 @@ struct Agent {
     port: u16,
     /// Where load balancers ask.
     health_port: u16,
+    machine_stop: tokio::sync::watch::Sender<Option<crate::MachineStop>>,
 }
 
 impl Agent {
@@ -77,9 +79,9 @@ impl Agent {
         options.engine_timeout = Duration::from_millis(500);
         let to_api = tls::api_client(&CLUSTER.serving().unwrap(), None).unwrap();
         options.gateway = gateway.map(|listen| GatewayOptions { listen, tls: to_api });
-        let scope = Shutdown::new();
+        let (scope, machine_stop) = (Shutdown::new(), options.machine_stop.clone());
         let task = tokio::spawn(run(options, runtime, Arc::new(client), tls, scope.stopping()));
-        Self { scope, task, port, health_port }
+        Self { scope, task, port, health_port, machine_stop }
     }
 
     async fn stop(self) {
@@ -394,26 +396,6 @@ async fn a_node_is_not_ready_while_its_container_engine_is_down() {
     sim.set_reachable(true);
     eventually("the node is ready", node_is("True")).await;
     eventually("both run", async || (running(&sim).await.len() == 2).then_some(())).await;
-    agent.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_agent_withdraws_an_announced_reboot() {
-    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
-    let master = Master::start(&cluster).await;
-    let reason = || {
-        let node = cluster.get("/api/v1/nodes/n").unwrap_or_default();
-        objects::conditions::field(&node["status"], "Ready", "reason").to_owned()
-    };
-    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
-    eventually("the node is registered", async || reason() == "KubeletReady").await;
-    agent.stop().await;
-    let endpoints = Endpoints::in_order([master.address.into()]).unwrap();
-    let client = Client::new(endpoints, tls::api_client(&CLUSTER.serving().unwrap(), None).unwrap());
-    crate::announce_stop(&client, "n", crate::StopCause::Reboot).await;
-    assert_eq!(reason(), "NodeRebooting");
-    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
-    eventually("the announcement is withdrawn", async || reason() == "KubeletReady").await;
     agent.stop().await;
 }
 

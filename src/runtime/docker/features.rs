@@ -30,7 +30,11 @@ pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
         OomGroup::AfterStart if api >= API_ANNOTATIONS && scopes_have_oom_policy().await => OomGroup::Systemd,
         other => other,
     };
-    Detected { features: features(info, swaps.lines().count() > 1), oom_group, cgroup_driver: pods_cgroup::Driver::of(info) }
+    Detected {
+        features: features(info, swaps.lines().count() > 1),
+        oom_group,
+        cgroup_driver: pods_cgroup::Driver::of(info),
+    }
 }
 
 fn features(info: &SystemInfo, has_swap: bool) -> Features {

@@ -74,8 +74,12 @@ impl Docker {
             return Err(failure("the container engine sees other cgroups: run the agent on the engine's machine"));
         }
         let name = driver.name(&self.scope);
-        let cgroup =
-            PodsCgroup { path: format!("/{name}"), version: driver.version, memory_limit_bytes: None, pids_limit: None };
+        let cgroup = PodsCgroup {
+            path: format!("/{name}"),
+            version: driver.version,
+            memory_limit_bytes: None,
+            pids_limit: None,
+        };
         let directory = cgroup.directory("memory");
         let used = blocking(move || Ok(unreclaimable_memory(&directory))).await?;
         // A limit below the usage would have the kernel kill pods that run.
