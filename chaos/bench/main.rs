@@ -2,6 +2,7 @@
 //! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
 
 mod api;
+mod autoscaling;
 mod decision;
 mod failover;
 mod footprint;
@@ -74,6 +75,8 @@ enum What {
     Network(network::Network),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
     Volumes(volumes::Volumes),
+    /// The time from a tripled load until an autoscaler has more pods running; needs Docker
+    Autoscaling(autoscaling::Autoscaling),
 }
 
 /// A benchmark's own flags and the shared ones.
@@ -114,6 +117,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Top(arguments)) => top::measure(arguments),
         Some(What::Network(network)) => network::measure(network),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
+        Some(What::Autoscaling(autoscaling)) => autoscaling::measure(autoscaling),
         None => run(&cli.options, async |to| {
             Box::pin(requests::measure(&cli.options, &cli.requests, to)).await?;
             Box::pin(scheduling::measure(&cli.options, &cli.scheduling, to)).await?;

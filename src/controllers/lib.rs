@@ -5,6 +5,7 @@
 //! so that a missed or repeated event does no harm.
 
 mod api_services;
+mod autoscaler;
 mod backlog;
 mod bootstrap_policy;
 mod certificates;
@@ -123,7 +124,7 @@ pub async fn run(
     let recorder = events::recorder(store.clone(), tenure.stopping());
     let context = Context { store, registry, recorder, options: Arc::new(options) };
     let group = TaskGroup::new("controllers");
-    let health = Arc::new(node::NodeHealth::new(liveness, &context.options));
+    let health = Arc::new(node::NodeHealth::new(Arc::clone(&liveness), &context.options));
     let indexes = Arc::new(indexes::Indexes::default());
     let controllers: Vec<Arc<dyn runner::Controller>> = vec![
         Arc::new(system_namespaces::SystemNamespaces::new(context.clone())),
@@ -146,6 +147,7 @@ pub async fn run(
         Arc::new(job::Jobs::new(context.clone())),
         Arc::new(cronjob::CronJobs::new(context.clone())),
         Arc::new(disruption::DisruptionBudgets::new(context.clone())),
+        Arc::new(autoscaler::Autoscalers::new(context.clone(), Arc::clone(&liveness))),
         Arc::new(service::ServiceCidrs::new(context.clone())),
         Arc::new(service::KubernetesService::new(context.clone())),
         Arc::new(service::DnsService::new(context.clone())),

@@ -38,6 +38,11 @@ impl SelectorIndex {
         self.lock().set(event.key(), selector);
     }
 
+    /// Records the selector of an object that does not hold it itself.
+    pub fn set(&self, key: &Key, selector: Option<Labels>) {
+        self.lock().set(key, selector);
+    }
+
     /// The keys of the objects in the namespace of `object` whose selectors match its labels, in order.
     pub fn selecting(&self, object: &Stored) -> Vec<Key> {
         self.lock().matching(&object.key.namespace, &object.meta().labels)

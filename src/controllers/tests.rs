@@ -2,6 +2,7 @@
 
 mod admission;
 mod api_services;
+mod autoscalers;
 mod backlog;
 mod certificates;
 mod cost;

@@ -1,5 +1,6 @@
 //! Real containers: kubectl and Docker with three masters, also when the leader or a node dies.
 
+mod autoscaler;
 mod commands;
 mod private_images;
 mod top;

@@ -97,6 +97,19 @@ fn ask(method: &str, path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
+async fn autoscalers_get_and_put_whole_objects() {
+    let (served, wardle) = with_wardle().await;
+    let api_service = served.world.get(&format!("{SERVICES}/v1.wardle.example.com")).await.expect(200);
+    let path = "/apis/wardle.example.com/v1/namespaces/d/pods/*/load?labelSelector=app%3Dweb";
+    for (body, line) in [(None, "client get /apis/"), (Some(json!({})), "content-type: application/json\r\n")] {
+        let response = served.world.api.registry.extensions.get_or_put(&api_service, path, body.as_ref()).await;
+        assert_eq!(response.unwrap(), json!({"asked": path}));
+        let head = wardle.heads.lock().unwrap().pop().unwrap();
+        assert!(head.contains(line) && head.contains("accept: application/json\r\n"), "{head}");
+    }
+}
+
+#[tokio::test]
 async fn requests_are_passed_on_in_the_name_of_the_caller_alone() {
     let (served, wardle) = with_wardle().await;
     let below = "/apis/wardle.example.com/v1/namespaces/d/flunders";
