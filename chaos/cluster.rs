@@ -100,7 +100,18 @@ impl Cluster {
         timers: Timers,
         fill: impl FnOnce(&Path) -> Result<(), Error>,
     ) -> Result<Self, Error> {
-        let folder = tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?;
+        Self::create_below(&std::env::temp_dir(), binary, shape, timers, fill)
+    }
+
+    pub(crate) fn create_below(
+        parent: &Path,
+        binary: &Path,
+        shape: Shape,
+        timers: Timers,
+        fill: impl FnOnce(&Path) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
+        let folder =
+            tempfile::Builder::new().prefix("barque-").tempdir_in(parent).map_err(Error::system("make a folder"))?;
         let mut cluster = Self {
             binary: binary.to_owned(),
             dir: folder.path().to_owned(),

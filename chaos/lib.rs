@@ -25,6 +25,7 @@ pub mod registry;
 pub mod relay;
 pub mod serving;
 mod shared;
+pub mod small_node;
 mod wait;
 pub mod world;
 

@@ -84,3 +84,23 @@ allowedUnsafeSysctls: []
 # Whether the runtime's default seccomp profile applies to containers that specify none. If false, they run unconfined, which is
 # the kubelet's default. Browser sandboxes and rootless image builders need that, or `seccompProfile: {type: Unconfined}`.
 seccompDefault: true
+
+# Eviction of pods when the node runs short (docs/nodes.md). The signals are memory.available, nodefs.available,
+# nodefs.inodesFree, imagefs.available, imagefs.inodesFree and pid.available; amounts are quantities or percentages.
+eviction:
+  # Pods are killed at once, as with {memory.available: 500Mi}. Signals that are not listed keep their default; 0 turns one off.
+  hard: {}
+  # Pods are evicted with a grace period once a signal has been below its threshold for its delay.
+  soft: {}
+  softDelaySeconds: {}
+  podGraceSecondsMax: 30
+  # How much more than the threshold must be free before evictions stop.
+  minReclaim: {}
+  # How long a pressure condition stays after the shortage has ended.
+  transitionSeconds: 300
+
+# Unused images that this node has pulled are removed from highPercent of disk usage down to lowPercent. 100 turns that off.
+imageCleanup:
+  highPercent: 85
+  lowPercent: 80
+  minAgeSeconds: 120

@@ -185,7 +185,7 @@ fn an_agent_goes_on_while_its_disk_is_full() {
     require!(let Some(disk) = SmallDisk::mount(&dir, SMALL), "root");
     let (log, config) = (here.join("node.log"), here.join("node.json"));
     let [port] = free_ports();
-    std::fs::write(&config, format!("{{\"port\": {port}}}")).unwrap();
+    std::fs::write(&config, format!(r#"{{"port": {port}, "eviction": {{"transitionSeconds": 0}}}}"#)).unwrap();
     let start = || {
         let mut command = disk.command(BARQUE);
         command.args(["node", "--masters", &place.api, "--token", token.trim(), "--name", "n1", "--dir"]).arg(&dir);

@@ -4,6 +4,7 @@
 mod api;
 mod autoscaling;
 mod decision;
+mod eviction;
 mod failover;
 mod footprint;
 mod manifests;
@@ -65,6 +66,8 @@ enum What {
     Scale(With<scale::Arguments>),
     /// The time until all pods of a Deployment are ready on real agents; with --swarm beside Docker Swarm
     Rollout(With<rollout::Arguments>),
+    /// Pods that take all memory, CPU, process ids or disk space beside masters; needs Docker and root
+    Eviction(eviction::Arguments),
     /// Write the tables and plots from saved results
     Report(Options),
     /// The memory and CPU of an agent that runs 100 pods and is scraped; needs Docker
@@ -112,6 +115,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         }
         Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
+        Some(What::Eviction(arguments)) => eviction::measure(arguments),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Footprint(arguments)) => footprint::measure(arguments),
         Some(What::Top(arguments)) => top::measure(arguments),

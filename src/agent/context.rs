@@ -9,6 +9,7 @@ use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL, VOLUME_UPDATES_PARA
 use crate::pod::admission::{admit, check_supported};
 use crate::pod::resize;
 use crate::pod::termination::Eviction;
+use crate::pressure::Conditions;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::state::ShutdownState;
 use crate::stats::Stats;
@@ -19,7 +20,7 @@ use pod_network::PodNetwork;
 use pods::app_armor;
 use pods::config::{ConfigCache, TokenCache};
 use pods::env::DownwardValues;
-use pods::events::{AgentEvent, EventRecorder};
+use pods::events::{AgentEvent, EventRecorder, Involved};
 use pods::failure::Failure;
 use pods::view;
 use runtime::{PodRef, Runtime, Sandbox};
@@ -56,8 +57,10 @@ pub(crate) struct Context {
     /// The message of the node's condition ReservationNotEnforced; `None` while it does not hold.
     pub reservation_problem: watch::Sender<Option<String>>,
     pub shutdown: ShutdownState,
-    /// The message of the node's condition DiskPressure; `None` while it does not hold.
-    pub disk_pressure: watch::Sender<Option<String>>,
+    /// The node's pressure conditions.
+    pub pressure: watch::Sender<Conditions>,
+    /// Set when the kernel has killed a container for lack of the node's memory, until that has become a condition.
+    pub ran_out_of_memory: AtomicBool,
     /// Pods that run here and that the cluster does not know since it was rebuilt or restored.
     pub unknown_pods: watch::Sender<UnknownPods>,
     /// The authorities that this agent trusts, if the cluster has replaced those with which the node has joined.
@@ -85,6 +88,8 @@ struct PodEntry {
     pod: Arc<Pod>,
     /// Whether the pod was admitted and has not ended, so that its resources are in use.
     uses_resources: bool,
+    /// Whether its volumes and other files are deleted.
+    cleaned_up: bool,
     /// Set when the pod was evicted.
     eviction: Option<Box<Eviction>>,
     /// The id of the instance that the newest status has as each container's `lastState`, by name.
@@ -93,7 +98,7 @@ struct PodEntry {
 
 impl PodEntry {
     fn new(pod: &Arc<Pod>, uses_resources: bool) -> Self {
-        Self { pod: pod.clone(), uses_resources, eviction: None, previous: BTreeMap::new() }
+        Self { pod: pod.clone(), uses_resources, cleaned_up: false, eviction: None, previous: BTreeMap::new() }
     }
 }
 
@@ -126,7 +131,7 @@ impl Context {
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
             volumes: Arc::new(volumes),
-            images: Images::new(data_folder.pulled_images()),
+            images: Images::new(data_folder.pulled_images(), data_folder.own_images()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),
             authorities: watch::Sender::new(data_folder.authorities()),
             data_folder,
@@ -137,7 +142,8 @@ impl Context {
             pods_cgroup: watch::Sender::new(None),
             reservation_problem: watch::Sender::new(None),
             shutdown: ShutdownState::default(),
-            disk_pressure: watch::Sender::new(None),
+            pressure: watch::Sender::new(Conditions::default()),
+            ran_out_of_memory: AtomicBool::new(false),
             masters_unsaved: AtomicBool::new(false),
             usage_recipient: watch::Sender::new(None),
             starts: Semaphore::new(STARTS_PARALLEL),
@@ -169,6 +175,7 @@ impl Context {
                 !self.features.ignores_apparmor
                     && std::fs::read(app_armor::ENABLED_FILE).is_ok_and(|enabled| enabled.starts_with(b"Y"))
             })?;
+            self.pressure.borrow().admit(pod)?;
             let others = pods.values().filter(|entry| entry.uses_resources).map(|entry| entry.pod.as_ref());
             admit(pod, others, &self.allocatable)?;
         }
@@ -199,6 +206,24 @@ impl Context {
         }
         // The next snapshot wakes its worker.
         self.runtime_cache.request_relist(uid);
+    }
+
+    /// The pods that were admitted, and have neither ended nor been evicted.
+    pub fn evictable_pods(&self) -> Vec<Arc<Pod>> {
+        let pods = self.lock_pods();
+        pods.values().filter(|it| it.uses_resources && it.eviction.is_none()).map(|it| it.pod.clone()).collect()
+    }
+
+    /// Records that a pod's volumes and other files are deleted.
+    pub fn set_cleaned_up(&self, uid: &str) {
+        if let Some(entry) = self.lock_pods().get_mut(uid) {
+            entry.cleaned_up = true;
+        }
+    }
+
+    /// The pod with this uid, until its files are deleted.
+    pub fn pod_with_files(&self, uid: &str) -> Option<Arc<Pod>> {
+        self.lock_pods().get(uid).filter(|entry| !entry.cleaned_up).map(|entry| entry.pod.clone())
     }
 
     /// Why a pod was evicted, if it was.
@@ -273,6 +298,13 @@ impl Context {
         });
         let (object, reason) = (pod.clone().into(), reason.to_owned());
         self.events.record(AgentEvent { object, field_path, warning, reason, message });
+    }
+
+    /// Records an event about this node. As with a kubelet's, its uid is the node's name.
+    pub fn record_node_event(&self, warning: bool, reason: &str, message: String) {
+        let name = self.options.node.clone();
+        let object = Involved { kind: "Node", namespace: String::new(), uid: name.clone(), name };
+        self.events.record(AgentEvent { object, field_path: None, warning, reason: reason.to_owned(), message });
     }
 
     fn lock_pods(&self) -> MutexGuard<'_, BTreeMap<String, PodEntry>> {

@@ -55,14 +55,6 @@ pub(crate) const WRITE_PAUSE: (Duration, Duration) = (Duration::from_millis(100)
 /// The deadline for writing a pod's status, retries included; after it the newest status is written instead.
 pub(crate) const STATUS_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The interval of disk checks in heartbeats: ten seconds by default, as upstream's kubelet (`evictionMonitoringPeriod`
-/// in pkg/kubelet/kubelet.go).
-pub(crate) const DISK_CHECK_HEARTBEATS: u32 = 10;
-
-/// The free bytes below which a disk counts as full, at most a twentieth of its size. Enough for the agent's own files
-/// and for small logs, and not so much that a machine with a well-filled disk takes no pods.
-pub(crate) const DISK_FREE_MIN: u64 = 512 * 1024 * 1024;
-
 /// The interval in which the runtime is relisted even without an event, in case one was lost.
 pub(crate) const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -1,6 +1,6 @@
 //! The options of an agent.
 
-use crate::{Certificates, Error, MemoryFolders, SharedLimits, Trust};
+use crate::{Certificates, Error, EvictionOptions, MemoryFolders, SharedLimits, Trust};
 use crate::{MachineStop, Reserved, ShutdownOptions};
 use pod_network::NetworkOptions;
 use std::collections::BTreeMap;
@@ -58,6 +58,10 @@ pub struct Options {
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Whether containers that name no seccomp profile get the container engine's default one; otherwise none.
     pub seccomp_default: bool,
+    /// When pods are evicted.
+    pub eviction: EvictionOptions,
+    /// When unused images are removed.
+    pub image_cleanup: ImageCleanupOptions,
     /// The gateway: a local endpoint that forwards to a healthy master.
     pub gateway: Option<GatewayOptions>,
     /// The pod network; `None` leaves pods on the container engine's bridge.
@@ -96,6 +100,23 @@ pub struct GatewayOptions {
     pub tls: Arc<rustls::ClientConfig>,
 }
 
+/// When an agent removes the unused images that it has pulled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ImageCleanupOptions {
+    /// The usage of the engine's disk at which the removal begins; with 100 no image is ever removed.
+    pub high_percent: u8,
+    /// The usage at which it ends.
+    pub low_percent: u8,
+    /// How long an image must have been unused.
+    pub min_age: Duration,
+}
+
+impl Default for ImageCleanupOptions {
+    fn default() -> Self {
+        Self { high_percent: 85, low_percent: 80, min_age: Duration::from_secs(120) }
+    }
+}
+
 impl Options {
     /// The default options: 110 pods, a heartbeat each second, a timeout of 30 s for the container engine, the whole
     /// machine.
@@ -129,6 +150,8 @@ impl Options {
             host_port_address: None,
             allowed_unsafe_sysctls: Vec::new(),
             seccomp_default: true,
+            eviction: EvictionOptions::default(),
+            image_cleanup: ImageCleanupOptions::default(),
             gateway: None,
             network: None,
             health_port: None,

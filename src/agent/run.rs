@@ -6,6 +6,7 @@ use crate::data_folder::DataFolder;
 use crate::limits::{HOLLOW_RESYNC_INTERVAL, RELIST_INTERVAL};
 use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
+use crate::pressure::Monitor;
 use crate::{Error, Options, pod_workers, reservation, server, shutdown};
 use base::{Shutdown, Stopping, TaskGroup};
 use client::{Client, Gateway};
@@ -39,7 +40,7 @@ pub async fn run(
     let engine_shares_mounts = runtime.shares_mounts().await?;
     let (data_folder, seen, disk_bytes) = tokio::task::spawn_blocking(move || {
         let (data_folder, seen) = DataFolder::open(&opening, engine_shares_mounts)?;
-        let size = data_folder.disk_space()?.bytes;
+        let size = data_folder.disk_bytes()?;
         Ok::<_, Error>((data_folder, seen, size))
     })
     .await
@@ -90,8 +91,7 @@ pub async fn run(
     let ending = stopping.child();
     context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
     volumes::report_attached(&context.volumes).await;
-    // The node's first status must not invite pods to a full disk.
-    node::check_disk(&context).await;
+    let monitor = Monitor::new(context.clone(), context.runtime.data_dir().as_deref(), facts.info.engine == "sim");
 
     let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
         if !is_enforced {
@@ -103,7 +103,7 @@ pub async fn run(
             ending.trigger();
         });
         tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
-        tasks.spawn("disk", node::watch_disk_pressure(context.clone(), stopping.clone()));
+        monitor.spawn(tasks, &stopping);
         tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
         if let Some(certificates) = context.options.certificates.clone() {
             let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());

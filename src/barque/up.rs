@@ -257,6 +257,7 @@ impl Up {
             let count = masters.len();
             masters.rotate_left(position % count);
             let path = folder.join("config.json");
+            let edited = configuration::read::<NodeFile>(&path).unwrap_or_default();
             let file = NodeFile {
                 name: Some(node.name.clone()),
                 dir: Some(folder.clone()),
@@ -269,7 +270,10 @@ impl Up {
                 runtime: Some(self.layout.runtime),
                 kubelet_dir: Some(folder.join("kubelet")),
                 share: u32::try_from(self.layout.nodes.len()).ok(),
-                log: configuration::read::<NodeFile>(&path).ok().and_then(|edited| edited.log),
+                log: edited.log,
+                reserved: edited.reserved,
+                eviction: edited.eviction,
+                image_cleanup: edited.image_cleanup,
                 seccomp_default: self.layout.seccomp_default,
                 ..configuration::NodeFile::default()
             };

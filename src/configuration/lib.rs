@@ -10,6 +10,7 @@ mod join_token;
 mod log_file;
 mod master_file;
 mod node_file;
+mod pressure_file;
 
 pub use error::Error;
 pub use files::{read, read_token, write};
@@ -17,3 +18,4 @@ pub use join_token::Invitation;
 pub use log_file::LogFile;
 pub use master_file::{AuditFile, AuditMode, BackupsFile, JoinFile, MasterFile, PortFile, TimersFile};
 pub use node_file::{NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};
+pub use pressure_file::{AmountFile, EvictionFile, ImageCleanupFile};

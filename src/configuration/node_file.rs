@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::LogFile;
+use crate::{EvictionFile, ImageCleanupFile, LogFile};
 
 /// A node's configuration file. `config/node.yaml` is a commented example.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
@@ -65,6 +65,12 @@ pub struct NodeFile {
     // Left out of files that `barque up` writes: older releases refuse unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seccomp_default: Option<bool>,
+    /// When pods are evicted because the node runs out of memory, disk space, inodes or process ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<EvictionFile>,
+    /// When unused images that this node has pulled are removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_cleanup: Option<ImageCleanupFile>,
 }
 
 /// The resources that are kept from pods. Each amount is for the whole machine.

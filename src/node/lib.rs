@@ -7,6 +7,7 @@ mod error;
 mod folder;
 pub mod join;
 mod name;
+mod pressure;
 mod rejoin;
 mod relocation;
 mod run;

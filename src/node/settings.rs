@@ -48,6 +48,8 @@ pub struct Settings {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) allowed_unsafe_sysctls: Vec<String>,
     pub(crate) seccomp_default: bool,
+    pub(crate) eviction: agent::EvictionOptions,
+    pub(crate) image_cleanup: agent::ImageCleanupOptions,
     pub(crate) join_deadline: Duration,
 }
 
@@ -109,6 +111,8 @@ impl Settings {
             labels: file.labels,
             allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,
             seccomp_default: file.seccomp_default.unwrap_or(true),
+            eviction: crate::pressure::eviction(&file.eviction.unwrap_or_default())?,
+            image_cleanup: crate::pressure::image_cleanup(&file.image_cleanup.unwrap_or_default())?,
             join_deadline,
         })
     }
@@ -128,6 +132,15 @@ impl Settings {
                 "criticalGraceSeconds": self.shutdown.critical_grace_seconds,
             },
             "seccompDefault": self.seccomp_default,
+            "eviction": {
+                "podGraceSecondsMax": self.eviction.pod_grace_max.as_secs(),
+                "transitionSeconds": self.eviction.transition.as_secs(),
+            },
+            "imageCleanup": {
+                "highPercent": self.image_cleanup.high_percent,
+                "lowPercent": self.image_cleanup.low_percent,
+                "minAgeSeconds": self.image_cleanup.min_age.as_secs(),
+            },
         })
     }
 }

@@ -19,9 +19,9 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 /// The object that an event is about.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Involved {
-    /// `Pod` or `Service`.
+    /// `Pod`, `Service` or `Node`.
     pub kind: &'static str,
-    /// Its namespace.
+    /// Its namespace; empty for a node.
     pub namespace: String,
     /// Its name.
     pub name: String,
@@ -42,6 +42,13 @@ pub struct AgentEvent {
     pub reason: String,
     /// The text for people.
     pub message: String,
+}
+
+impl Involved {
+    /// The namespace of its events.
+    fn event_namespace(&self) -> &str {
+        if self.namespace.is_empty() { "default" } else { &self.namespace }
+    }
 }
 
 impl From<PodRef> for Involved {
@@ -93,7 +100,7 @@ pub async fn post_events(
             posted.clear();
         }
         let key = posted.hasher().hash_one(&event);
-        let path = format!("/api/v1/namespaces/{}/events", event.object.namespace);
+        let path = format!("/api/v1/namespaces/{}/events", event.object.event_namespace());
         let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
         for _ in 0..EVENT_ATTEMPTS_MAX {
             let (suffix, count) = posted.get(&key).cloned().unwrap_or_else(|| (base::random::suffix(10), 0));
@@ -144,7 +151,7 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, at: Timestamp) -> 
     let mut object = json!({
         "apiVersion": "v1",
         "kind": "Event",
-        "metadata": {"name": event_name(event, suffix), "namespace": namespace},
+        "metadata": {"name": event_name(event, suffix), "namespace": event.object.event_namespace()},
         "involvedObject": {"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": name, "uid": uid},
         "type": if event.warning { "Warning" } else { "Normal" },
         "reason": event.reason,

@@ -152,6 +152,19 @@ impl Cgroup {
         Some(Memory { usage, working_set: usage.saturating_sub(inactive), rss, cache, page_faults, major_page_faults })
     }
 
+    /// The bytes that the kernel cannot reclaim without swap: the usage without the page cache and the kernel's caches.
+    pub fn unreclaimable_memory(&self) -> Option<u64> {
+        let stat = self.read(Controller::Memory, "memory.stat")?;
+        let (usage, caches) = if self.is_v2() {
+            ("memory.current", ["inactive_file", "active_file", "slab_reclaimable"].map(|key| field(&stat, key)))
+        } else {
+            // cgroup v1 does not tell the kernel's caches from its other memory.
+            let kernel = self.number(Controller::Memory, "memory.kmem.usage_in_bytes");
+            ("memory.usage_in_bytes", [field(&stat, "total_inactive_file"), field(&stat, "total_active_file"), kernel])
+        };
+        Some(caches.into_iter().flatten().fold(self.number(Controller::Memory, usage)?, u64::saturating_sub))
+    }
+
     /// Its own memory limit in bytes; `None` also without one.
     pub fn memory_limit(&self) -> Option<u64> {
         let file = if self.is_v2() { "memory.max" } else { "memory.limit_in_bytes" };
@@ -181,6 +194,12 @@ impl Cgroup {
     /// The number of its processes, without those in descendants.
     pub fn processes(&self) -> Option<u64> {
         u64::try_from(self.read(Controller::CpuAccounting, "cgroup.procs")?.lines().count()).ok()
+    }
+
+    /// The ids of its processes, without those in descendants.
+    pub fn process_ids(&self) -> Vec<u32> {
+        let listed = self.read(Controller::CpuAccounting, "cgroup.procs").unwrap_or_default();
+        listed.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
     /// Its block I/O by device number, such as `8:0`.
@@ -303,6 +322,20 @@ mod tests {
             assert_eq!(counts, [4096, 8, 2, 3, 2].map(Some));
             let io = DeviceIo { read_bytes: 1, written_bytes: 2, reads: 3, writes: 4 };
             assert_eq!(cgroup.block_io(), [("8:0".to_owned(), io)].into());
+        }
+    }
+
+    #[test]
+    fn w34_caches_are_reclaimable() {
+        let v1 = [
+            ("memory.usage_in_bytes", "1000\n"),
+            ("memory.kmem.usage_in_bytes", "1\n"),
+            ("memory.stat", "total_inactive_file 100\ntotal_active_file 10\n"),
+        ];
+        let v2 =
+            [("memory.current", "1000\n"), ("memory.stat", "inactive_file 100\nactive_file 10\nslab_reclaimable 1\n")];
+        for (cgroup, _dir) in [cgroup(false, &v1), cgroup(true, &v2)] {
+            assert_eq!(cgroup.unreclaimable_memory(), Some(889));
         }
     }
 

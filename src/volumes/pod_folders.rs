@@ -125,7 +125,7 @@ impl PodFolders {
     }
 
     /// The folder of a pod's volumes on disk.
-    pub(crate) fn volumes_dir(&self, uid: &str) -> PathBuf {
+    pub fn volumes_dir(&self, uid: &str) -> PathBuf {
         self.pod_dir(uid).join("volumes")
     }
 

@@ -2,6 +2,7 @@
 
 mod autoscaler;
 mod commands;
+mod pressure;
 mod private_images;
 mod top;
 mod volumes;

@@ -57,19 +57,25 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// The image that runs, one whose layer is not what its digest says, and one that takes minutes to come.
-fn repository() -> Repository {
+/// The configuration and the layers of [`IMAGE`].
+pub(super) fn saved_image() -> (Value, Vec<Vec<u8>>) {
     let folder = tempfile::tempdir().expect("a folder");
     let archive = folder.path().join("image.tar");
     run(Command::new("docker").args(["image", "save", IMAGE, "--output"]).arg(&archive));
     run(Command::new("tar").arg("-C").arg(folder.path()).arg("-xf").arg(&archive));
     let read = |name: &Value| std::fs::read(folder.path().join(name.as_str().expect("a name"))).expect("a file");
     let saved: Value = serde_json::from_slice(&read(&json!("manifest.json"))).expect("JSON");
-    let mut config: Value = serde_json::from_slice(&read(&saved[0]["Config"])).expect("JSON");
+    let config = serde_json::from_slice(&read(&saved[0]["Config"])).expect("JSON");
+    (config, saved[0]["Layers"].as_array().expect("layers").iter().map(read).collect())
+}
+
+/// The image that runs, one whose layer is not what its digest says, and one that takes minutes to come.
+fn repository() -> Repository {
+    let (mut config, layers) = saved_image();
     // Another configuration is another image: the one that is loaded already stays for all.
     config["config"]["Labels"] = json!({"of": "a private registry"});
     let mut repository = Repository::default();
-    repository.add("1", &config, saved[0]["Layers"].as_array().expect("layers").iter().map(read).collect());
+    repository.add("1", &config, layers);
     repository.add_zeros("broken", 1, Duration::ZERO);
     repository.add_zeros("slow", 300, Duration::from_secs(1));
     repository

@@ -3,15 +3,17 @@
 //!
 //! With it an agent that restarts while no master answers still runs its pods.
 
+mod own_images;
 mod pulled_images;
 mod unknown_pods;
 
+pub(crate) use own_images::OwnImages;
 pub(crate) use pulled_images::PulledImages;
 pub(crate) use unknown_pods::{STOP, UnknownPods};
 
 use crate::certificates::Authorities;
 use crate::{Error, Options};
-use base::files::{create_private_folder, file_usage, folder_usage, replace_file};
+use base::files::{create_private_folder, replace_file};
 use client::Seen;
 use identity::Epoch;
 use k8s_openapi::api::core::v1::Pod;
@@ -45,19 +47,6 @@ pub(crate) struct DataFolder {
     cluster: String,
     /// Whether it is that of a hollow node, which saves nothing.
     hollow: bool,
-}
-
-/// The size of a file system and its free space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DiskSpace {
-    /// Its size in bytes.
-    pub bytes: u64,
-    /// How many of them are free.
-    pub free_bytes: u64,
-    /// Its number of inodes; 0 without a limit.
-    pub inodes: u64,
-    /// How many of them are free.
-    pub free_inodes: u64,
 }
 
 impl DataFolder {
@@ -97,17 +86,9 @@ impl DataFolder {
         Self { dir: dir.clone(), pods: PodFolders::unopened(dir), cluster: cluster.clone(), hollow: true }
     }
 
-    /// The space on the file system of the data folder, on which the pods' volumes lie.
-    pub fn disk_space(&self) -> Result<DiskSpace, Error> {
-        let found =
-            nix::sys::statvfs::statvfs(&self.dir).map_err(|errno| Error::disk("measure", &self.dir)(errno.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-        Ok(DiskSpace {
-            bytes: bytes(found.blocks()),
-            free_bytes: bytes(found.blocks_available()),
-            inodes: found.files(),
-            free_inodes: found.files_available(),
-        })
+    /// The size of the file system of the data folder, which holds the pods' volumes.
+    pub fn disk_bytes(&self) -> Result<u64, Error> {
+        Ok(usage::FileSystem::of(&self.dir).map_err(Error::disk("measure", &self.dir))?.capacity_bytes)
     }
 
     /// Saves the highest revision seen. Must be done before the agent acts on that revision.
@@ -177,6 +158,17 @@ impl DataFolder {
         bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 
+    /// Saves the record of the images that this agent may remove.
+    pub fn save_own_images(&self, images: &OwnImages) -> Result<(), Error> {
+        self.write_json(&self.dir.join("own-images.json"), images)
+    }
+
+    /// The saved record of the images that this agent may remove; empty without one.
+    pub fn own_images(&self) -> OwnImages {
+        let bytes = fs::read(self.dir.join("own-images.json")).ok();
+        bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
     /// Saves a pod.
     pub fn save_pod(&self, uid: &str, pod: &Pod) -> Result<(), Error> {
         create_private_folder(&self.pods.pod_dir(uid))?;
@@ -196,16 +188,6 @@ impl DataFolder {
             }
         }
         pods
-    }
-
-    /// The disk usage of each pod in bytes, by uid, without its `pod.json`. Walks all of their files.
-    pub fn pod_usage(&self) -> Vec<(String, u64)> {
-        let bytes = |uid: String| {
-            let folder = self.pods.pod_dir(&uid);
-            let own = fs::symlink_metadata(folder.join("pod.json")).map_or(0, |found| file_usage(&found));
-            (uid, folder_usage(&folder).saturating_sub(own))
-        };
-        self.pods.pod_uids().into_iter().map(bytes).collect()
     }
 
     fn checkpoint_path(&self) -> PathBuf {

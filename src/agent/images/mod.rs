@@ -1,5 +1,7 @@
-//! The images of containers: logins of pull secrets, pull policies, pulls, and who may use what lies on this node.
+//! The images of containers: logins of pull secrets, pull policies, pulls, who may use which image, and the removal
+//! of unused ones.
 
+pub(crate) mod cleanup;
 mod digest;
 mod logins;
 mod progress;

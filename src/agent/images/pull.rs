@@ -1,5 +1,6 @@
 //! Making sure that a container's image is on this node and that its pod may use it, as its pull policy says.
 
+use super::cleanup::record_pull;
 use super::logins::{self, Login};
 use super::progress::PullMeter;
 use crate::context::Context;
@@ -176,6 +177,7 @@ impl Puller<'_> {
             match outcome {
                 Ok(image) => {
                     self.record(&image, login.map(|login| login.digest(reference))).await;
+                    Box::pin(record_pull(self.context, reference, &image.id, known)).await;
                     let size = image.size_bytes;
                     let message = format!("Successfully pulled image \"{reference}\". Image size: {size} bytes.");
                     self.record_event(false, "Pulled", message);

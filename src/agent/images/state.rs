@@ -1,7 +1,7 @@
 //! What the pulls of a node share.
 
 use super::under_way::PrivatePulls;
-use crate::data_folder::PulledImages;
+use crate::data_folder::{OwnImages, PulledImages};
 use crate::limits::PULLS_PARALLEL;
 use std::sync::Mutex;
 use tokio::sync::Semaphore;
@@ -12,6 +12,10 @@ pub(crate) struct Images {
     pub(super) pulled: Mutex<PulledImages>,
     /// What was saved of them. Locked while it is.
     pub(super) saved: tokio::sync::Mutex<PulledImages>,
+    /// The images that this node may remove.
+    pub(super) own: Mutex<OwnImages>,
+    /// What was saved of them. Locked while it is.
+    pub(super) own_saved: tokio::sync::Mutex<OwnImages>,
     /// The pulls with a login that are under way.
     pub(super) private_pulls: PrivatePulls,
     /// Permits for pulling.
@@ -20,8 +24,10 @@ pub(crate) struct Images {
 
 impl Images {
     /// Starts from the record in the data folder.
-    pub fn new(saved: PulledImages) -> Self {
+    pub fn new(saved: PulledImages, own: OwnImages) -> Self {
         Self {
+            own: Mutex::new(own.clone()),
+            own_saved: tokio::sync::Mutex::new(own),
             pulled: Mutex::new(saved.clone()),
             saved: tokio::sync::Mutex::new(saved),
             private_pulls: PrivatePulls::default(),

@@ -1,8 +1,7 @@
-//! This node in the cluster: its Node object, heartbeats, Lease, and disk pressure.
+//! This node in the cluster: its Node object, heartbeats and Lease.
 
 mod announcement;
 mod authorities;
-mod disk_pressure;
 mod epoch;
 mod heartbeat;
 mod lease;
@@ -11,7 +10,6 @@ mod status;
 mod usage_report;
 
 pub use announcement::announce_restart;
-pub(crate) use disk_pressure::{check_disk, watch_disk_pressure};
 pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;

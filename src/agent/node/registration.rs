@@ -33,7 +33,7 @@ pub(crate) async fn keep_registered(
         Ok::<Value, std::convert::Infallible>(without_managed_fields(node))
     });
     let (mut changes, mut snapshots) = (reflector.subscribe(), context.runtime_cache.subscribe());
-    let (mut disk, mut ipv6) = (context.disk_pressure.subscribe(), context.network.subscribe_host_ipv6());
+    let (mut pressure, mut ipv6) = (context.pressure.subscribe(), context.network.subscribe_host_ipv6());
     let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
     let mut unknown = context.unknown_pods.subscribe();
     let (mut reservation, mut shutdown) = (context.reservation_problem.subscribe(), context.shutdown.0.subscribe());
@@ -52,7 +52,7 @@ pub(crate) async fn keep_registered(
         let problems = NodeProblems {
             containers_survive: runtime.is_some() && has_running_sandbox(&context),
             runtime,
-            disk: disk.borrow_and_update().clone(),
+            pressure: pressure.borrow_and_update().clone(),
             network: connected,
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
             rollback: unacknowledged_rollback(&context, seen.as_deref()),
@@ -119,7 +119,7 @@ pub(crate) async fn keep_registered(
             () = stopping.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },
             changed = snapshots.changed() => if changed.is_err() { return },
-            changed = disk.changed() => if changed.is_err() { return },
+            changed = pressure.changed() => if changed.is_err() { return },
             changed = ipv6.changed() => if changed.is_err() { return },
             changed = network.changed() => if changed.is_err() { return },
             changed = attached.changed() => if changed.is_err() { return },

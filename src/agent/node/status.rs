@@ -1,5 +1,6 @@
 //! The Node object and its status. Pure.
 
+use crate::pressure::{Conditions, Pressure};
 use crate::{MachineStop, Options};
 use client::Rollback;
 use fit::Amounts;
@@ -25,6 +26,8 @@ const WENT_BACK: &str = "ClusterWentBack";
 const LIMITS_NOT_ENFORCED: &str = "LimitsNotEnforced";
 /// Whether pods can take what is reserved for the system; absent on other nodes.
 const RESERVATION_NOT_ENFORCED: &str = "ReservationNotEnforced";
+/// Whether an eviction threshold is above the capacity of its resource; absent on other nodes.
+const THRESHOLD_IGNORED: &str = "EvictionThresholdIgnored";
 /// The annotation of a Node that acknowledges all rollbacks up to a time, in seconds since 1970.
 const ACKNOWLEDGED: &str = "barque.io/rollback-acknowledged";
 
@@ -141,8 +144,7 @@ pub(crate) struct NodeProblems {
     pub runtime: Option<String>,
     /// Whether containers keep running although the runtime is down, as with Docker's `live-restore`.
     pub containers_survive: bool,
-    /// The message of the condition DiskPressure.
-    pub disk: Option<String>,
+    pub pressure: Conditions,
     /// Whether pods have the cluster's network, or else why they are on the container engine's bridge; `None` while that
     /// is not known.
     pub network: Option<Result<(), String>>,
@@ -192,34 +194,42 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
         Some(error) => ("False", "KubeletNotReady", format!("container runtime is down: {error}")),
     };
     let fine = |reason: &'static str, what: &str| ("False", reason, format!("kubelet has {what}"));
+    let pressure = |pressure: Pressure, reason: &'static str, otherwise: (&'static str, &'static str, String)| {
+        let message = problems.pressure.pressures.get(&pressure);
+        (pressure.condition(), message.map_or(otherwise, |message| ("True", reason, message.clone())))
+    };
     let network = problems.network.as_ref().map(|network| match network {
         Ok(()) => ("False", "RouterReady", "pods are attached to the cluster network".to_owned()),
         Err(reason) => ("True", "NoRouter", format!("pods can only reach pods on the same machine: {reason}")),
     });
     let own = [
-        ("MemoryPressure", fine("KubeletHasSufficientMemory", "sufficient memory available")),
-        (
-            "DiskPressure",
-            match &problems.disk {
-                None => fine("KubeletHasNoDiskPressure", "no disk pressure"),
-                Some(message) => ("True", "KubeletHasDiskPressure", message.clone()),
-            },
+        pressure(
+            Pressure::Memory,
+            "KubeletHasInsufficientMemory",
+            fine("KubeletHasSufficientMemory", "sufficient memory available"),
         ),
-        ("PIDPressure", fine("KubeletHasSufficientPID", "sufficient PID available")),
+        pressure(Pressure::Disk, "KubeletHasDiskPressure", fine("KubeletHasNoDiskPressure", "no disk pressure")),
+        pressure(
+            Pressure::Pids,
+            "KubeletHasInsufficientPID",
+            fine("KubeletHasSufficientPID", "sufficient PID available"),
+        ),
         ("Ready", ready),
     ];
     let unknown = problems.unknown_pods.clone().map(|message| (UNKNOWN_PODS, ("True", "ClusterWentBack", message)));
     let rollback = problems.rollback.clone().map(|message| (WENT_BACK, ("True", "WritesLost", message)));
     let network = network.map(|network| (PODS_ON_BRIDGE, network));
     let limits = unenforced.map(|message| (LIMITS_NOT_ENFORCED, ("True", "CgroupControllerMissing", message)));
+    let ignored = problems.pressure.ignored_thresholds.clone();
+    let ignored = ignored.map(|message| (THRESHOLD_IGNORED, ("True", "AboveCapacity", message)));
     let reservation =
         problems.reservation.clone().map(|message| (RESERVATION_NOT_ENFORCED, ("True", "SystemUnprotected", message)));
-    let limits = limits.into_iter().chain(reservation);
+    let limits = limits.into_iter().chain(reservation).chain(ignored);
     let own: Vec<_> = network.into_iter().chain(limits).chain(unknown).chain(rollback).chain(own).collect();
     let others = last["conditions"].as_array().into_iter().flatten();
     let mut list: Vec<Value> = others
         .filter(|it| {
-            ![UNKNOWN_PODS, WENT_BACK, RESERVATION_NOT_ENFORCED, LIMITS_NOT_ENFORCED]
+            ![UNKNOWN_PODS, WENT_BACK, THRESHOLD_IGNORED, RESERVATION_NOT_ENFORCED, LIMITS_NOT_ENFORCED]
                 .iter()
                 .any(|name| it["type"] == *name)
                 && !own.iter().any(|(name, _)| it["type"] == *name)
@@ -335,7 +345,10 @@ mod tests {
             rollback: None,
             reservation: None,
             shutdown: None,
-            disk: Some("the disk is full".into()),
+            pressure: Conditions {
+                pressures: [(Pressure::Disk, "the disk is full".to_owned())].into(),
+                ignored_thresholds: Some("too high".into()),
+            },
             network: Some(Err("nft is missing".into())),
             unknown_pods: Some("d/web-0".into()),
         };
@@ -344,6 +357,7 @@ mod tests {
         let stopped =
             facts().status(&json!({"conditions": down}), &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
         assert!(!stopped.to_string().contains(UNKNOWN_PODS));
+        assert!(down.to_string().contains("too high") && !stopped.to_string().contains(THRESHOLD_IGNORED));
         assert!(down.to_string().contains("container runtime is down: no engine"));
         let network: Vec<_> = down.as_array().unwrap().iter().filter(|it| it["type"] == PODS_ON_BRIDGE).collect();
         assert!(network.len() == 1 && network[0]["status"] == "True", "{network:?}");

@@ -48,6 +48,24 @@ fn up() -> Vec<runtime::Sandbox> {
 }
 
 #[test]
+fn w36_an_eviction_limits_the_grace_period_and_may_remove_the_containers() {
+    let immediate = super::termination::Eviction::immediate(String::new());
+    for (grace_seconds_max, removes_containers, state, expected) in [
+        (0, false, running(1), &["stop:a0:0"][..]),
+        (10, false, running(1), &["stop:a0:10"]),
+        (99, false, running(1), &["stop:a0:30"]),
+        (0, false, exited(137, 9), &["remove-sandbox:s0", "clean"]),
+        (0, true, exited(137, 9), &["remove-sandbox:s0", "remove:a0", "clean"]),
+    ] {
+        let eviction = super::termination::Eviction { grace_seconds_max, removes_containers, ..immediate.clone() };
+        let record =
+            PodRecord { failure: Some(eviction.failure.clone()), eviction: Some(eviction.into()), ..admitted() };
+        let observed = observed(up(), vec![container("a", 0, 0, state)]);
+        assert_eq!(short(&decide(Some(&one()), false, &observed, &record, 10)), expected);
+    }
+}
+
+#[test]
 fn a_pod_comes_up_step_by_step() {
     let pod = one();
     let mut record = PodRecord::default();

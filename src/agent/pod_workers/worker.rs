@@ -18,6 +18,7 @@ use crate::pod::shutdown;
 use crate::pod::status::{StatusInput, previous_instances, status};
 use crate::pod::sync::{Action, Plan, SyncInput, sync};
 use crate::pod::termination::{StopReason, Turn, image_changed};
+use crate::pressure::after_oom_kill;
 use crate::probes::{ProbeKind, ProbeResult, Probes, wanted_probes};
 use crate::runtime_cache::RuntimeCache;
 use futures::FutureExt;
@@ -31,6 +32,7 @@ use pods::view;
 use runtime::{PodRef, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -213,7 +215,7 @@ impl Worker {
             self.restore_record(pod, observed, desired.from_disk);
             self.admit(pod, observed, now).await;
             self.forget_failures_of_old_images(pod);
-            self.end_if_evicted(pod);
+            self.end_if_evicted(pod, observed);
             self.read_termination_messages(pod, observed).await;
         }
         desired.pod = desired.pod.map(|pod| self.allocate(pod));
@@ -320,10 +322,16 @@ impl Worker {
     }
 
     /// Ends a pod that was evicted.
-    fn end_if_evicted(&mut self, pod: &Pod) {
+    fn end_if_evicted(&mut self, pod: &Pod, observed: &ObservedPod) {
         let has_ended = self.record.failure.is_some() || view::is_terminal(pod) || view::is_deleted(pod);
         if has_ended && self.record.eviction.is_none() {
             return;
+        }
+        if !has_ended
+            && let Some(eviction) = after_oom_kill(pod, observed, &self.record, self.context.allocatable.memory)
+        {
+            self.context.ran_out_of_memory.store(true, Ordering::Relaxed);
+            self.context.evict(&self.pod_ref.uid, eviction);
         }
         let Some(eviction) = self.context.eviction(&self.pod_ref.uid) else { return };
         if self.record.failure.is_none() {
@@ -528,7 +536,10 @@ impl Worker {
                 let previous = container.start_retry.as_ref();
                 container.start_retry = Some(RetryState::after(previous, reason, message, now, RETRY_SECONDS));
             }
-            Outcome::CleanedUp => record.cleaned_up = true,
+            Outcome::CleanedUp => {
+                record.cleaned_up = true;
+                self.context.set_cleaned_up(&self.pod_ref.uid);
+            }
             Outcome::Finalized => record.finalized = true,
         }
     }

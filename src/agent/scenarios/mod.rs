@@ -2,7 +2,6 @@
 //! masters.
 
 mod config;
-mod disk_pressure;
 mod docker;
 mod drivers;
 mod engine_restart;
@@ -11,6 +10,7 @@ mod health;
 mod lifecycle;
 mod masters;
 mod nfs;
+mod pressure;
 mod probes;
 mod rollback;
 mod scrapers;
@@ -76,6 +76,7 @@ impl Agent {
         options.memory_dir = None;
         options.health_port = Some(health_port);
         options.heartbeat = Duration::from_millis(50);
+        options.eviction.transition = Duration::from_millis(200);
         options.engine_timeout = Duration::from_millis(500);
         let to_api = tls::api_client(&CLUSTER.serving().unwrap(), None).unwrap();
         options.gateway = gateway.map(|listen| GatewayOptions { listen, tls: to_api });

@@ -14,5 +14,6 @@ GROUPS = [
     "engine",
     # On lab.pair(), with the guest.
     "guest",
+    "pressure",
     "containers",
 ]

@@ -1,6 +1,7 @@
-//! Tests of an agent whose disk is full. They mount a small one, which needs root.
+//! Tests of an agent whose disk is full, or whose node runs out of memory.
 
 use super::*;
+use objects::conditions;
 use std::path::PathBuf;
 use volumes::mounts::tmpfs;
 
@@ -17,6 +18,49 @@ impl Drop for SmallDisk {
 fn fill(file: &Path) {
     let mut file = std::fs::File::create(file).unwrap();
     while std::io::Write::write_all(&mut file, &[1; 4096]).is_ok() {}
+}
+
+/// Creates a pod whose uid is its name.
+fn put(cluster: &Cluster, name: &str, spec: Value) -> Value {
+    let mut made = pod(spec);
+    (made["metadata"]["name"], made["metadata"]["uid"]) = (json!(name), json!(name));
+    cluster.put(&format!("/api/v1/namespaces/ns/pods/{name}"), made)
+}
+
+/// Waits until a pod has failed, and returns its status.
+async fn failed(cluster: &Cluster, name: &str) -> Value {
+    eventually(&format!("{name} has failed"), async || {
+        let status = cluster.get(&format!("/api/v1/namespaces/ns/pods/{name}"))?["status"].clone();
+        (status["phase"] == "Failed").then_some(status)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_the_kernel_kills_for_the_node_is_evicted_and_one_at_its_own_limit_restarts() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let mut changes = cluster.changes();
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    let mut limited = server();
+    limited["containers"][0]["resources"] = json!({"limits": {"memory": "64Mi"}});
+    put(&cluster, "limited", limited);
+    put(&cluster, "hog", server());
+    for container in eventually("both run", async || Some(running(&sim).await).filter(|it| it.len() == 2)).await {
+        sim.end(&container.id, 137, true).unwrap();
+    }
+    let evicted = failed(&cluster, "hog").await;
+    assert_eq!(evicted["reason"], "Evicted", "{evicted:#}");
+    assert_eq!(evicted["containerStatuses"][0]["state"]["terminated"]["reason"], "OOMKilled");
+    let again = eventually("the other one restarts", async || running(&sim).await.pop()).await;
+    assert_eq!((again.pod.name.as_str(), again.attempt), ("limited", 1));
+    let mut written = String::new();
+    testkit::until_async("the node has reported memory pressure", async || {
+        written.extend(std::iter::from_fn(|| changes.try_recv().ok()).map(|(_, change)| change.to_string()));
+        written.contains("KubeletHasInsufficientMemory")
+    })
+    .await;
+    agent.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,19 +90,14 @@ async fn a_pod_that_fills_the_disk_is_evicted_and_the_agent_goes_on() {
     ready(&cluster).await;
     pressure("False").await;
 
-    // Something else fills the disk. New pods wait with a message in their status, and the highest revision seen is
-    // still saved.
+    // Something else fills the disk. New pods are rejected, and the highest revision seen is still saved.
     let stranger = dir.path().join("stranger");
     fill(&stranger);
     pressure("True").await;
-    let mut other = pod(server());
-    (other["metadata"]["name"], other["metadata"]["uid"]) = (json!("q"), json!("v"));
-    let newest = cluster.put("/api/v1/namespaces/ns/pods/q", other)["metadata"]["resourceVersion"].clone();
+    let newest = put(&cluster, "late", server())["metadata"]["resourceVersion"].clone();
     let newest: u64 = newest.as_str().unwrap().parse().unwrap();
-    eventually("the new pod says why it does not start", async || {
-        cluster.get("/api/v1/namespaces/ns/pods/q")?["status"].to_string().contains("No space left").then_some(())
-    })
-    .await;
+    let rejected = failed(&cluster, "late").await;
+    assert_eq!(rejected["message"], "Pod was rejected: The node had condition: [DiskPressure].");
     eventually("the revision is kept", async || (seen().as_u64()? >= newest).then_some(())).await;
     agent.stop().await;
     let mut changes = cluster.changes();
@@ -74,16 +113,15 @@ async fn a_pod_that_fills_the_disk_is_evicted_and_the_agent_goes_on() {
     );
     std::fs::remove_file(&stranger).unwrap();
     pressure("False").await;
+    put(&cluster, "q", server());
     eventually("both run", async || (running(&sim).await.len() == 2).then_some(())).await;
 
     // A pod fills the disk: it is evicted, and the others stay.
     fill(&dir.path().join("pods/u/volumes/t/file"));
-    let evicted = eventually("the pod is evicted", async || {
-        let status = cluster.get(POD)?["status"].clone();
-        (status["phase"] == "Failed").then_some(status)
-    })
-    .await;
+    let evicted = failed(&cluster, "p").await;
     assert_eq!(evicted["reason"], "Evicted", "{evicted:#}");
+    assert_eq!(conditions::field(&evicted, "DisruptionTarget", "reason"), "TerminationByKubelet");
+    eventually("its containers are gone", async || sim.list_pod("u").await.unwrap().containers.is_empty()).await;
     eventually("its volumes are gone", async || (!dir.path().join("pods/u/volumes").exists()).then_some(())).await;
     pressure("False").await;
     let left = running(&sim).await;

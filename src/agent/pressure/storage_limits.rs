@@ -1,0 +1,117 @@
+//! The limits of a pod's ephemeral storage, with the messages of upstream's kubelet. Pure.
+
+use super::conditions::is_critical;
+use crate::pod::termination::Eviction;
+use crate::stats::PodStats;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use objects::quantity::Quantity;
+use pods::view;
+
+/// The eviction of a pod that exceeds the `sizeLimit` of an emptyDir, the sum of its containers' limits of
+/// `ephemeral-storage`, or the limit of one container.
+pub(crate) fn check(pod: &Pod, stats: &PodStats) -> Option<Eviction> {
+    let message = empty_dir(pod, stats).or_else(|| total(pod, stats)).or_else(|| container(pod, stats))?;
+    let eviction = Eviction { is_disruption: false, removes_containers: true, ..Eviction::immediate(message) };
+    (!is_critical(pod)).then_some(eviction)
+}
+
+fn empty_dir(pod: &Pod, stats: &PodStats) -> Option<String> {
+    view::spec(pod).volumes.iter().flatten().find_map(|volume| {
+        let limit = positive(volume.empty_dir.as_ref()?.size_limit.as_ref()?)?;
+        let used = stats.volumes.iter().find(|it| it.name == volume.name)?.used.bytes;
+        exceeds(used, limit)
+            .then(|| format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\".", volume.name))
+    })
+}
+
+fn total(pod: &Pod, stats: &PodStats) -> Option<String> {
+    // As with requests: an init container runs beside the sidecars before it, and the others beside all sidecars.
+    let (mut running, mut peak) = (Quantity::ZERO, Quantity::ZERO);
+    let larger = |one: Quantity, other: Quantity| if one.to_bytes() >= other.to_bytes() { one } else { other };
+    for init in view::init_containers(pod) {
+        let together = limit_of(init).map_or(running, |limit| limit.plus(running));
+        peak = larger(peak, together);
+        if view::is_sidecar(init) {
+            running = together;
+        }
+    }
+    let running = view::spec(pod).containers.iter().filter_map(limit_of).fold(running, |sum, limit| limit.plus(sum));
+    let limit = larger(running, peak);
+    (limit.sign() > 0 && exceeds(stats.ephemeral_storage?.bytes, limit))
+        .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}."))
+}
+
+fn container(pod: &Pod, stats: &PodStats) -> Option<String> {
+    view::spec(pod).containers.iter().chain(view::init_containers(pod)).find_map(|container| {
+        let limit = limit_of(container)?;
+        let found = stats.containers.iter().find(|it| it.name == container.name)?;
+        let used = (found.rootfs.unwrap_or_default() + found.logs.unwrap_or_default()).bytes;
+        exceeds(used, limit)
+            .then(|| format!("Container {} exceeded its local ephemeral storage limit \"{limit}\".", container.name))
+    })
+}
+
+fn limit_of(container: &Container) -> Option<Quantity> {
+    positive(container.resources.as_ref()?.limits.as_ref()?.get("ephemeral-storage")?)
+}
+
+fn positive(text: &Text) -> Option<Quantity> {
+    text.0.parse().ok().filter(|limit: &Quantity| limit.sign() > 0)
+}
+
+fn exceeds(used: u64, limit: Quantity) -> bool {
+    i128::from(used) > i128::from(limit.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pod::fixtures;
+    use crate::stats::{ContainerStats, VolumeStats};
+    use serde_json::{Value, json};
+    use usage::DiskUsage;
+
+    /// The usage in MiB of the volume `v`, and of the layer and the logs of the container `a`.
+    fn stats([volume, rootfs, logs]: [u64; 3]) -> PodStats {
+        let usage = |mib: u64| DiskUsage { bytes: mib << 20, inodes: 1 };
+        let (own, name) = (Some(usage(rootfs)), "a".to_owned());
+        PodStats {
+            containers: vec![ContainerStats { name, rootfs: own, logs: Some(usage(logs)), ..Default::default() }],
+            volumes: vec![VolumeStats { name: "v".into(), used: usage(volume), ..Default::default() }],
+            ephemeral_storage: Some(usage(volume + rootfs + logs)),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn w38_a_pod_above_a_limit_is_evicted() {
+        let limited =
+            |name: &str, limit: &str| json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}});
+        let volume =
+            |limit: Value| json!({"containers": [], "volumes": [{"name": "v", "emptyDir": {"sizeLimit": limit}}]});
+        let two = json!({"containers": [limited("a", "10Mi"), limited("b", "20Mi")]});
+        let with_init = json!({"initContainers": [limited("i", "50Mi")], "containers": [limited("a", "10Mi")]});
+        let mut with_sidecar = with_init.clone();
+        with_sidecar["initContainers"][0]["restartPolicy"] = json!("Always");
+        let mut critical = two.clone();
+        critical["priority"] = json!(2_000_001_000);
+        for (spec, usage, expected) in [
+            (&volume(json!("5Mi")), [5, 99, 99], ""),
+            (&volume(json!("5Mi")), [6, 0, 0], "Usage of EmptyDir volume \"v\" exceeds the limit \"5Mi\"."),
+            (&volume(json!("0")), [6, 0, 0], ""),
+            (&volume(Value::Null), [6, 0, 0], ""),
+            (&two, [20, 5, 5], ""),
+            (&two, [21, 5, 5], "Pod ephemeral local storage usage exceeds the total limit of containers 30Mi."),
+            (&two, [0, 5, 6], "Container a exceeded its local ephemeral storage limit \"10Mi\"."),
+            (&with_init, [50, 0, 0], ""),
+            (&with_init, [51, 0, 0], "Pod ephemeral local storage usage exceeds the total limit of containers 50Mi."),
+            (&with_sidecar, [60, 0, 0], ""),
+            (&critical, [99, 99, 99], ""),
+        ] {
+            let found = check(&fixtures::pod(spec.clone()), &stats(usage));
+            assert!(found.as_ref().is_none_or(|it| !it.is_disruption && it.removes_containers), "{found:?}");
+            assert_eq!(found.map(|it| it.failure.message).unwrap_or_default(), expected, "{spec} {usage:?}");
+        }
+    }
+}
