@@ -274,6 +274,7 @@ impl Up {
                 reserved: edited.reserved,
                 eviction: edited.eviction,
                 image_cleanup: edited.image_cleanup,
+                shutdown: edited.shutdown,
                 seccomp_default: self.layout.seccomp_default,
                 ..configuration::NodeFile::default()
             };

@@ -4,6 +4,7 @@ mod autoscaler;
 mod commands;
 mod pressure;
 mod private_images;
+mod shutdown;
 mod top;
 mod volumes;
 mod webhook;

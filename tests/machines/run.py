@@ -7,7 +7,9 @@ import inspect
 import os
 import shutil
 import signal
+import subprocess
 import sys
+import tempfile
 import textwrap
 import time
 import traceback
@@ -140,9 +142,16 @@ def run(cases: list[Case], package: Path, keep: str | None) -> int:
     return 0 if passed == len(cases) else 1
 
 
+def build_package(program: Path, directory: Path) -> Path:
+    """Packages a binary quickly, and without its debug information."""
+    command = [root.CHECKOUT / "tests/package/build.sh", program, directory]
+    subprocess.run(command, check=True, env=os.environ | {"BARQUE_PACKAGE_FAST": "deb"})
+    return next(directory.glob("barque_*.deb"))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("package", type=Path, nargs="?", help="the .deb file")
+    parser.add_argument("package", type=Path, nargs="?", help="the .deb file, or a barque binary to package")
     parser.add_argument("--cases", default="", help="run the cases whose names contain one of these words")
     parser.add_argument("--list", action="store_true", help="only print the names of the cases")
     parser.add_argument("--keep", metavar="SET", help="use this set of machines.py, and leave it running")
@@ -158,7 +167,10 @@ def main() -> int:
     if os.geteuid() != 0:
         parser.error("test machines need root: repeat with sudo")
     os.umask(0o022)
-    return run(cases, arguments.package.resolve(), arguments.keep)
+    if arguments.package.suffix == ".deb":
+        return run(cases, arguments.package.resolve(), arguments.keep)
+    with tempfile.TemporaryDirectory() as directory:
+        return run(cases, build_package(arguments.package, Path(directory)), arguments.keep)
 
 
 if __name__ == "__main__":

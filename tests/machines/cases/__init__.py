@@ -7,6 +7,8 @@ GROUPS = [
     "bad_input",
     "doctor",
     "restarts",
+    "reservation",
+    "shutdown",
     "power",
     "removal",
     # On fresh machines only.

@@ -8,6 +8,7 @@ from typing import Any
 
 from harness import manifests
 from harness.cluster import Cluster, condition
+from harness.inspection import PODS_SLICE
 from harness.lab import Lab
 from harness.machine import Machine
 from harness.manifests import Object
@@ -46,7 +47,7 @@ def scope(pod: Object, container: str = "main") -> str:
 
 
 def cgroup(pod: Object, container: str = "main") -> str:
-    return f"/sys/fs/cgroup/system.slice/{scope(pod, container)}"
+    return f"$(echo {PODS_SLICE})/{scope(pod, container)}"
 
 
 def process(pod: Object, container: str = "main") -> str:

@@ -3,6 +3,8 @@
 from harness import wireguard
 from harness.lab import Lab
 
+from .reservation import assert_hogs_are_contained
+
 VXLAN_HEADER = 50
 
 
@@ -29,3 +31,9 @@ def test_the_oom_killer_prefers_pods_to_the_services(lab: Lab) -> None:
     assert cluster.admin.unit("barque-master", "OOMScoreAdjust") == "-999"
     pod = next(pod for pod in cluster.start_web() if pod["spec"]["nodeName"] == guest.name)
     assert cluster.exec(pod["metadata"]["name"], "cat /proc/1/oom_score_adj").stdout.strip() == "1000"
+
+
+def test_the_reservation_contains_hogs(lab: Lab) -> None:
+    cluster, guest = lab.pair(), lab.guest()
+    assert_hogs_are_contained(cluster, guest)
+    assert "global_oom" not in guest.out("dmesg")

@@ -8,12 +8,15 @@ from .machine import Machine
 from .manifests import Object
 from .site import on_each
 
+# A shell pattern for the cgroup of a machine's pods.
+PODS_SLICE = "/sys/fs/cgroup/barque_*.slice"
 # Each command prints nothing on a machine where nothing of Barque runs.
 TRACES = {
     "processes": "pgrep -ax barque",
     "enabled units": "find /etc/systemd/system -name 'barque-*'",
     "ports": "ss -Hlntu | grep -E ':(6443|6444|7443|10250|4789) '",
     "containers": "docker ps -aq",
+    "cgroups": "find /sys/fs/cgroup /run/systemd/system{,.control} -maxdepth 1 -name 'barque_*'",
     "routers": "ip netns list",
     "links": "ip -brief link | grep -vE '^(lo|eth0|docker0)[ @]'",
     "routes": "ip route show table all | grep -vE 'dev (lo|eth0|docker0) '",

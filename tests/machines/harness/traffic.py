@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from . import manifests
 from .cluster import Cluster
+from .machine import Machine
 from .process import until
 
 # One line for each request: when it began, when it ended, and its outcome. Nothing is retried.
@@ -38,11 +39,13 @@ def containers(cluster: Cluster) -> dict[str, list[tuple[str, int]]]:
 
 
 class Traffic:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, nodes: list[Machine] | None = None) -> None:
+        """Starts a client on each of the `nodes`, by default on all."""
+        nodes = nodes or cluster.nodes
         self._cluster = cluster
-        self._clients = [f"client-{node.name}" for node in cluster.nodes]
+        self._clients = [f"client-{node.name}" for node in nodes]
         cluster.start_web()
-        cluster.apply(*(manifests.pod(f"client-{node.name}", CLIENT, node=node.name) for node in cluster.nodes))
+        cluster.apply(*(manifests.pod(f"client-{node.name}", CLIENT, node=node.name) for node in nodes))
         for client in self._clients:
             cluster.ready_pods(client, 1)
         self._continue()
@@ -52,11 +55,16 @@ class Traffic:
         """Asserts that no request has failed and that no pod has restarted, and returns all requests."""
         self._cluster.wait_healthy()
         assert (now := containers(self._cluster)) == self._containers, f"pods restarted: {self._containers} -> {now}"
+        requests = self.assert_none_failed()
+        assert (now := containers(self._cluster)) == self._containers, f"pods restarted: {self._containers} -> {now}"
+        return requests
+
+    def assert_none_failed(self) -> list[Request]:
+        """Asserts that the clients go on and that no request has failed, and returns all requests."""
         self._continue()
         requests = [request for client in self._clients for request in self._requests(client)]
         failed = [request for request in requests if request.outcome != "ok"]
         assert not failed, f"{len(failed)} of {len(requests)} requests failed: {failed[:5]}"
-        assert (now := containers(self._cluster)) == self._containers, f"pods restarted: {self._containers} -> {now}"
         return requests
 
     def _requests(self, client: str) -> list[Request]:
