@@ -107,6 +107,7 @@ pub(crate) async fn renew_certificates(
                     break;
                 }
                 Some(Err(reason)) => {
+                    crate::instruments::RENEWAL_ERRORS.add(serving, 1);
                     let expires = stored.certificate.credential().not_after();
                     tracing::warn!(serving, %expires, reason, "failed to renew agent certificate, retrying");
                     wait = wait.min(backoff.next_delay());

@@ -246,6 +246,7 @@ impl Context {
     /// Removes a pod and its tokens.
     pub fn remove_pod(&self, uid: &str) {
         self.lock_pods().remove(uid);
+        crate::instruments::PROBES.retain(|series| series.pod.uid != uid);
         self.tokens.remove(uid);
         self.network.release(uid);
     }

@@ -19,6 +19,7 @@ mod decoders;
 mod error;
 mod hollow;
 mod images;
+mod instruments;
 mod limits;
 mod managed_fields;
 mod network_context;

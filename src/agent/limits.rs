@@ -243,3 +243,30 @@ pub(crate) const CERTIFICATES_RETRY: (Duration, Duration) = (Duration::from_secs
 
 /// The longest interval between two checks of the certificates' age, as clocks may be set and machines may sleep.
 pub(crate) const CERTIFICATES_CHECK_MAX: Duration = Duration::from_secs(3600);
+
+/// The interval of CPU and memory samples.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The shortest pause between periodic samples, and so the time until a new container has a CPU rate.
+pub(crate) const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The interval in which writable layers, logs and volumes are measured.
+pub(crate) const STORAGE_INTERVAL: Duration = Duration::from_secs(8);
+
+/// The directory entries that one walk visits before the next one has its turn: about a millisecond.
+pub(crate) const WALK_STEP_ENTRIES: usize = 256;
+
+/// How long large directories are walked at a time.
+pub(crate) const WALK_SLICE: Duration = Duration::from_millis(20);
+
+/// The pause after each such slice, so that walks take at most a tenth of a core.
+pub(crate) const WALK_PAUSE: Duration = Duration::from_millis(180);
+
+/// The interval in which volumes of servers and drivers are measured.
+pub(crate) const EXTERNAL_VOLUME_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a round of storage measurements waits for all such volumes together.
+pub(crate) const EXTERNAL_VOLUME_WAIT: Duration = Duration::from_millis(200);
+
+/// The threads that may be blocked on such volumes, one for each.
+pub(crate) const EXTERNAL_VOLUME_THREADS_MAX: usize = 64;

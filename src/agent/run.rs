@@ -104,6 +104,7 @@ pub async fn run(
         });
         tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
         monitor.spawn(tasks, &stopping);
+        crate::stats::spawn_tasks(&context, tasks, &stopping);
         tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
         if let Some(certificates) = context.options.certificates.clone() {
             let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());

@@ -4,6 +4,7 @@
 //! lost. A worker that has changed something requests a relist and waits for it: an older snapshot does not show the
 //! change.
 
+use crate::instruments::{RELIST_INTERVALS, RELISTS};
 use crate::limits::{
     ENGINE_BUSY_MAX, ENGINE_SILENCE_MAX, RELIST_EVENTS_MAX, RELIST_PAUSE, RELIST_PODS_DIVISOR, RELIST_PODS_MAX,
 };
@@ -99,7 +100,7 @@ impl RuntimeCache {
         let mut pause = Backoff::doubling(RELIST_PAUSE.0, RELIST_PAUSE.1);
         // The agent starts only when the runtime has answered.
         let mut health = Health::listed(Instant::now());
-        let mut due = Instant::now();
+        let (mut due, mut last_start) = (Instant::now(), None);
         loop {
             // One list covers all events that wait: a list for each would keep a busy engine busy.
             for _ in 0..RELIST_EVENTS_MAX {
@@ -108,7 +109,15 @@ impl RuntimeCache {
             }
             let mut requests = self.take_requests();
             requests.everything |= Instant::now() >= due;
-            match self.relist(runtime, &requests).await {
+            let start = Instant::now();
+            let outcome = self.relist(runtime, &requests).await;
+            if requests.everything {
+                RELISTS.observe((), start.elapsed());
+                if let Some(last) = last_start.replace(start) {
+                    RELIST_INTERVALS.observe((), start - last);
+                }
+            }
+            match outcome {
                 Ok(()) => {
                     // Counted from the end of the list, so that a slow engine gets a pause.
                     if requests.everything {

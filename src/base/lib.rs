@@ -10,6 +10,7 @@ pub mod clock;
 pub mod deadline;
 mod error;
 pub mod files;
+pub mod keyed_metrics;
 pub mod log_limit;
 pub mod metrics;
 pub mod percent;

@@ -436,7 +436,10 @@ impl Client {
 
     async fn attempt(&self, master: &Address, call: &Call, progress: &Progress) -> Attempt {
         progress.ask(Some(master));
+        let start = Instant::now();
         let outcome = self.exchange(master, call, progress).await;
+        let status = outcome.as_ref().ok().and_then(|response| Some(response.as_ref()?.status));
+        crate::metrics::record(&call.method, status, start.elapsed());
         progress.ask(None);
         match outcome {
             Ok(Some(response)) => Attempt::Answered(response),

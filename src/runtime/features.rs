@@ -32,8 +32,8 @@ impl Unenforced {
         let problems = [
             (
                 self.memory,
-                "memory limits are not enforced: add cgroup_enable=memory to the kernel command line \
-                 (/boot/firmware/cmdline.txt on Raspberry Pi OS) and reboot",
+                "memory limits are not enforced, and the memory usage of pods is unknown: add cgroup_enable=memory \
+                 cgroup_memory=1 to the kernel command line (/boot/firmware/cmdline.txt on Raspberry Pi OS) and reboot",
             ),
             (
                 self.swap,

@@ -30,8 +30,8 @@ pub use features::{Features, Unenforced};
 pub use labels::Scope;
 pub use model::{
     Container, ContainerSpec, Credentials, Device, Dns, EnvVar, Exit, Image, ImageUser, Info, IpcNamespace, Listing,
-    Mount, MountSource, PidNamespace, PodRef, PortMapping, Progress, Propagation, Protocol, PullProgress, PullSpec,
-    Resources, Sandbox, SandboxSpec, Seccomp, Security, State,
+    Location, Mount, MountSource, PidNamespace, PodRef, PortMapping, Progress, Propagation, Protocol, PullProgress,
+    PullSpec, Resources, Sandbox, SandboxSpec, Seccomp, Security, State,
 };
 pub use pods_cgroup::{PodsCgroup, PodsLimits};
 pub use session::{
@@ -41,6 +41,8 @@ pub use session::{
 
 use futures::future::BoxFuture;
 use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The answer to a runtime call.
@@ -85,6 +87,12 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// The part of [`list`](Self::list) that belongs to the pod with this uid.
     fn list_pod<'a>(&'a self, uid: &'a str) -> Answer<'a, Listing>;
+
+    /// Where a listed sandbox or container is on this machine, without a call to the engine; `None` for simulated ones.
+    fn locate(&self, id: &str) -> Option<Arc<Location>>;
+
+    /// The directory with the engine's images, layers and logs; known after [`info`](Self::info).
+    fn data_dir(&self) -> Option<PathBuf>;
 
     /// Creates and starts a sandbox and returns it with its address. With an address of the caller's choice
     /// ([`SandboxSpec::address`]) nothing but its own programs reaches it before the caller has put a link into its

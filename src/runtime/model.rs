@@ -124,6 +124,17 @@ pub struct Container {
     pub created: Option<Timestamp>,
 }
 
+/// Where a sandbox or container is on the engine's machine, so that its usage can be read from the kernel.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Location {
+    /// Its main process, while it runs.
+    pub pid: Option<u32>,
+    /// The directory of a container's writable layer, if the engine names one.
+    pub writable_layer: Option<PathBuf>,
+    /// A container's newest log file.
+    pub log: Option<PathBuf>,
+}
+
 /// Where a container is in its life, which only goes forward.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {

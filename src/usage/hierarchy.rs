@@ -79,7 +79,8 @@ impl Hierarchy {
     fn directories(&self, path_of: impl Fn(&str) -> Option<PathBuf>) -> Directories {
         let directory = |mounted: &Option<Mounted>, name: &str| mounted.as_ref()?.directory(&path_of(name)?);
         // On a hybrid machine the unified hierarchy has no controllers.
-        if self.v1.iter().all(Option::is_none) {
+        let is_unified = self.v2.as_ref().is_some_and(|v2| v2.point == Path::new("/sys/fs/cgroup"));
+        if is_unified || self.v1.iter().all(Option::is_none) {
             return directory(&self.v2, "").map_or_else(|| Directories::V1(Box::default()), Directories::V2);
         }
         Directories::V1(Box::new(std::array::from_fn(|index| directory(&self.v1[index], V1_CONTROLLERS[index]))))

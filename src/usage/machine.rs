@@ -38,6 +38,12 @@ pub fn cpu_nanos() -> Option<u64> {
     parse_cpu(&text::read("/proc/stat")?)
 }
 
+/// The number of CPUs that are online.
+pub fn cores() -> Option<u64> {
+    let stat = text::read("/proc/stat")?;
+    u64::try_from(stat.lines().skip(1).take_while(|line| line.starts_with("cpu")).count()).ok()
+}
+
 /// The time of the boot, in seconds since 1970.
 pub fn boot_time() -> Option<u64> {
     field(&text::read("/proc/stat")?, "btime")
@@ -114,6 +120,6 @@ mod tests {
         assert_eq!(parse_threads("0.10 0.20 0.30 1/250 4711\n"), Some(250));
         let (memory, ids) = (memory().unwrap(), process_ids().unwrap());
         assert!(memory.available < memory.total && 0 < ids.used && ids.used < ids.max, "{memory:?} {ids:?}");
-        assert!(cpu_nanos().unwrap() > 0 && boot_time().unwrap() > 0);
+        assert!(cpu_nanos().unwrap() > 0 && cores().unwrap() > 0 && boot_time().unwrap() > 0);
     }
 }

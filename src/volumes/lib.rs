@@ -14,6 +14,7 @@ pub mod csi;
 mod env_files;
 mod group;
 mod local;
+mod locations;
 mod memory_folders;
 pub mod mounts;
 mod moves;
@@ -39,6 +40,7 @@ pub use cleanup::{delete_memory_volumes, mount_points, unmount_local_volumes, un
 pub use container_mounts::container_mounts;
 pub use context::{Context, Options};
 pub use env_files::read_env_files;
+pub use locations::{Backing, Location, locations};
 pub use memory_folders::MemoryFolders;
 pub use payload::is_refreshed;
 pub use pod_files::{managed_file, read_termination_message, termination_message_file};

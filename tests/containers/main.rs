@@ -6,6 +6,7 @@ mod pressure;
 mod private_images;
 mod shutdown;
 mod top;
+mod usage;
 mod volumes;
 mod webhook;
 

@@ -14,5 +14,5 @@ pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;
 pub(crate) use registration::keep_registered;
-pub(crate) use status::NodeFacts;
+pub(crate) use status::{NodeFacts, VERSION};
 pub(crate) use usage_report::report_usage;

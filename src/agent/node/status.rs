@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 /// The reported kubelet version: that of the API, and Barque's after the plus sign.
-const VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
+pub(crate) const VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
 
 /// Whether a node's pods are on the container engine's bridge, where they reach less. Not `NetworkUnavailable`, which
 /// keeps pods away from a node.
@@ -372,7 +372,7 @@ mod tests {
         without.info.features.unenforced.memory = true;
         let status = without.status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
         let found = status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == LIMITS_NOT_ENFORCED);
-        assert!(found.unwrap()["message"].as_str().unwrap().contains("cgroup_enable=memory"));
+        assert!(found.unwrap()["message"].as_str().unwrap().contains("cgroup_enable=memory cgroup_memory=1"));
         let rebooted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
         assert!(!rebooted.to_string().contains(LIMITS_NOT_ENFORCED));
     }

@@ -4,6 +4,7 @@ use super::launch::{Launch, MountGuard};
 use super::lifecycle::{self, Stopper};
 use crate::context::Context;
 use crate::images;
+use crate::instruments::{POD_OPERATIONS, STORAGE_OPERATIONS};
 use crate::pod::resize;
 use crate::pod::sync::Action;
 use base::blocking;
@@ -83,8 +84,22 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    /// Executes `action`.
+    /// Executes `action`, and records its duration.
     pub async fn execute(&self, action: Action) -> Outcome {
+        let (start, kind) = (std::time::Instant::now(), action.clone());
+        let outcome = Box::pin(self.perform(action)).await;
+        let (took, succeeded) = (start.elapsed(), !matches!(outcome, Outcome::VolumesFailed(_) | Outcome::Failed(_)));
+        match kind {
+            Action::SetUpVolumes => STORAGE_OPERATIONS.observe(("volume_mount", succeeded), took),
+            Action::CleanUp => STORAGE_OPERATIONS.observe(("volume_unmount", succeeded), took),
+            Action::CreateSandbox { .. } | Action::Start { .. } => POD_OPERATIONS.observe("create", took),
+            Action::Resize { .. } => POD_OPERATIONS.observe("update", took),
+            _ => {}
+        }
+        outcome
+    }
+
+    async fn perform(&self, action: Action) -> Outcome {
         match action {
             Action::SetUpVolumes => self.with_pod(|pod| self.set_up_volumes(pod)).await,
             Action::CreateSandbox { attempt } => self.with_pod(|pod| self.create_sandbox(pod, attempt)).await,

@@ -6,6 +6,7 @@ use super::status_writer::StatusWriter;
 use super::termination_message;
 use super::volume_files::{FilesLock, stamp};
 use crate::context::Context;
+use crate::instruments::{POD_OPERATIONS, POD_STARTS};
 use crate::limits::{
     AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, FIRST_STATUS_DELAY, HOLLOW_FIRST_STATUS_DELAY,
     HOLLOW_RESYNC_INTERVAL, PULL_SECONDS, RESIZE_RETRY, RETRY_SECONDS, WORKER_QUEUE_MAX,
@@ -89,6 +90,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         first_status_due: Some(Instant::now() + first_status_delay),
         start_permit,
         received,
+        has_run: false,
         restored: false,
         volumes_refreshed: Instant::now(),
         volumes_pod: None,
@@ -134,6 +136,8 @@ struct Worker {
     start_permit: Option<OwnedSemaphorePermit>,
     /// When the pod arrived on this node.
     received: Instant,
+    /// Whether the pod has reached the phase `Running`.
+    has_run: bool,
     /// Whether the record was restored from the pod's status in the API.
     restored: bool,
     volumes_refreshed: Instant,
@@ -155,7 +159,9 @@ impl Worker {
             let mut pause = CONFIG_AGE;
             if let Some(observed) = self.observed() {
                 // Boxed, so that an idle worker does not keep the memory of a sync.
+                let start = Instant::now();
                 let plan = Box::pin(self.sync(&observed)).await;
+                POD_OPERATIONS.observe("sync", start.elapsed());
                 if plan.finished {
                     return;
                 }
@@ -382,6 +388,11 @@ impl Worker {
         let reported = &*self.status_writer.with_newest_status(pod);
         let status =
             status(&StatusInput { pod: reported, observed, record: &self.record, backing_off, hosts: &hosts, now });
+        // Not for a pod that ran before this agent started.
+        if status["phase"] == "Running" && !std::mem::replace(&mut self.has_run, true) && view::phase(pod) != "Running"
+        {
+            POD_STARTS.observe((), self.received.elapsed());
+        }
         if matches!(status["phase"].as_str(), Some("Succeeded" | "Failed")) {
             self.context.release_resources(&self.pod_ref.uid);
         }

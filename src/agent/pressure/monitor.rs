@@ -8,6 +8,7 @@ use super::thresholds::{Pressure, Signal};
 use super::tracker::{Assessment, Reading, Shortage, Source, Tracker};
 use super::victims::{self, Candidate, Next, Progress, Victim};
 use crate::context::Context;
+use crate::instruments::EVICTIONS;
 use crate::pod::termination::Eviction;
 use crate::stats::{Summary, sample_now};
 use base::{Stopping, TaskGroup, blocking};
@@ -202,6 +203,7 @@ impl Monitor {
             return false;
         };
         let eviction = victims::eviction(shortage, &chosen, self.context.options.eviction.pod_grace_max);
+        EVICTIONS.add(signal.name(), 1);
         self.evict(chosen.pod, signal.pressure(), eviction);
         true
     }
@@ -232,6 +234,7 @@ impl Monitor {
     fn enforce_storage_limits(&mut self, summary: &Summary) {
         for pod in self.context.evictable_pods() {
             if let Some(eviction) = stats_of(summary, &pod).and_then(|stats| storage_limits::check(&pod, stats)) {
+                EVICTIONS.add("ephemeralpodfs.limit", 1);
                 self.evict(&pod, Pressure::Disk, eviction);
             }
         }

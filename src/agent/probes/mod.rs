@@ -11,6 +11,7 @@ pub(crate) use http_get::http_hook;
 pub(crate) use target::Target;
 
 use crate::context::Context;
+use crate::instruments::{PROBES, ProbeSeries};
 use crate::pod::record::PodRecord;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe, TCPSocketAction};
@@ -167,7 +168,9 @@ async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, res
     loop {
         ticks.tick().await;
         let name = kind.name();
-        let (healthy, message) = match check(&target, kind, &probe, timeout).await {
+        let outcome = check(&target, kind, &probe, timeout).await;
+        record(&target, kind, &outcome);
+        let (healthy, message) = match outcome {
             Ok(()) => (counter.count(true), None),
             Err(CheckError::Failed(reason)) => (counter.count(false), Some(format!("{name} probe failed: {reason}"))),
             Err(CheckError::Unknown(reason)) => {
@@ -182,6 +185,19 @@ async fn run(target: Target, kind: ProbeKind, probe: Probe, delay: Duration, res
         if kind == ProbeKind::Startup && healthy == Some(true) {
             return;
         }
+    }
+}
+
+/// Counts a result for `/metrics/probes`.
+fn record(target: &Target, kind: ProbeKind, outcome: &Result<(), CheckError>) {
+    let result = match outcome {
+        Ok(()) => "successful",
+        Err(CheckError::Failed(_)) => "failed",
+        Err(CheckError::Unknown(_)) => "unknown",
+    };
+    if !target.context.options.hollow {
+        let (pod, container) = (view::pod_ref(&target.pod), target.container.name.clone());
+        PROBES.add(ProbeSeries { pod, container, kind: kind.name(), result }, 1);
     }
 }
 

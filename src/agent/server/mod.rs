@@ -12,6 +12,7 @@ mod query;
 mod remotecommand;
 mod scrapers;
 mod state;
+mod stats;
 mod upgrade;
 mod volumes;
 
@@ -100,6 +101,11 @@ fn router(state: ServerState) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/metrics", get(metrics::handle))
+        .route("/metrics/cadvisor", get(stats::cadvisor))
+        .route("/metrics/probes", get(metrics::probes))
+        .route("/metrics/resource", get(stats::resource))
+        .route("/metrics/slis", get(metrics::slis))
+        .route("/stats/summary", get(stats::summary))
         .route("/pods", get(pods))
         .route("/masters", get(masters))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(logs::handle))

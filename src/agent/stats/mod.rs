@@ -1,9 +1,23 @@
 //! The resource usage of the node and its pods, read from cgroups and the kernel through the crate `usage`.
+//!
+//! Two tasks run (`sampler`). One reads CPU and memory (`collector`), the other measures storage (`storage`), which can
+//! take long, and leaves its `figures` for the next sample. What only scrapers need is read when they ask (`details`).
 
+mod collector;
+mod details;
+mod external;
+mod figures;
+#[cfg(test)]
+mod fixtures;
+mod meter;
 mod sampler;
 mod shared;
-pub(crate) mod summary;
+mod storage;
+mod summary;
 
-pub(crate) use sampler::sample_now;
+pub(crate) use details::{ContainerDetails, Details, PodDetails};
+pub(crate) use sampler::{render, sample_now, spawn_tasks};
 pub(crate) use shared::Stats;
-pub(crate) use summary::{ContainerStats, Cpu, CpuRate, NodeStats, PodStats, Summary, VolumeStats};
+#[cfg(test)]
+pub(crate) use summary::NodeStats;
+pub(crate) use summary::{ContainerStats, Cpu, CpuRate, PodStats, Summary, VolumeStats};

@@ -91,3 +91,13 @@ pub(crate) struct VolumeStats {
     /// The file system that it is on, which may hold other files too.
     pub fs: FileSystem,
 }
+
+impl Summary {
+    /// The pods, ordered by namespace and name. Of two with the same name, as after a forced deletion, only the newer one.
+    pub fn newest_pods(&self) -> Vec<&PodStats> {
+        let mut pods: Vec<&PodStats> = self.pods.iter().collect();
+        pods.sort_by_key(|&it| (&it.pod.namespace, &it.pod.name, std::cmp::Reverse(it.started)));
+        pods.dedup_by(|one, other| (&one.pod.namespace, &one.pod.name) == (&other.pod.namespace, &other.pod.name));
+        pods
+    }
+}

@@ -43,7 +43,9 @@ fn judge_cgroups(version: u8, [memory, cpu, pids]: [bool; 3], pi_file: Option<&s
     let warn = |(name, _, limits): (&str, bool, &str)| {
         let remedy = match pi_file {
             Some(file) if name == "memory" => {
-                format!("Enable it and reboot:\n  sed -i '1 s/$/ cgroup_enable=memory/' {file}\n  reboot")
+                format!(
+                    "Enable it and reboot:\n  sed -i '1 s/$/ cgroup_enable=memory cgroup_memory=1/' {file}\n  reboot"
+                )
             }
             _ => format!(
                 "Remove cgroup_disable={name} from the kernel's command line (/proc/cmdline) and reboot. In a container, \
@@ -124,7 +126,7 @@ mod tests {
     fn a_missing_controller_names_the_boot_parameter() {
         judge_cgroups(1, [true; 3], None)[0].assert(Status::Ok, "cgroup v1");
         let pi = judge_cgroups(2, [false, true, true], Some(PI_COMMAND_LINES[0]));
-        pi[0].assert(Warning, "cgroup_enable=memory/' /boot/firmware/cmdline.txt");
+        pi[0].assert(Warning, "cgroup_enable=memory cgroup_memory=1/' /boot/firmware/cmdline.txt");
         let codes: Vec<String> = judge_cgroups(2, [false; 3], None).into_iter().map(|check| check.code).collect();
         assert_eq!(codes, ["cgroups.memory", "cgroups.cpu", "cgroups.pids"]);
     }

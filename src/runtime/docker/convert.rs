@@ -316,6 +316,16 @@ pub(super) fn item(scope: &Scope, inspected: &ContainerInspectResponse) -> Optio
     })
 }
 
+/// Where an inspected sandbox or container is. The files of sandboxes are not measured.
+pub(super) fn location(inspected: &ContainerInspectResponse, item: &Item) -> crate::Location {
+    let path = |text: &String| (matches!(item, Item::Container(_)) && !text.is_empty()).then(|| PathBuf::from(text));
+    crate::Location {
+        pid: inspected.state.as_ref().and_then(|state| u32::try_from(state.pid?).ok()).filter(|pid| *pid > 0),
+        writable_layer: inspected.graph_driver.as_ref().and_then(|driver| driver.data.get("UpperDir")).and_then(path),
+        log: inspected.log_path.as_ref().and_then(path),
+    }
+}
+
 fn address(inspected: &ContainerInspectResponse) -> Option<IpAddr> {
     let networks = inspected.network_settings.as_ref()?.networks.as_ref()?;
     networks.values().find_map(|network| network.ip_address.as_deref()?.parse().ok())

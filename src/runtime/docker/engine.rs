@@ -10,9 +10,10 @@ use crate::{Error, Info, PodsLimits, Result, Scope};
 use http::HeaderValue;
 use std::collections::HashMap;
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 
 /// The address of a Docker engine where none is configured.
@@ -44,6 +45,7 @@ struct Shared {
     // Held while the image is loaded, so that pods that start together load it once.
     sandbox_image: tokio::sync::Mutex<Option<String>>,
     lowers_oom_score: OnceLock<bool>,
+    root_dir: Mutex<Option<PathBuf>>,
     // How the parent cgroup of the pods was set up, once it was.
     pods_cgroup: Mutex<Option<(Driver, PodsLimits)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
@@ -99,6 +101,7 @@ impl Docker {
         let connection = self.connection().await?;
         let info = self.system_info().await?;
         let range = self.find_network().await?.map(|network| network.range);
+        *self.shared.root_dir.lock().unwrap_or_else(PoisonError::into_inner) = info.docker_root_dir.map(PathBuf::from);
         let architecture = go_architecture(info.architecture.as_deref().unwrap_or_default());
         let cgroup_version = info.cgroup_version.map(|version| version.to_string().parse().unwrap_or(1));
         Ok(Info {
@@ -115,6 +118,11 @@ impl Docker {
             features: self.detected().await?.features,
             address_range: range,
         })
+    }
+
+    /// The engine's `data-root`, as of the last [`Self::describe`].
+    pub(super) fn root_dir(&self) -> Option<PathBuf> {
+        self.shared.root_dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// What the engine supports.
@@ -151,8 +159,10 @@ impl Docker {
         Fut: Future<Output = std::result::Result<T, bollard::errors::Error>>,
     {
         let connection = self.connection().await?;
-        let outcome = base::within(deadline, what, call(connection.client)).await?;
-        outcome.map_err(|error| self.handle_error(what, error))
+        let start = Instant::now();
+        let outcome = base::within(deadline, what, call(connection.client)).await;
+        super::metrics::record(what, !matches!(outcome, Ok(Ok(_))), start.elapsed());
+        outcome?.map_err(|error| self.handle_error(what, error))
     }
 
     /// Converts an engine error, and drops the connection if it failed.

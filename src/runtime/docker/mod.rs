@@ -17,6 +17,7 @@ mod fake_engine;
 mod features;
 mod followed_log;
 mod images;
+mod metrics;
 mod network;
 mod oom;
 mod open_files;
@@ -29,15 +30,18 @@ mod terminal;
 mod timestamps;
 
 pub use engine::{DEFAULT_SOCKET, Docker};
+pub use metrics::show_metrics;
 #[cfg(test)]
 pub(crate) use network::link_mtu;
 
 use crate::{
-    Answer, AttachSpec, Connection, ContainerSpec, EventStream, ExecSpec, Image, Info, Listing, LogOptions,
+    Answer, AttachSpec, Connection, ContainerSpec, EventStream, ExecSpec, Image, Info, Listing, Location, LogOptions,
     OutputStream, ProbeOutcome, Progress, PullSpec, Removed, Resources, Result, Runtime, Sandbox, SandboxSpec, Scope,
     Session,
 };
 use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Runtime for Docker {
@@ -71,6 +75,14 @@ impl Runtime for Docker {
 
     fn list_pod<'a>(&'a self, uid: &'a str) -> Answer<'a, Listing> {
         Box::pin(self.list_of_pod(uid))
+    }
+
+    fn locate(&self, id: &str) -> Option<Arc<Location>> {
+        self.cache().get(id)?.location.clone()
+    }
+
+    fn data_dir(&self) -> Option<PathBuf> {
+        self.root_dir()
     }
 
     fn run_sandbox(&self, spec: SandboxSpec) -> Answer<'_, Sandbox> {

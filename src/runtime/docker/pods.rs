@@ -9,7 +9,7 @@ use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
 };
-use crate::{Container, ContainerSpec, Error, Exit, Listing, Resources, Result, Sandbox, SandboxSpec, State};
+use crate::{Container, ContainerSpec, Error, Exit, Listing, Location, Resources, Result, Sandbox, SandboxSpec, State};
 use bollard::models::{ContainerCreateBody, ContainerSummary};
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, KillContainerOptions, ListContainersOptions,
@@ -18,6 +18,7 @@ use bollard::query_parameters::{
 use futures::stream::{self, StreamExt};
 use std::collections::HashSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -37,6 +38,8 @@ pub(super) struct CachedItem {
     at: Instant,
     /// `None` for a container that was changed or created since.
     item: Option<Item>,
+    /// As of the last inspection; it outlives `item`.
+    pub location: Option<Arc<Location>>,
     /// The exit that an out-of-memory kill caused: the engine forgets its events.
     oom_exit: Option<Exit>,
     /// Whether this process is starting it. The engine answers no inspection until that is done.
@@ -150,10 +153,11 @@ impl Docker {
                 known.is_some_and(|known| known.finished == exit.finished) || self.oom_killed(id, exit).await;
             oom_exit = exit.oom_killed.then(|| exit.clone());
         }
+        let location = Some(Arc::new(convert::location(&inspected, &item)));
         let state = inspected.state.and_then(|state| state.status).map(|status| status.to_string());
         let full_id = inspected.id.unwrap_or_else(|| id.to_owned());
         let state = state.unwrap_or_default();
-        let cached = CachedItem { state, at, item: Some(item.clone()), oom_exit, starting: false };
+        let cached = CachedItem { state, at, item: Some(item.clone()), location, oom_exit, starting: false };
         self.cache().insert(full_id, cached);
         Ok(Some(item))
     }
@@ -230,8 +234,14 @@ impl Docker {
         for warning in &created.warnings {
             warn!(id = created.id, warning, "the container engine created a container with a warning");
         }
-        let fresh =
-            CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None, starting: false };
+        let fresh = CachedItem {
+            state: String::new(),
+            at: Instant::now(),
+            item: None,
+            location: None,
+            oom_exit: None,
+            starting: false,
+        };
         self.cache().insert(created.id.clone(), fresh);
         Ok(created.id)
     }
@@ -402,8 +412,14 @@ mod tests {
     #[tokio::test]
     async fn a_list_does_not_inspect_a_container_that_is_being_started() {
         let engine = FakeEngine::start(Facts { state: json!({"Status": "created"}), ..Default::default() });
-        let starting =
-            CachedItem { state: String::new(), at: Instant::now(), item: None, oom_exit: None, starting: true };
+        let starting = CachedItem {
+            state: String::new(),
+            at: Instant::now(),
+            item: None,
+            location: None,
+            oom_exit: None,
+            starting: true,
+        };
         engine.docker.cache().insert(ID.to_owned(), starting);
         assert!(engine.docker.list_own().await.unwrap().containers.is_empty());
         // The start has ended.

@@ -281,6 +281,14 @@ impl Runtime for Sim {
         Box::pin(async move { self.shared.list(|pod| pod.uid == uid) })
     }
 
+    fn locate(&self, _id: &str) -> Option<Arc<crate::Location>> {
+        None
+    }
+
+    fn data_dir(&self) -> Option<std::path::PathBuf> {
+        None
+    }
+
     fn run_sandbox(&self, spec: SandboxSpec) -> Answer<'_, Sandbox> {
         Box::pin(async { self.shared.run_sandbox(spec) })
     }

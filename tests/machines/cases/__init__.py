@@ -17,5 +17,6 @@ GROUPS = [
     # On lab.pair(), with the guest.
     "guest",
     "pressure",
+    "usage",
     "containers",
 ]

@@ -22,7 +22,7 @@ def test_a_missing_memory_controller_is_reported_and_restarts_nothing(lab: Lab) 
     }
     cluster.start(manifests.pod("limited", container=container))
     reported = condition(cluster.get(f"node {machine.name}"), "LimitsNotEnforced")
-    assert "cgroup_enable=memory" in reported.get("message", ""), reported
+    assert "cgroup_enable=memory cgroup_memory=1" in reported.get("message", ""), reported
     until("the pod's event", lambda: cluster.items("events --field-selector reason=LimitNotEnforced"))
     # The first pod would have been stopped by the time a second one is ready.
     cluster.start(manifests.pod("later"))

@@ -29,10 +29,12 @@ use tokio::time::timeout;
 use verdicts::Verdict;
 
 /// The paths that a token can open, each with the subresource of `nodes` on which it needs the verb `get`.
-const OPEN: [(&str, &str); 4] = [
+const OPEN: [(&str, &str); 6] = [
     ("/metrics", "metrics"),
     ("/metrics/cadvisor", "metrics"),
+    ("/metrics/probes", "metrics"),
     ("/metrics/resource", "metrics"),
+    ("/metrics/slis", "metrics"),
     ("/stats/summary", "stats"),
 ];
 
