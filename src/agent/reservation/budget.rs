@@ -62,9 +62,9 @@ pub(crate) fn budget(machine: &Machine, reserved: &Reserved, margins: EvictionMa
     let mut choose = |key: &str, wanted: Option<u64>, default: u64, (whole, left_min): (u64, u64)| match wanted {
         Some(amount) if whole.saturating_sub(amount) / share >= left_min => amount,
         Some(amount) => {
-            let [amount, whole, default] = [amount, whole, default].map(|amount| format(key, amount));
+            let [amount, whole, used] = [amount, whole, default].map(|amount| format(key, amount));
             ignored.push(format!(
-                "reserved.{key} is {amount}, which leaves pods too little of {whole}, so {default} is reserved: lower \
+                "reserved.{key} is {amount}, which leaves pods too little of {whole}, so {used} is reserved: lower \
                  it in the node's configuration"
             ));
             default
