@@ -12,6 +12,7 @@ mod network;
 mod operations;
 mod options;
 mod plane;
+mod preemption;
 mod report;
 mod requests;
 mod results;
@@ -60,6 +61,8 @@ enum What {
     Scheduling(With<scheduling::Arguments>),
     /// The scheduler's decision alone, without a cluster
     Decision(With<decision::Arguments>),
+    /// The time until an important pod is nominated in a full cluster, or the choice of victims; beside Kubernetes
+    Preemption(With<preemption::Arguments>),
     /// Idle cost, a rolling update and the leader's death, beside Kubernetes
     Operations(With<operations::Arguments>),
     /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
@@ -110,6 +113,9 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
             run(options, async |to| scheduling::measure(options, own, to).await)
         }
         Some(What::Decision(With { own, options })) => run(options, async |to| decision::measure(options, own, to)),
+        Some(What::Preemption(With { own, options })) => {
+            run(options, async |to| preemption::measure(options, own, to).await)
+        }
         Some(What::Operations(With { own, options })) => {
             run(options, async |to| operations::measure(options, own, to).await)
         }

@@ -2,14 +2,16 @@
 
 use serde_json::{Value, json};
 
+pub const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 pub const NODES: &str = "/api/v1/nodes";
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const PRIORITY_CLASSES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";
 
 /// Pods of each Deployment that fills a cluster.
 pub const REPLICAS: usize = 50;
-const HOSTNAME: &str = "kubernetes.io/hostname";
+pub const HOSTNAME: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// The scheduling constraints of a Deployment's pods.
@@ -61,6 +63,17 @@ pub fn ready_pod_status() -> Value {
     let conditions = ["PodScheduled", "Initialized", "ContainersReady", "Ready"]
         .map(|kind| json!({"type": kind, "status": "True", "lastTransitionTime": now}));
     json!({"status": {"phase": "Running", "conditions": conditions}})
+}
+
+pub fn priority_class(value: i32) -> Value {
+    let metadata = json!({"name": format!("priority-{value}")});
+    json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metadata, "value": value})
+}
+
+/// A disruption budget for the pods with this label `app`.
+pub fn budget(app: &str, available_min: u32) -> Value {
+    json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": app},
+        "spec": {"minAvailable": available_min, "selector": {"matchLabels": {"app": app}}}})
 }
 
 /// A pod without an owner.

@@ -13,7 +13,7 @@ use crate::api::failed;
 use crate::options::System;
 
 /// The benchmarks that save results.
-const BENCHMARKS: [&str; 6] = ["requests", "scheduling", "decision", "operations", "scale", "rollout"];
+const BENCHMARKS: [&str; 7] = ["requests", "scheduling", "decision", "preemption", "operations", "scale", "rollout"];
 
 /// What was measured.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,13 +2,14 @@
 //!
 //! [`Planner::plan`] is pure: it filters and scores the nodes of a [`Snapshot`] for each pod. [`run()`] is the loop that
 //! keeps the snapshot up to date and writes the bindings. Filters and scores follow the plugins of upstream's
-//! `pkg/scheduler/framework/plugins`, also in their messages, but every node is considered, never a sample. There is no
-//! preemption, so no nominated node: a pod that fits on no node waits for a change that can help it, and is tried again after
-//! five minutes at the latest.
+//! `pkg/scheduler/framework/plugins`, also in their messages, but every node is considered, never a sample. A pod that
+//! fits on no node preempts pods of lower priority if that makes room. Otherwise it waits for a change that can help it, and is
+//! tried again after five minutes at the latest.
 //!
 //! The claims of a pod are bound together with the pod, in one transaction. So no room on a disk is promised twice, and no
 //! pod is bound to a node where its volumes cannot be.
 
+mod budgets;
 mod copies;
 mod counts;
 mod drivers;
@@ -19,6 +20,7 @@ mod plan;
 mod pod;
 mod pod_index;
 mod pod_terms;
+mod preemption;
 mod ranking;
 mod run;
 mod scores;
@@ -37,6 +39,7 @@ mod tests;
 pub use node::NodeInfo;
 pub use plan::{Binding, Plan, Planner, Unschedulable};
 pub use pod::{PodInfo, Templates};
+pub use preemption::Nomination;
 pub use run::run;
 pub use snapshot::Snapshot;
 pub use storage::{ClaimBinding, ClaimKey, VolumeChoice};

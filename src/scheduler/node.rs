@@ -86,6 +86,21 @@ impl NodeInfo {
         }
     }
 
+    /// A copy for filters, without pods and images.
+    pub(crate) fn without_pods(&self) -> Self {
+        Self {
+            node: Arc::clone(&self.node),
+            name: self.name.clone(),
+            uid: self.uid.clone(),
+            allocatable: self.allocatable.clone(),
+            requested: Amounts::default(),
+            weight: (0, 0),
+            pods: Vec::new(),
+            images: HashMap::new(),
+            ..*self
+        }
+    }
+
     /// Removes all pods.
     pub(crate) fn take_pods(&mut self) -> Vec<Arc<PodInfo>> {
         (self.requested, self.weight) = (Amounts::default(), (0, 0));

@@ -1,4 +1,4 @@
-//! Scheduling plan: the node of each pending pod, or the reason why none fits.
+//! Scheduling plan: the node of each pending pod, the pods that it preempts, or the reason why none fits.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::counts::{Counts, Topologies};
 use crate::filters::{Reason, fits, fits_when_empty};
 use crate::pod::{PodInfo, TemplateId};
+use crate::preemption::{self, Nomination, Prospect};
 use crate::ranking::Ranking;
 use crate::scores::{self, Scorer};
 use crate::snapshot::Snapshot;
@@ -49,6 +50,13 @@ pub struct Plan {
     pub bindings: Vec<Binding>,
     /// Pods without a node.
     pub unschedulable: Vec<Unschedulable>,
+    /// Pods that keep their nomination, and wait for terminating pods on its node.
+    pub waiting: Vec<Arc<PodInfo>>,
+    /// A new nomination, with the reason why its pod fits nowhere now. It ends the plan, so that the next one sees its effect on
+    /// pods and budgets.
+    pub nomination: Option<(Nomination, String)>,
+    /// The pods after it, which were not planned.
+    pub postponed: Vec<Arc<PodInfo>>,
 }
 
 /// Why no node is suitable; see [`Unschedulable`].
@@ -66,6 +74,14 @@ impl From<String> for Failure {
 
 /// The index of a node, and what is bound there with the pod.
 type Choice = (usize, Vec<ClaimBinding>);
+
+/// The result for one pod.
+enum Decision {
+    Bind(Choice),
+    Nominate(Nomination, String),
+    Wait,
+    Fail(Failure),
+}
 
 /// What is kept for a template between its pods.
 #[derive(Debug)]
@@ -88,13 +104,16 @@ pub struct Planner {
     /// The epoch of the snapshot for which `cache` is valid.
     epoch: u64,
     cache: HashMap<TemplateId, Cached>,
+    /// The templates for which this plan has found no victims, with the reason.
+    without_victims: HashMap<TemplateId, String>,
     lookups: u64,
     evaluations: usize,
 }
 
 impl Planner {
-    /// Schedules pending pods one after the other, the highest priority first and otherwise in the order given. Each is added
-    /// to the snapshot with its claims. `placed` are pods whose node somebody else has chosen, and whose claims are not bound yet.
+    /// Schedules pending pods one after the other, the highest priority first, then the nominated ones, and otherwise in the
+    /// order given. Each is added to the snapshot with its claims. `placed` are pods whose node somebody else has chosen, and whose
+    /// claims are not bound yet.
     pub fn plan(&mut self, snapshot: &mut Snapshot, pending: &[Arc<PodInfo>], placed: &[Arc<PodInfo>]) -> Plan {
         self.invalidate(snapshot);
         let mut plan = Plan::default();
@@ -105,10 +124,15 @@ impl Planner {
             }
         }
         let mut queue: Vec<&Arc<PodInfo>> = pending.iter().collect();
-        queue.sort_by_key(|pod| std::cmp::Reverse(pod.template.priority));
+        queue.sort_by_key(|pod| (std::cmp::Reverse(pod.template.priority), pod.nominated.is_none()));
+        self.without_victims.clear();
         for pod in queue {
-            match self.select_node(pod, snapshot) {
-                Ok((index, claims)) => {
+            if plan.nomination.is_some() {
+                plan.postponed.push(Arc::clone(pod));
+                continue;
+            }
+            match self.decide(pod, snapshot) {
+                Decision::Bind((index, claims)) => {
                     let awaited = awaited_volume(&claims, &snapshot.nodes[index].name);
                     plan.bind(snapshot, pod, (index, claims), awaited.is_none());
                     match awaited {
@@ -116,7 +140,9 @@ impl Planner {
                         None => snapshot.add_pod_at(index, Arc::clone(pod)),
                     }
                 }
-                Err(failure) => plan.fail(pod, failure),
+                Decision::Nominate(nomination, message) => plan.nomination = Some((nomination, message)),
+                Decision::Wait => plan.waiting.push(Arc::clone(pod)),
+                Decision::Fail(failure) => plan.fail(pod, failure),
             }
         }
         plan
@@ -139,6 +165,66 @@ impl Planner {
             self.positions = vec![0; snapshot.nodes.len()];
             for (position, index) in (0..).zip(snapshot.indexes_by_name()) {
                 self.positions[index] = position;
+            }
+        }
+    }
+
+    /// Releases the pod's reservation, unless the pod keeps waiting.
+    fn decide(&mut self, pod: &Arc<PodInfo>, snapshot: &mut Snapshot) -> Decision {
+        if let Some(node) = &pod.nominated {
+            let index = snapshot.index_of(node);
+            match index.map(|index| (index, preemption::prospect(pod, index, snapshot, &mut self.topologies))) {
+                Some((index, Prospect::Now(claims))) => {
+                    snapshot.release(&pod.uid);
+                    return Decision::Bind((index, claims));
+                }
+                Some((_, Prospect::Later)) => {
+                    return self.select_elsewhere(pod, snapshot).map_or(Decision::Wait, Decision::Bind);
+                }
+                Some((_, Prospect::Lost)) | None => snapshot.release(&pod.uid),
+            }
+        }
+        match self.select_node(pod, snapshot) {
+            Ok(choice) => Decision::Bind(choice),
+            Err(failure) if failure.depends_on_pods => self.preempt(pod, snapshot, failure),
+            Err(failure) => Decision::Fail(failure),
+        }
+    }
+
+    /// A node that has room for a nominated pod before its own has.
+    fn select_elsewhere(&mut self, pod: &PodInfo, snapshot: &mut Snapshot) -> Option<Choice> {
+        // With the reservation in place the answer is cached, and nearly always no.
+        self.select_node(pod, snapshot).ok()?;
+        snapshot.release(&pod.uid);
+        let choice = self.select_node(pod, snapshot).ok();
+        let choice = choice.filter(|(index, claims)| awaited_volume(claims, &snapshot.nodes[*index].name).is_none());
+        if choice.is_none() {
+            preemption::reserve(pod, snapshot);
+        }
+        choice
+    }
+
+    fn preempt(&mut self, pod: &Arc<PodInfo>, snapshot: &Snapshot, mut failure: Failure) -> Decision {
+        let id = Some(&pod.template.id).filter(|_| pod.claims.is_empty());
+        if !preemption::is_eligible(pod, snapshot) {
+            failure.message += &preemption::why_not_eligible(pod, snapshot);
+            return Decision::Fail(failure);
+        }
+        if let Some(reason) = id.and_then(|id| self.without_victims.get(id)) {
+            failure.message += reason;
+            return Decision::Fail(failure);
+        }
+        self.evaluations += snapshot.nodes.len();
+        match preemption::search(pod, snapshot, &mut self.topologies) {
+            Ok((nomination, claims)) => match snapshot.index_of(&nomination.node) {
+                // Provisioning and moves can fail, so nothing is evicted until the volume is there.
+                Some(index) if awaited_volume(&claims, &nomination.node).is_some() => Decision::Bind((index, claims)),
+                _ => Decision::Nominate(nomination, failure.message),
+            },
+            Err(reason) => {
+                failure.message += &reason;
+                self.without_victims.extend(id.map(|id| (Arc::clone(id), reason)));
+                Decision::Fail(failure)
             }
         }
     }

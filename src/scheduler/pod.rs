@@ -6,7 +6,9 @@ use std::sync::Arc;
 use claims::UsedClaim;
 use fit::{Amounts, HostPort};
 use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, Toleration};
+use objects::Key;
 
+use crate::NAME;
 use crate::pod_terms::Terms;
 use crate::selectors::LabelPairs;
 
@@ -26,12 +28,33 @@ pub struct PodInfo {
     pub(crate) uid: String,
     /// Its `spec.nodeName` when it was read.
     pub(crate) node_name: String,
+    /// Its `status.nominatedNodeName`.
+    pub(crate) nominated: Option<String>,
+    /// The revision that created it, which orders pods by age.
+    pub(crate) created: u64,
     pub(crate) deleting: bool,
+    /// When its grace period ends, in Unix time.
+    pub(crate) deadline_seconds: Option<i64>,
+    /// Whether its controller was seen to create it with a node. A replacement would return to that node.
+    pub(crate) is_pinned: bool,
     pub(crate) claims: Vec<UsedClaim>,
     pub(crate) template: Arc<Template>,
 }
 
 impl PodInfo {
+    pub(crate) fn key(&self) -> Key {
+        Key::new("pods", &self.template.namespace, &self.name)
+    }
+
+    /// The copy that holds its room on its nominated node.
+    pub(crate) fn reservation(&self) -> Self {
+        let id = format!("{} reserved", self.template.id).into();
+        Self {
+            template: Arc::new(Template { id, is_reservation: true, ..Template::clone(&self.template) }),
+            ..self.clone()
+        }
+    }
+
     /// Whether both are the same pod, and affect the scheduling of other pods in the same way.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         self.uid == other.uid
@@ -42,7 +65,7 @@ impl PodInfo {
 }
 
 /// Everything but its claims that decides where a pod goes, and how it affects other pods.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Template {
     pub id: TemplateId,
     pub namespace: String,
@@ -50,6 +73,11 @@ pub(crate) struct Template {
     /// Uid of the owner that manages the pods.
     pub owner: Option<String>,
     pub priority: i32,
+    /// False with `preemptionPolicy: Never`.
+    pub may_preempt: bool,
+    pub has_other_scheduler: bool,
+    /// Whether its pods only hold room for nominated pods.
+    pub is_reservation: bool,
     pub requests: Amounts,
     /// Requests for scores, with defaults: CPU (milli) and memory (bytes).
     pub weight: (i64, i64),
@@ -91,11 +119,16 @@ impl Templates {
     /// Reads a pod.
     pub fn read(&mut self, pod: &Pod) -> PodInfo {
         let metadata = &pod.metadata;
+        let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.clone());
         PodInfo {
             name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone().unwrap_or_default(),
             node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
+            nominated: nominated.filter(|node| !node.is_empty()),
+            created: 0,
             deleting: metadata.deletion_timestamp.is_some(),
+            deadline_seconds: metadata.deletion_timestamp.as_ref().map(|time| time.0.as_second()),
+            is_pinned: false,
             claims: claims::of_pod(pod).collect(),
             template: self.template(pod),
         }
@@ -108,7 +141,10 @@ impl Templates {
         let owner = owners.find(|owner| owner.controller == Some(true)).map(|owner| &owner.uid);
         let images: Vec<&str> = spec.containers.iter().map(|one| one.image.as_deref().unwrap_or_default()).collect();
         let (requests, host_ports) = (Amounts::requested_by(pod), HostPort::of(pod));
-        let identity = (&metadata.namespace, &metadata.labels, owner, spec.priority, &images);
+        let may_preempt = spec.preemption_policy.as_deref() != Some("Never");
+        let has_other_scheduler = !matches!(spec.scheduler_name.as_deref(), None | Some("" | NAME));
+        let preemption = (spec.priority, may_preempt, has_other_scheduler);
+        let identity = (&metadata.namespace, &metadata.labels, owner, preemption, &images);
         let rules = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
         let text = serde_json::to_string(&(identity, rules)).unwrap_or_else(|_| format!("{identity:?}{rules:?}"));
         let id = format!("{text}{requests:?}{host_ports:?}");
@@ -123,6 +159,9 @@ impl Templates {
             labels: labels.map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect(),
             owner: owner.cloned(),
             priority: spec.priority.unwrap_or(0),
+            may_preempt,
+            has_other_scheduler,
+            is_reservation: false,
             weight: (
                 or_default(requests.cpu_milli, DEFAULT_REQUESTS.0),
                 or_default(requests.memory, DEFAULT_REQUESTS.1),

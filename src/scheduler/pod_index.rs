@@ -32,6 +32,8 @@ enum Entry {
 pub(crate) struct PodIndex {
     groups: HashMap<TemplateId, Group>,
     entries: HashMap<Entry, HashSet<TemplateId>>,
+    /// The number of groups by their priority.
+    priorities: BTreeMap<i32, usize>,
     /// The pods that use a claim, by uid, with the index of their node.
     users: HashMap<ClaimKey, BTreeMap<String, (usize, Arc<PodInfo>)>>,
 }
@@ -43,6 +45,7 @@ impl PodIndex {
             for entry in entries_of(template) {
                 self.entries.entry(entry).or_default().insert(Arc::clone(&template.id));
             }
+            *self.priorities.entry(template.priority).or_default() += 1;
             Group { template: Arc::clone(template), pods: HashMap::new() }
         });
         *group.pods.entry((node, pod.deleting)).or_default() += 1;
@@ -73,6 +76,9 @@ impl PodIndex {
             return;
         }
         self.groups.remove(&template.id);
+        if let Some(groups) = self.priorities.remove(&template.priority).filter(|groups| *groups > 1) {
+            self.priorities.insert(template.priority, groups - 1);
+        }
         for entry in entries_of(template) {
             if let Some(ids) = self.entries.get_mut(&entry) {
                 ids.remove(&template.id);
@@ -81,6 +87,11 @@ impl PodIndex {
                 }
             }
         }
+    }
+
+    /// The lowest and the highest priority; `None` without pods.
+    pub fn priorities(&self) -> Option<(i32, i32)> {
+        Some((*self.priorities.first_key_value()?.0, *self.priorities.last_key_value()?.0))
     }
 
     /// Groups that a selector may select. Without an `=` or `in` requirement these are all.
@@ -136,6 +147,9 @@ fn entries_of(template: &Template) -> Vec<Entry> {
             }
             None => entries.push(Entry::RepelsAny),
         }
+    }
+    if template.is_reservation && template.terms.spread.iter().any(|constraint| constraint.required) {
+        entries.push(Entry::RepelsAny);
     }
     entries
 }

@@ -4,6 +4,7 @@
 
 mod engine;
 mod mirror;
+mod nominations;
 mod pod_reader;
 mod queue;
 mod storage;
@@ -94,7 +95,7 @@ async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Optio
     let now = Instant::now();
     let planning = tokio::task::spawn_blocking(move || {
         engine.catch_up(&state, is_paused);
-        let writes = engine.decide(now);
+        let writes = engine.decide(&state, now);
         (engine, writes)
     });
     match planning.await {
@@ -106,6 +107,8 @@ async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Optio
 
 #[cfg(test)]
 mod engine_tests;
+#[cfg(test)]
+mod preemption_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

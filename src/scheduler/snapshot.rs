@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use crate::budgets::Budgets;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, Template};
 use crate::pod_index::PodIndex;
 use crate::selectors::{LabelPairs, Namespaces};
-use crate::storage::Storage;
+use crate::storage::{ClaimBinding, Storage, VolumeChoice, room_of};
 
 /// Longest log of changes. A reader that is further behind starts over.
 const LOG_MAX: usize = 4096;
@@ -24,7 +25,20 @@ pub(crate) struct PodChange {
     pub delta: i32,
 }
 
-/// Nodes with their pods, namespaces, and storage.
+/// What is held for a nominated pod.
+#[derive(Debug, Clone)]
+struct Reservation {
+    /// The copy of the pod that is on the node.
+    pod: Arc<PodInfo>,
+    node: String,
+    host: String,
+    /// Names of existing volumes.
+    volumes: Vec<String>,
+    /// Room for new volumes.
+    bytes: i64,
+}
+
+/// Nodes with their pods, namespaces, storage, and disruption budgets.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     /// All nodes, in no particular order. An index is valid until `layout` changes.
@@ -32,6 +46,9 @@ pub struct Snapshot {
     pub(crate) pods: PodIndex,
     pub(crate) namespaces: Namespaces,
     pub(crate) storage: Storage,
+    pub(crate) budgets: Budgets,
+    /// The time of the plan, in Unix time.
+    pub(crate) now_seconds: i64,
     /// Increases when a node is added, removed or relabeled.
     pub(crate) layout: u64,
     /// Increases with every change of nodes and namespaces.
@@ -43,6 +60,8 @@ pub struct Snapshot {
     images: HashMap<String, i64>,
     /// Pods that are bound to nodes that do not exist, by node name.
     without_node: HashMap<String, Vec<Arc<PodInfo>>>,
+    /// By the uid of the nominated pod.
+    reservations: HashMap<String, Reservation>,
     log: VecDeque<PodChange>,
     /// The number of changes ever logged.
     logged: u64,
@@ -138,6 +157,46 @@ impl Snapshot {
                 self.without_node.remove(node);
             }
         }
+    }
+
+    /// Holds room on a node for a pod that has no reservation, and the volumes for its claims.
+    pub(crate) fn reserve(&mut self, index: usize, pod: &PodInfo, claims: &[ClaimBinding]) {
+        let mut volumes = Vec::new();
+        for binding in claims {
+            if let VolumeChoice::Existing(name) = &binding.volume {
+                self.storage.held.insert(name.clone(), binding.claim.clone());
+                volumes.push(name.clone());
+            }
+        }
+        let bytes = claims.iter().map(room_of).fold(0, i64::saturating_add);
+        let (node, host) = (self.nodes[index].name.clone(), self.nodes[index].host().to_owned());
+        self.storage.reserve(&host, bytes.into());
+        self.hold_volume_room(index, bytes);
+        let pod = Arc::new(pod.reservation());
+        self.add_pod_at(index, Arc::clone(&pod));
+        self.reservations.insert(pod.uid.clone(), Reservation { pod, node, host, volumes, bytes });
+    }
+
+    /// Ends the reservation of the pod with this uid, if it has one.
+    pub(crate) fn release(&mut self, uid: &str) {
+        let Some(Reservation { pod, node, host, volumes, bytes }) = self.reservations.remove(uid) else { return };
+        self.remove_pod(&node, &pod);
+        for name in &volumes {
+            self.storage.held.remove(name);
+        }
+        self.storage.reserve(&host, -i128::from(bytes));
+        if let Some(index) = self.index_of(&node) {
+            self.hold_volume_room(index, -bytes);
+        }
+    }
+
+    pub(crate) fn is_reserved(&self, uid: &str) -> bool {
+        self.reservations.contains_key(uid)
+    }
+
+    /// The room for new volumes that is held for the pod with this uid.
+    pub(crate) fn reserved_volume_room(&self, uid: &str) -> i64 {
+        self.reservations.get(uid).map_or(0, |reservation| reservation.bytes)
     }
 
     pub(crate) fn index_of(&self, name: &str) -> Option<usize> {

@@ -42,11 +42,13 @@ pub(crate) struct Storage {
     pub changed_hosts: HashSet<String>,
     /// Claims and volumes that a plan has changed here, and that have to be read again.
     pub assumed: Vec<Key>,
+    /// Free volumes that a nominated pod is to get, by name, each with that pod's claim.
+    pub held: HashMap<String, ClaimKey>,
     /// Volume names by the claim that they are reserved for; `None` for free volumes.
     by_claim_ref: BTreeSet<(Option<ClaimKey>, String)>,
     /// Bound claims by the name of their volume.
     by_volume: BTreeSet<(String, ClaimKey)>,
-    /// The bytes that volumes and snapshots take, by host.
+    /// The bytes that volumes, snapshots and nominated pods take, by host.
     reserved: HashMap<String, i128>,
 }
 
@@ -171,7 +173,8 @@ impl Storage {
         }
     }
 
-    fn reserve(&mut self, host: &str, bytes: i128) {
+    /// Adds to the bytes that are taken on a host.
+    pub fn reserve(&mut self, host: &str, bytes: i128) {
         let total = self.reserved.remove(host).unwrap_or(0) + bytes;
         if total != 0 {
             self.reserved.insert(host.to_owned(), total);

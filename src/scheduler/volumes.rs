@@ -46,6 +46,14 @@ impl<'a> Demand<'a> {
     /// # Errors
     /// Why no node is suitable yet, whichever it is.
     pub fn of(pod: &PodInfo, snapshot: &'a Snapshot) -> Result<Self, Reason> {
+        Self::without(pod, snapshot, &[])
+    }
+
+    /// The same as if some pods did not use the claims.
+    ///
+    /// # Errors
+    /// As [`Demand::of`].
+    pub fn without(pod: &PodInfo, snapshot: &'a Snapshot, absent: &[Arc<PodInfo>]) -> Result<Self, Reason> {
         let storage = &snapshot.storage;
         let mut needs = Vec::new();
         for UsedClaim { name, is_ephemeral, .. } in &pod.claims {
@@ -73,7 +81,7 @@ impl<'a> Demand<'a> {
                             "persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"
                         ));
                     };
-                    let only_with = only_with(claim, &key, pod, snapshot)?;
+                    let only_with = only_with(claim, &key, pod, snapshot, absent)?;
                     check_move(name, volume)?;
                     match only_with {
                         None if is_drained_of_volumes(volume, snapshot) => Need::Following { key, volume },
@@ -89,8 +97,16 @@ impl<'a> Demand<'a> {
                     let reserved = || storage.volumes_for(Some(key.clone()));
                     // An existing volume has other data than those that are to be copied.
                     let existing = reserved().chain(storage.volumes_for(None)).filter(|_| copied.is_none());
+                    let is_free = |volume: &PersistentVolume| {
+                        volume
+                            .metadata
+                            .name
+                            .as_ref()
+                            .and_then(|name| storage.held.get(name))
+                            .is_none_or(|held| *held == key)
+                    };
                     let suitable =
-                        existing.filter(|volume| claims::best(claim, [*volume], |_| true).is_some()).collect();
+                        existing.filter(|volume| claims::best(claim, [*volume], is_free).is_some()).collect();
                     let kept = reserved().find(|volume| {
                         volume.metadata.deletion_timestamp.is_none() && claims::is_reserved_for(volume, claim)
                     });
@@ -222,6 +238,18 @@ impl<'a> Demand<'a> {
     }
 }
 
+/// The other pods that use those claims of a pod that have the access mode ReadWriteOncePod.
+pub(crate) fn exclusive_users(pod: &PodInfo, snapshot: &Snapshot) -> Vec<Arc<PodInfo>> {
+    let is_exclusive = |key: &ClaimKey| {
+        let spec = snapshot.storage.claims.get(key).and_then(|claim| claim.spec.as_ref());
+        spec.and_then(|spec| spec.access_modes.as_ref())
+            .is_some_and(|modes| modes.iter().any(|mode| mode == "ReadWriteOncePod"))
+    };
+    let keys = pod.claims.iter().map(|claim| (pod.template.namespace.clone(), claim.name.clone()));
+    let users = keys.filter(is_exclusive).flat_map(|key| snapshot.pods.users(&key));
+    users.filter(|(_, other)| other.uid != pod.uid).map(|(_, other)| Arc::clone(other)).collect()
+}
+
 /// The volumes of storage drivers that the pods of a node use.
 fn driven_on(node: &NodeInfo, storage: &Storage) -> BTreeSet<DriverVolume> {
     let claims = node
@@ -284,6 +312,7 @@ fn only_with(
     key: &ClaimKey,
     pod: &PodInfo,
     snapshot: &Snapshot,
+    absent: &[Arc<PodInfo>],
 ) -> Result<Option<String>, Reason> {
     let modes: Vec<&str> =
         claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).map(String::as_str).collect();
@@ -294,6 +323,7 @@ fn only_with(
         return Ok(None);
     }
     let users = snapshot.pods.users(key).filter(|(_, other)| other.uid != pod.uid && other.claims.iter().any(counts));
+    let users = users.filter(|(_, other)| !absent.iter().any(|gone| Arc::ptr_eq(gone, other)));
     let user = users.map(|(node, other)| (&snapshot.nodes[*node], other)).min_by_key(|(node, _)| &node.name);
     match user {
         Some((_, other)) if modes.contains(&"ReadWriteOncePod") => Err(format!(

@@ -62,6 +62,13 @@ const TABLES: &[Table] = &[
         columns: &[("per_second", "Pods per second")],
     },
     Table {
+        title: "Preemption: from a pod's creation to its nomination",
+        benchmark: "preemption",
+        case: Some("full"),
+        size: "Pods",
+        columns: &[("p50", "p50, ms"), ("slowest_ms", "Slowest, ms")],
+    },
+    Table {
         title: "Idle cost",
         benchmark: "operations",
         case: Some("idle"),

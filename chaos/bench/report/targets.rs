@@ -128,6 +128,8 @@ fn others(data: &Data) -> Vec<Target> {
             targets.push((what, ratio(rate(System::Barque), rate(system)), AtLeast(least)));
         }
     }
+    let slowest = value(data, "preemption", "full", 5_000, System::Barque, "slowest_ms");
+    targets.push(("victims chosen and pod nominated among 5,000 pods, slowest, ms".into(), slowest, AtMost(100.0)));
     let start = |system| value(data, "rollout", "real", 50, system, "ready_s");
     let relative = ratio(start(System::Barque), start(System::Swarm));
     targets.push(("time to start 50 real pods, relative to Swarm".into(), relative, AtMost(1.0)));

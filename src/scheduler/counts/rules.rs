@@ -96,7 +96,10 @@ impl Rule {
                 own.namespace == *namespace && terms.spread[*index].selector.matches(labels)
             }
             // One pod must match all the terms: two that match half of them each do not satisfy the affinity.
-            Self::Affinity(_) => terms.affinity.iter().all(|term| term.matches(namespace, labels, namespaces)),
+            // A nominated pod may never arrive, so its reservation satisfies none.
+            Self::Affinity(_) => {
+                !other.is_reservation && terms.affinity.iter().all(|term| term.matches(namespace, labels, namespaces))
+            }
             Self::AntiAffinity(index) => terms.anti_affinity[*index].matches(namespace, labels, namespaces),
             Self::PreferredAffinity(index) => terms.preferred[*index].matches(namespace, labels, namespaces),
             Self::Repelled(key) => repelling_keys(other, own, namespaces).any(|repelling| repelling == key),
@@ -123,11 +126,17 @@ impl Rule {
 }
 
 /// The topology keys of the terms by which the required anti-affinity of `other` selects `own`.
+///
+/// A reservation also repels the pods of lower priority that its required spread counts. Otherwise the replacements of its
+/// victims could return to its domain, and would have to be evicted again.
 pub(super) fn repelling_keys<'a>(
     other: &'a Template,
     own: &'a Template,
     namespaces: &'a Namespaces,
 ) -> impl Iterator<Item = &'a str> {
-    let terms = other.terms.anti_affinity.iter();
-    terms.filter(|term| term.matches(&own.namespace, &own.labels, namespaces)).map(|term| term.topology_key.as_str())
+    let terms = other.terms.anti_affinity.iter().filter(|term| term.matches(&own.namespace, &own.labels, namespaces));
+    let guards_spread = other.is_reservation && own.priority < other.priority && own.namespace == other.namespace;
+    let spread =
+        other.terms.spread.iter().filter(move |one| guards_spread && one.required && one.selector.matches(&own.labels));
+    terms.map(|term| term.topology_key.as_str()).chain(spread.map(|one| one.topology_key.as_str()))
 }

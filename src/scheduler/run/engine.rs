@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use events::Note;
-use objects::Key;
 use state::State;
 use tokio::time::Instant;
 
 use super::mirror::Mirror;
+use super::nominations;
 use super::queue::Waiting;
 use super::writes::{Failed, Writes, note};
 use crate::grants::grant;
 use crate::plan::{Plan, Planner, Unschedulable};
 use crate::pod::PodInfo;
+use crate::preemption::Nomination;
 
 /// Most pods in one plan, so that a pod of higher priority does not wait long.
 const PODS_MAX: usize = 1024;
@@ -44,10 +45,11 @@ impl Engine {
         self.mirror.queue.has_active() || self.grants_due && self.mirror.snapshot.storage.has_requests()
     }
 
-    /// Plans the first active pods. The snapshot assumes that the writes succeed; those that fail are to be reported to
-    /// [`Engine::undo`] before the next [`Engine::catch_up`].
-    pub fn decide(&mut self, now: Instant) -> Writes {
+    /// Plans the first active pods for the `state` that was followed last. The snapshot assumes that the writes succeed; those
+    /// that fail are to be reported to [`Engine::undo`] before the next [`Engine::catch_up`].
+    pub fn decide(&mut self, state: &State, now: Instant) -> Writes {
         let mut writes = Writes::default();
+        self.mirror.snapshot.now_seconds = base::clock::now().as_second();
         if std::mem::take(&mut self.grants_due) {
             writes.grants = grant(&mut self.mirror.snapshot);
         }
@@ -59,10 +61,13 @@ impl Engine {
                 placed.push(pod.info);
             }
         }
-        let Plan { bindings, unschedulable } = self.planner.plan(&mut self.mirror.snapshot, &pending, &placed);
+        // The plan may release their reservations, and its writes may fail.
+        self.mirror.unreserved.extend(pending.iter().filter(|pod| pod.nominated.is_some()).map(|pod| pod.key()));
+        let Plan { bindings, unschedulable, waiting, nomination, postponed } =
+            self.planner.plan(&mut self.mirror.snapshot, &pending, &placed);
         let mut bound = Vec::new();
         for binding in bindings {
-            let key = key_of(&binding.pod);
+            let key = binding.pod.key();
             if binding.binds_pod {
                 self.mirror.assume(&key, &binding.node, &binding.pod);
             } else {
@@ -71,10 +76,15 @@ impl Engine {
             bound.extend(self.mirror.queue.get(&key).map(|pod| (Arc::clone(&pod.stored), binding)));
         }
         writes.add_bindings(bound);
-        writes.has_unschedulable = !unschedulable.is_empty();
+        writes.has_unschedulable = !unschedulable.is_empty() || !waiting.is_empty();
         for failure in unschedulable {
             self.park(failure, now, &mut writes);
         }
+        waiting.iter().for_each(|pod| self.keep_waiting(pod, &mut writes));
+        if let Some((nomination, reason)) = nomination {
+            self.nominate(&nomination, &reason, state, &mut writes);
+        }
+        postponed.iter().for_each(|pod| self.mirror.queue.activate(&pod.key()));
         writes
     }
 
@@ -110,15 +120,34 @@ impl Engine {
         false
     }
 
-    /// Parks an unschedulable pod, and says why in its condition and in an event.
+    /// Parks a pod until its nomination is written, which activates it again.
+    fn nominate(&mut self, nomination: &Nomination, reason: &str, state: &State, writes: &mut Writes) {
+        let key = nomination.pod.key();
+        self.mirror.queue.park(&key, true);
+        let message = format!("{reason} {}", waiting_message(&nomination.node));
+        writes.nomination = Some((key, nominations::prepare(nomination, &message, state)));
+    }
+
+    /// Parks a nominated pod. Its condition stays, unless somebody else has nominated it and it has none.
+    fn keep_waiting(&mut self, pod: &PodInfo, writes: &mut Writes) {
+        let (key, queue) = (pod.key(), &mut self.mirror.queue);
+        queue.park(&key, true);
+        if let (Some(waiting), Some(node)) = (queue.get(&key).filter(|waiting| waiting.shown.is_none()), &pod.nominated)
+        {
+            writes.add_condition(&waiting.stored, &waiting_message(node), Some(node.as_str()));
+        }
+    }
+
+    /// Parks an unschedulable pod, ends its nomination, and says why in its condition and in an event.
     fn park(&mut self, failure: Unschedulable, now: Instant, writes: &mut Writes) {
-        let (key, queue) = (key_of(&failure.pod), &mut self.mirror.queue);
+        let (key, queue) = (failure.pod.key(), &mut self.mirror.queue);
         queue.park(&key, failure.depends_on_pods);
         let is_reported = queue.report(&key, &failure.message, now);
         let Some(pod) = queue.get(&key) else { return };
         // A pod that somebody else has scheduled keeps its condition.
-        if pod.info.node_name.is_empty() && pod.shown.as_ref() != Some(&failure.message) {
-            writes.add_condition(&pod.stored, &failure.message);
+        let is_outdated = pod.shown.as_ref() != Some(&failure.message) || pod.info.nominated.is_some();
+        if pod.info.node_name.is_empty() && is_outdated {
+            writes.add_condition(&pod.stored, &failure.message, None);
         }
         if is_reported {
             writes.notes.push(Note { warning: true, ..note(&pod.stored, "FailedScheduling", failure.message) });
@@ -126,6 +155,6 @@ impl Engine {
     }
 }
 
-fn key_of(pod: &PodInfo) -> Key {
-    Key::new("pods", &pod.template.namespace, &pod.name)
+fn waiting_message(node: &str) -> String {
+    format!("preemption: waiting for pods to leave the nominated node {node}.")
 }

@@ -11,46 +11,53 @@ use super::tests::{node, pod, put, registry, world};
 use super::*;
 
 /// A scheduler whose passes are made by the test.
-struct Stepper {
-    store: Store,
-    direct: Arc<DirectProposer>,
-    writer: Writer,
-    engine: Engine,
+pub(super) struct Stepper {
+    pub store: Store,
+    pub direct: Arc<DirectProposer>,
+    pub writer: Writer,
+    pub engine: Engine,
 }
 
 impl Stepper {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let (store, direct, fenced) = world();
         let writer = Writer { store: fenced, registry: registry(&store), recorder: Recorder::to_channel(1).0 };
         Self { store, direct, writer, engine: Engine::default() }
     }
 
     /// Makes passes until nothing is due; returns whether anything was.
-    async fn settle(&mut self) -> bool {
-        let mut has_worked = false;
-        loop {
-            let state = self.store.current();
-            self.engine.catch_up(&state, false);
-            if !self.engine.has_work() {
-                return has_worked;
-            }
-            let writes = self.engine.decide(Instant::now());
-            let failed = self.writer.write(writes, &state).await;
-            self.engine.undo(&failed);
-            has_worked = true;
+    pub async fn settle(&mut self) -> bool {
+        let mut passes = 0;
+        while self.step().await {
+            passes += 1;
+            assert!(passes < 1000, "the scheduler does not come to rest");
         }
+        passes > 0
     }
 
-    fn node_of(&self, pod: &str) -> String {
+    /// Makes one pass if one is due; returns whether it was.
+    pub async fn step(&mut self) -> bool {
+        let state = self.store.current();
+        self.engine.catch_up(&state, false);
+        if !self.engine.has_work() {
+            return false;
+        }
+        let writes = self.engine.decide(&state, Instant::now());
+        let failed = self.writer.write(writes, &state).await;
+        self.engine.undo(&failed);
+        true
+    }
+
+    pub fn node_of(&self, pod: &str) -> String {
         self.store.current().get(&Key::new("pods", "d", pod)).unwrap().meta().field("spec.nodeName").to_owned()
     }
 
-    fn delete(&self, pod: &str) {
+    pub fn delete(&self, pod: &str) {
         self.direct.write(vec![Change::Delete { key: Key::new("pods", "d", pod) }]);
     }
 }
 
-fn on(node: &str, mut pod: Value) -> Value {
+pub(super) fn on(node: &str, mut pod: Value) -> Value {
     pod["spec"]["nodeName"] = json!(node);
     pod
 }

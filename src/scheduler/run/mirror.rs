@@ -11,7 +11,9 @@ use state::{Revision, State, Stored};
 use super::pod_reader::{PodReader, ReadPod};
 use super::queue::{Changes, Queue, Waiting};
 use super::storage::{self, decode};
-use crate::{NAME, NodeInfo, PodInfo, Snapshot};
+use crate::{NAME, NodeInfo, PodInfo, Snapshot, preemption};
+
+const BUDGETS: &str = "poddisruptionbudgets.policy";
 
 /// A pod that the snapshot has on a node: it is bound, or its binding is being written.
 #[derive(Debug)]
@@ -44,15 +46,19 @@ pub(super) struct Mirror {
     pub changes: Changes,
     /// The revision that is mirrored; `None` before the first list.
     pub revision: Option<Revision>,
+    /// Nominated pods that may lack their reservation. They get it once all changes are read.
+    pub unreserved: Vec<Key>,
     resources: Vec<Resource>,
     reader: PodReader,
     assigned: HashMap<Key, Assigned>,
+    /// The pending pods that have a nominated node in the state.
+    nominees: HashMap<Key, Arc<PodInfo>>,
 }
 
 impl Mirror {
     /// Reads all objects.
     pub fn list(state: &State) -> Self {
-        let resources = ["namespaces", "nodes", "pods"].into_iter().chain(storage::RESOURCES);
+        let resources = ["namespaces", "nodes", "pods", BUDGETS].into_iter().chain(storage::RESOURCES);
         let resources: Vec<Resource> = resources.map(Resource::from).collect();
         let mut mirror = Self::default();
         for stored in resources.iter().flat_map(|resource| state.list(resource)) {
@@ -60,6 +66,7 @@ impl Mirror {
         }
         storage::sync_classes(&mut mirror.snapshot.storage, state);
         mirror.snapshot.update_volume_room();
+        mirror.reserve();
         Self { resources, revision: Some(state.revision()), ..mirror }
     }
 
@@ -84,6 +91,7 @@ impl Mirror {
             storage::sync(&mut self.snapshot.storage, &key, state.get(&key).map(Arc::as_ref), state);
         }
         self.snapshot.update_volume_room();
+        self.reserve();
         self.revision = Some(state.revision());
         true
     }
@@ -102,6 +110,43 @@ impl Mirror {
         }
     }
 
+    fn reserve(&mut self) {
+        for key in std::mem::take(&mut self.unreserved) {
+            if let Some(pod) = self.nominees.get(&key).filter(|_| !self.assigned.contains_key(&key)) {
+                preemption::reserve(pod, &mut self.snapshot);
+            }
+        }
+    }
+
+    /// Follows the nomination of a pod; `None` for one that has none, or does not wait for a node.
+    fn sync_nominee(&mut self, key: &Key, pod: Option<&Arc<PodInfo>>) {
+        let is_same =
+            |(known, pod): (&Arc<PodInfo>, &Arc<PodInfo>)| known.is_equivalent(pod) && known.nominated == pod.nominated;
+        if self.nominees.is_empty() && pod.is_none() || self.nominees.get(key).zip(pod).is_some_and(is_same) {
+            return;
+        }
+        if let Some(known) = self.nominees.remove(key) {
+            self.snapshot.release(&known.uid);
+            self.changes.freed = true;
+            self.changes.storage |= !known.claims.is_empty();
+        }
+        if let Some(pod) = pod {
+            self.nominees.insert(key.clone(), Arc::clone(pod));
+            self.unreserved.push(key.clone());
+        }
+    }
+
+    /// Whether a pod has a controller that gave it its node. That is not known of the pods of the first list.
+    fn is_pinned(&self, key: &Key, pod: &PodInfo) -> bool {
+        if pod.node_name.is_empty() || pod.template.owner.is_none() || self.revision.is_none() {
+            return false;
+        }
+        match self.assigned.get(key).filter(|known| known.info.uid == pod.uid) {
+            Some(known) => known.info.is_pinned,
+            None => self.queue.get(key).is_none_or(|known| known.info.uid != pod.uid),
+        }
+    }
+
     fn sync(&mut self, key: &Key, stored: Option<&Arc<Stored>>, state: &State) {
         match key.resource.as_str() {
             "pods" => self.sync_pod(key, stored),
@@ -112,6 +157,7 @@ impl Mirror {
                     None => self.snapshot.remove_node(&key.name),
                 };
             }
+            BUDGETS => self.snapshot.budgets.set(&key.namespace, &key.name, stored.and_then(|budget| decode(budget))),
             "namespaces" => {
                 let labels = stored.map(|namespace| &namespace.meta().labels);
                 self.changes.cluster |= self.snapshot.set_namespace(&key.name, labels);
@@ -128,14 +174,18 @@ impl Mirror {
         if let (Some(stored), Some(known)) = (stored, self.assigned.get(key))
             && known.is_unchanged(stored)
         {
+            self.sync_nominee(key, None);
             return self.queue.remove(key);
         }
         let read = stored.and_then(|stored| self.reader.read(stored));
         let (Some(stored), Some(ReadPod { info, is_gated, shown })) = (stored, read) else {
+            self.sync_nominee(key, None);
             self.unassign(key);
             return self.queue.remove(key);
         };
-        let info = Arc::new(info);
+        let info = Arc::new(PodInfo { is_pinned: self.is_pinned(key, &info), ..info });
+        let is_nominee = info.nominated.is_some() && info.node_name.is_empty() && !is_gated;
+        self.sync_nominee(key, is_nominee.then_some(&info));
         let is_known = |known: &Assigned| known.node == info.node_name && known.info.is_equivalent(&info);
         if !self.assigned.get(key).is_some_and(is_known) {
             self.unassign(key);

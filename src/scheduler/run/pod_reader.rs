@@ -41,18 +41,23 @@ impl PodReader {
         let fingerprint = fingerprint(stored);
         if let Some(template) = fingerprint.as_ref().and_then(|bytes| self.by_fingerprint.get(bytes)) {
             let meta = stored.meta();
+            let deadline = meta.deleting.then(|| decode::<DeadlineView>(stored)?.metadata.deletion_timestamp).flatten();
             let info = PodInfo {
                 name: stored.key.name.to_string(),
                 uid: meta.uid.to_string(),
                 node_name: meta.field("spec.nodeName").to_owned(),
+                nominated: Some(meta.field("status.nominatedNodeName").to_owned()).filter(|node| !node.is_empty()),
+                created: stored.created.0,
                 deleting: meta.deleting,
+                deadline_seconds: deadline.map(|time| time.0.as_second()),
+                is_pinned: false,
                 claims: Vec::new(),
                 template: Arc::clone(template),
             };
             return Some(ReadPod { info, is_gated: false, shown: None });
         }
         let pod = Pod::from(decode::<PodView>(stored)?);
-        let info = self.templates.read(&pod);
+        let info = PodInfo { created: stored.created.0, ..self.templates.read(&pod) };
         if let Some(fingerprint) = fingerprint {
             if self.by_fingerprint.len() >= FINGERPRINTS_MAX {
                 self.by_fingerprint.clear();
@@ -134,6 +139,18 @@ fn take_list<'a>(members: &mut Members<'a>, name: &str) -> Option<Vec<Members<'a
     serde_json::from_str(members.remove(name).map_or("[]", RawValue::get)).ok()
 }
 
+/// Only the end of a pod's grace period.
+#[derive(Deserialize)]
+struct DeadlineView {
+    metadata: DeadlineMetadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DeadlineMetadata {
+    deletion_timestamp: Option<Time>,
+}
+
 /// A pod without the large parts of its metadata.
 #[derive(Deserialize)]
 struct PodView {
@@ -201,13 +218,16 @@ mod tests {
 
     #[test]
     fn the_cache_never_changes_what_is_read() {
-        let changes: [fn(&mut Value); 14] = [
+        let changes: [fn(&mut Value); 17] = [
             |_| {},
             |pod| pod["metadata"]["namespace"] = json!("other"),
             |pod| pod["metadata"]["labels"]["app"] = json!("b"),
             |pod| pod["metadata"]["ownerReferences"][0]["uid"] = json!("t"),
             |pod| pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z"),
             |pod| pod["spec"]["priority"] = json!(5),
+            |pod| pod["spec"]["preemptionPolicy"] = json!("Never"),
+            |pod| pod["spec"]["schedulerName"] = json!("other"),
+            |pod| pod["status"]["nominatedNodeName"] = json!("n"),
             |pod| pod["spec"]["schedulingGates"] = json!([{"name": "g"}]),
             |pod| pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("3"),
             |pod| pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": 80}]),
@@ -229,6 +249,8 @@ mod tests {
                 let pod = replica(name, change);
                 let (cached, fresh) = (reader.read(&pod).unwrap(), PodReader::default().read(&pod).unwrap());
                 assert!(cached.info.is_equivalent(&fresh.info), "{number} {name}");
+                let rest = |info: &PodInfo| (info.nominated.clone(), info.created, info.deadline_seconds);
+                assert_eq!(rest(&cached.info), rest(&fresh.info), "{number} {name}");
                 assert_eq!(
                     (cached.info.name, cached.info.node_name, cached.is_gated, cached.shown),
                     (fresh.info.name, fresh.info.node_name, fresh.is_gated, fresh.shown),

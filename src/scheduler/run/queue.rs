@@ -89,8 +89,11 @@ impl Queue {
     /// Adds or updates a pod. A parked one stays parked unless the update affects its scheduling.
     pub fn set(&mut self, pod: Waiting) {
         let (key, position) = (pod.stored.key.clone(), pod.position());
-        let is_same =
-            |known: &Waiting| known.info.is_equivalent(&pod.info) && known.info.node_name == pod.info.node_name;
+        let is_same = |known: &Waiting| {
+            known.info.is_equivalent(&pod.info)
+                && known.info.node_name == pod.info.node_name
+                && known.info.nominated == pod.info.nominated
+        };
         let is_parked = self.parked.get(&pod.info.template.id).is_some_and(|group| group.pods.contains_key(&position));
         if !self.pods.get(&key).is_some_and(is_same) {
             self.remove(&key);
@@ -124,6 +127,13 @@ impl Queue {
     pub fn take(&mut self, limit: usize) -> Vec<Waiting> {
         let keys = std::iter::from_fn(|| self.active.pop_first()).take(limit);
         keys.filter_map(|(_, key)| self.pods.get(&key).cloned()).collect()
+    }
+
+    /// Returns a pod that was taken but not planned.
+    pub fn activate(&mut self, key: &Key) {
+        if let Some(pod) = self.pods.get(key) {
+            self.active.insert(pod.position(), key.clone());
+        }
     }
 
     /// Parks a pod that was taken.

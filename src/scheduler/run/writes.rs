@@ -27,6 +27,9 @@ const BATCH_BYTES_MAX: usize = 128 << 10;
 /// A binding with its pod as it was read.
 type Bound = (Arc<Stored>, Binding);
 
+/// A transaction with its events.
+type PreparedNomination = Result<(Draft, Vec<Note>), Error>;
+
 /// A change of an object.
 type Edit = Box<dyn FnOnce(&mut Value) + Send>;
 
@@ -35,6 +38,8 @@ type Edit = Box<dyn FnOnce(&mut Value) + Send>;
 pub(super) struct Writes {
     pub grants: Vec<Grant>,
     pub notes: Vec<Note>,
+    /// The prepared transaction of a nomination, with the events that follow its commit.
+    pub nomination: Option<(Key, PreparedNomination)>,
     /// Whether the plan left a pod without a node.
     pub has_unschedulable: bool,
     /// Prepared transactions that bind pods without claims.
@@ -66,9 +71,12 @@ impl Writes {
         }
     }
 
-    pub fn add_condition(&mut self, pod: &Stored, message: &str) {
-        let mut draft = Draft::new();
-        let marked = draft.mark_unschedulable(pod, message, base::clock::now());
+    pub fn add_condition(&mut self, pod: &Stored, message: &str, nominated: Option<&str>) {
+        let (mut draft, now) = (Draft::new(), base::clock::now());
+        let marked = match nominated {
+            Some(node) => draft.nominate(pod, node, message, now),
+            None => draft.mark_unschedulable(pod, message, now),
+        };
         self.conditions.push((pod.key.clone(), marked.map(|()| draft)));
     }
 }
@@ -103,7 +111,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Writes what was planned from `state`.
     pub async fn write(&self, writes: Writes, state: &State) -> Failed {
-        let Writes { grants, notes, batches, mut singles, conditions, .. } = writes;
+        let Writes { grants, notes, nomination, batches, mut singles, conditions, .. } = writes;
         let mut failed = Failed::default();
         notes.into_iter().for_each(|note| self.recorder.record(note));
         for grant in grants {
@@ -123,6 +131,9 @@ impl Writer {
         let singles = stream::iter(singles)
             .map(|(stored, binding)| async move { (stored.key.clone(), self.bind(&stored, &binding, state).await) });
         let mut results: Vec<_> = singles.buffer_unordered(WRITES_MAX).collect().await;
+        if let Some((key, prepared)) = nomination {
+            results.push((key, self.nominate(prepared).await));
+        }
         let conditions = stream::iter(conditions).map(|(key, draft)| async move { (key, self.commit(draft).await) });
         results.extend(conditions.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await);
         for (key, result) in results {
@@ -135,6 +146,13 @@ impl Writer {
 
     async fn commit(&self, draft: Result<Draft, Error>) -> Result<(), Error> {
         draft?.commit(&self.store).await.map(drop)
+    }
+
+    async fn nominate(&self, prepared: PreparedNomination) -> Result<(), Error> {
+        let (draft, notes) = prepared?;
+        draft.commit(&self.store).await?;
+        notes.into_iter().for_each(|note| self.recorder.record(note));
+        Ok(())
     }
 
     /// Binds one pod and its claims in one transaction.
