@@ -18,6 +18,7 @@ pub mod fleet;
 pub mod history;
 mod hosts;
 mod image;
+pub mod lease;
 pub mod load;
 pub mod network;
 mod probe;

@@ -12,6 +12,7 @@ use chaos::check::Verdict;
 use chaos::fleet::Program;
 use chaos::{Cluster, Error, Flaw, Shape, world};
 use clap::{Parser, Subcommand};
+use scenario::lease::Lease;
 use scenario::network::Network;
 use scenario::{absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, upgrade};
 
@@ -19,7 +20,7 @@ use scenario::{absence, api, backup, busy, database, followers, idle, leader, no
 #[derive(Debug, Parser)]
 #[command(name = "chaos")]
 struct Cli {
-    /// What to do; the pod network, five minutes of campaign, rollouts and the planted faults when absent.
+    /// What to do; the pod network, failover leases, five minutes of campaign, rollouts and the planted faults when absent.
     #[command(subcommand)]
     what: Option<What>,
 }
@@ -76,6 +77,9 @@ enum What {
     },
     /// The pod network of three machines under faults; as root, with Docker
     Network(Network),
+    /// StatefulSet pods with a failover lease, whose agents are cut off, frozen and killed: none may run twice; as root,
+    /// with Docker
+    Lease(Lease),
     /// All measurements
     Numbers(Measured),
     /// Measures SIGKILL, SIGSTOP and SIGTERM of the leader
@@ -183,7 +187,7 @@ fn main() -> ExitCode {
     );
     let outcome = network(cli.what.as_ref()).and_then(|held| {
         // The machine's engine is out of reach from a world of its own: what needs it comes before.
-        if !held || matches!(cli.what, Some(What::Network(_))) {
+        if !held || matches!(cli.what, Some(What::Network(_) | What::Lease(_))) {
             return Ok(held);
         }
         if apart {
@@ -205,11 +209,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the scenarios of the pod network, if they are wanted.
+/// Runs the scenarios of the pod network and of failover leases, if they are wanted.
 fn network(what: Option<&What>) -> Result<bool, Error> {
     match what {
         Some(What::Network(network)) => network.run(),
-        None if !world::is_entered() => Network::short().run(),
+        Some(What::Lease(lease)) => lease.run(),
+        None if !world::is_entered() => Ok(Network::short().run()? && Lease::short().run()?),
         _ => Ok(true),
     }
 }
@@ -255,7 +260,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Removal { runs } => removal::measure(*runs).await,
         What::Busy { minutes, loops } => busy(*minutes, *loops).await,
         // It has run already.
-        What::Network(_) => Ok(true),
+        What::Network(_) | What::Lease(_) => Ok(true),
         What::Timers => campaign::sweep().await,
         What::Numbers(how)
         | What::Leader(how)

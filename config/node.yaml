@@ -104,3 +104,14 @@ imageCleanup:
   highPercent: 85
   lowPercent: 80
   minAgeSeconds: 120
+
+# Leases for StatefulSet pods that have opted in to automatic failover (docs/failures.md).
+failover:
+  # Such pods are stopped when the agent could not renew its lease for this long.
+  leaseSeconds: 20
+  # Upper limit of their termination grace period in that case.
+  graceSeconds: 5
+  # Time that the leader allows for starting the agent and killing the containers.
+  marginSeconds: 10
+  # Hardware watchdog, such as /dev/watchdog, that resets the machine if these pods cannot be stopped.
+  watchdogDevice: null

@@ -9,6 +9,7 @@ pub mod followers;
 pub mod growth;
 pub mod idle;
 pub mod leader;
+pub mod lease;
 pub mod network;
 pub mod node;
 pub mod recovery;

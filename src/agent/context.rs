@@ -4,6 +4,7 @@
 use crate::Options;
 use crate::certificates::Authorities;
 use crate::data_folder::{DataFolder, UnknownPods};
+use crate::failover::is_requested;
 use crate::images::Images;
 use crate::limits::{STARTS_PARALLEL, STATUS_WRITES_PARALLEL, VOLUME_UPDATES_PARALLEL};
 use crate::pod::admission::{admit, check_supported};
@@ -158,7 +159,12 @@ impl Context {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let mut pods = self.lock_pods();
         match pods.get_mut(&uid) {
-            Some(entry) => entry.pod = pod.clone(),
+            Some(entry) => {
+                if is_requested(&entry.pod) != is_requested(pod) {
+                    self.lease_due.notify_one();
+                }
+                entry.pod = pod.clone();
+            }
             None => {
                 pods.insert(uid, PodEntry::new(pod, false));
             }

@@ -7,7 +7,8 @@
 //!
 //! The agent fails static: it stops a container only when its pod is deleted, has ended, or is missing in a list that
 //! is at least as new as everything the agent has seen. Masters that do not answer, have lost their state or lag behind
-//! stop nothing. When the whole cluster has gone back, the pods that it has forgotten run on.
+//! stop nothing. When the whole cluster has gone back, the pods that it has forgotten run on. The one exception
+//! are pods that have opted in to a lease (`failover`).
 //!
 //! Not here: the scheduling of pods, the decision whether a node is alive (the leader, from heartbeats), the
 //! execution of containers (`runtime`), their network (`pod_network`), and their volumes (`volumes`).
@@ -17,6 +18,7 @@ mod context;
 mod data_folder;
 mod decoders;
 mod error;
+mod failover;
 mod hollow;
 mod images;
 mod instruments;
@@ -41,6 +43,7 @@ pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issu
 pub use data_folder::{forget_authorities, read_authorities, read_epoch, read_masters};
 pub use decoders::Decoders;
 pub use error::Error;
+pub use failover::{FailoverGuard, FailoverOptions, Supervisor};
 pub use hollow::{HollowOptions, run_hollow};
 pub use network_context::remove_router;
 pub use node::announce_restart;

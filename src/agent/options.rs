@@ -81,6 +81,8 @@ pub struct Options {
     /// How long listing the containers may fail before the node is NotReady. If its containers have stopped as well,
     /// it then loses its pods within seconds, so the timeout should be longer than a restart of the container engine.
     pub engine_timeout: Duration,
+    /// Enforces the failover leases of pods; without it the agent takes none.
+    pub failover: Option<Arc<crate::FailoverGuard>>,
     /// Becomes true when the agent has registered its node.
     pub registered: watch::Sender<bool>,
     /// The taints with which the Node is created.
@@ -160,6 +162,7 @@ impl Options {
             to_agents: None,
             heartbeat: Duration::from_secs(1),
             engine_timeout: crate::limits::ENGINE_TIMEOUT,
+            failover: None,
             registered: watch::Sender::new(false),
             taints: Vec::new(),
             hollow: false,

@@ -15,6 +15,7 @@ pub async fn run(args: NodeArgs) -> Result<(), Error> {
     let settings = settings(args, file)?;
     let hooks = Hooks {
         ready: notify::ready,
+        supervisor: notify::supervisor(),
         stopping: process::announce_ending,
         machine_stop: || Box::pin(node_stop::cause()),
         delays_stop: notify::extend_timeout,

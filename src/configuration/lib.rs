@@ -17,5 +17,5 @@ pub use files::{read, read_token, write};
 pub use join_token::Invitation;
 pub use log_file::LogFile;
 pub use master_file::{AuditFile, AuditMode, BackupsFile, JoinFile, MasterFile, PortFile, TimersFile};
-pub use node_file::{NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};
+pub use node_file::{FailoverFile, NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};
 pub use pressure_file::{AmountFile, EvictionFile, ImageCleanupFile};

@@ -71,6 +71,23 @@ pub struct NodeFile {
     /// When unused images that this node has pulled are removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_cleanup: Option<ImageCleanupFile>,
+    /// Leases for StatefulSet pods that have opted in to automatic failover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverFile>,
+}
+
+/// The settings of failover leases.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct FailoverFile {
+    /// Seconds after which leased pods are stopped if the agent cannot renew its lease. Defaults to 20.
+    pub lease_seconds: Option<u32>,
+    /// Upper limit of their termination grace period in that case. Defaults to 5.
+    pub grace_seconds: Option<u32>,
+    /// Seconds that the leader allows for starting the agent and killing the containers. Defaults to 10.
+    pub margin_seconds: Option<u32>,
+    /// Hardware watchdog, such as `/dev/watchdog`, that resets the machine if leased pods cannot be stopped.
+    pub watchdog_device: Option<PathBuf>,
 }
 
 /// The resources that are kept from pods. Each amount is for the whole machine.

@@ -4,6 +4,7 @@
 
 mod assembly;
 mod error;
+mod failover;
 mod folder;
 pub mod join;
 mod name;

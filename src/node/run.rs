@@ -5,15 +5,17 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::MachineStop;
+use agent::{FailoverGuard, MachineStop};
+use base::Stopping;
 use base::shutdown::Signals;
 use client::Endpoints;
 use configuration::first_start;
 use futures::future::BoxFuture;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
 use crate::assembly::{Access, Node, open_runtime};
+use crate::folder::agent_folder;
 use crate::join::{Issuer, Joining, Record, known};
 use crate::{Error, Settings, name};
 
@@ -22,6 +24,8 @@ use crate::{Error, Settings, name};
 pub struct Hooks {
     /// The node is registered.
     pub ready: fn(),
+    /// The service manager that watches the process.
+    pub supervisor: Option<agent::Supervisor>,
     /// The node has received a signal, and stops.
     pub stopping: fn(),
     /// Finds out whether the machine goes down, or only the agent stops.
@@ -35,12 +39,42 @@ pub struct Hooks {
 ///
 /// # Errors
 /// When the node cannot join, another machine has its name, or its agent fails.
-pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Result<(), Error> {
-    let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
-    let mut record = enrol(&settings).await?;
+pub async fn run(settings: Settings, signals: Signals, hooks: Hooks) -> Result<(), Error> {
+    let power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
+    // A node that has joined before enforces its failover leases before it talks to a master.
+    let (record, is_enrolled) = match known(&settings.dir)? {
+        Some(record) => (record, false),
+        None => (enrol(&settings).await?, true),
+    };
     let runtime = open_runtime(&settings, &record).await?;
+    let options = agent::FailoverOptions { supervisor: hooks.supervisor, ..settings.failover.clone() };
+    let guard = FailoverGuard::start(options, &agent_folder(&settings.dir), runtime.clone(), Stopping::never()).await;
+    if guard.holds_pods() {
+        // systemd watches only a service that is ready, and no master may answer.
+        (hooks.ready)();
+    }
+    let record = if is_enrolled { record } else { enrol(&settings).await? };
+    let name = record.name.clone();
+    Box::pin(run_agent(&settings, record, runtime.clone(), &guard, (signals, power), hooks)).await?;
+    // The node may have joined again meanwhile.
+    let record = known(&settings.dir).ok().flatten().filter(|_| guard.holds_pods());
+    let client = record.and_then(|record| Some(Node::assemble(&settings, &record, runtime).ok()?.client));
+    Box::pin(guard.finish(client.as_deref(), &name)).await;
+    Ok(())
+}
+
+/// Runs the agent until a signal comes, and again after the node has joined again.
+async fn run_agent(
+    settings: &Settings,
+    mut record: Record,
+    runtime: Arc<dyn runtime::Runtime>,
+    guard: &Arc<FailoverGuard>,
+    (mut signals, mut power): (Signals, Signal),
+    hooks: Hooks,
+) -> Result<(), Error> {
     loop {
-        let node = Node::assemble(&settings, &record, Arc::clone(&runtime))?;
+        let mut node = Node::assemble(settings, &record, Arc::clone(&runtime))?;
+        node.options.failover = Some(Arc::clone(guard));
         let claiming = name::claim(&node.client, &record.name, settings.address, &settings.dir, settings.join_deadline);
         tokio::select! {
             claimed = claiming => claimed?,
@@ -58,7 +92,7 @@ pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Resu
         let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
         let rejoined = tokio::select! {
             outcome = &mut running => return Ok(outcome?),
-            joined = Box::pin(node.access.rejoin(&settings, &record).when_locked_out()) => Some(joined),
+            joined = Box::pin(node.access.rejoin(settings, &record).when_locked_out()) => Some(joined),
             signal = signals.next() => {
                 info!(signal, "received a signal to stop");
                 None

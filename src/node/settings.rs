@@ -50,6 +50,7 @@ pub struct Settings {
     pub(crate) seccomp_default: bool,
     pub(crate) eviction: agent::EvictionOptions,
     pub(crate) image_cleanup: agent::ImageCleanupOptions,
+    pub(crate) failover: agent::FailoverOptions,
     pub(crate) join_deadline: Duration,
 }
 
@@ -113,6 +114,7 @@ impl Settings {
             seccomp_default: file.seccomp_default.unwrap_or(true),
             eviction: crate::pressure::eviction(&file.eviction.unwrap_or_default())?,
             image_cleanup: crate::pressure::image_cleanup(&file.image_cleanup.unwrap_or_default())?,
+            failover: crate::failover::options(file.failover.unwrap_or_default())?,
             join_deadline,
         })
     }

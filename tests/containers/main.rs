@@ -2,6 +2,7 @@
 
 mod autoscaler;
 mod commands;
+mod failover;
 mod preemption;
 mod pressure;
 mod private_images;

@@ -1,8 +1,10 @@
-//! The node's Lease, by which other tools see whether the node is alive. Barque itself uses heartbeats.
+//! The node's Lease, by which other tools see whether the node is alive. Barque itself uses heartbeats, except for
+//! the failover leases of pods, which need a committed write.
 //!
 //! Only this agent writes it, so it is also the marker that shows a rollback of the cluster ([`client::RevisionFloor`]).
 
 use crate::context::Context;
+use crate::failover::{Renewal, renewal_interval};
 use crate::limits::{LEASE_INTERVAL, LEASE_PAUSE_SLOWDOWNS, LEASE_SECONDS, WRITE_PAUSE};
 use base::Stopping;
 use client::{Call, Error};
@@ -13,6 +15,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// The shortest deadline of a write.
+const DEADLINE_MIN: Duration = Duration::from_secs(1);
 
 /// When the Lease is renewed, and for how long.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,11 +55,14 @@ pub(crate) async fn renew_lease(
     loop {
         let owner = uid.borrow().clone().unwrap_or_default();
         let generation = context.floor.generation();
-        let timing = Timing::with_slowdown(*slowdown.borrow());
-        match stopping.unless(renew(&context, &owner, timing.seconds)).await {
-            None => return,
-            Some(Ok(())) => {}
-            Some(Err(error)) => tracing::debug!(%error, "failed to renew node lease, retrying"),
+        let mut timing = Timing::with_slowdown(*slowdown.borrow());
+        let Some(outcome) = stopping.unless(Box::pin(renew(&context, &owner, timing.seconds))).await else { return };
+        if let Err(error) = &outcome {
+            tracing::debug!(%error, "failed to renew node lease, retrying");
+        }
+        if let Some(interval) = renewal_interval(&context) {
+            timing.interval = if outcome.is_ok() { interval } else { interval / 8 };
+            timing.pause = timing.pause.min(timing.interval);
         }
         // Pods that come in a burst share a renewal.
         if !stopping.sleep(timing.pause).await {
@@ -71,16 +78,18 @@ pub(crate) async fn renew_lease(
 
 /// Writes the Lease with a duration of `seconds`. If it is not as this agent left it, checks for a rollback first.
 async fn renew(context: &Context, owner: &str, seconds: i64) -> Result<(), Error> {
-    match write(context, owner, seconds).await {
+    // A master that hangs must leave time to renew a failover lease through another.
+    let deadline = renewal_interval(context).map_or(LEASE_INTERVAL, |interval| interval.max(DEADLINE_MIN));
+    match write(context, owner, seconds, deadline).await {
         Err(error) if error.is_conflict() || error.is_not_found() => {
-            context.floor.verify(&context.client).await?;
-            write(context, owner, seconds).await
+            tokio::time::timeout(deadline, context.floor.verify(&context.client)).await.map_err(|_| error)??;
+            write(context, owner, seconds, deadline).await
         }
         outcome => outcome,
     }
 }
 
-async fn write(context: &Context, owner: &str, seconds: i64) -> Result<(), Error> {
+async fn write(context: &Context, owner: &str, seconds: i64, deadline: Duration) -> Result<(), Error> {
     let node = &context.options.node;
     let (generation, marker) = (context.floor.generation(), context.floor.seen().marker);
     let now = objects::time::format_micro(base::clock::now());
@@ -88,16 +97,24 @@ async fn write(context: &Context, owner: &str, seconds: i64) -> Result<(), Error
     if let Some(marker) = &marker {
         patch["metadata"] = json!({"resourceVersion": marker.revision().to_string()});
     }
+    let renewal = Box::pin(Renewal::prepare(context, marker.is_some())).await;
+    if let Some(renewal) = &renewal {
+        patch["metadata"]["annotations"] = renewal.annotations(&now);
+    }
     let path = format!("{PATH}/{node}");
     let call = Call::new(Method::PATCH, &*path)
         .body("application/merge-patch+json", patch.to_string())
-        .deadline(LEASE_INTERVAL)
+        .deadline(deadline)
         .repeatable();
     let mut response = context.client.request(call).await?;
     if response.status == StatusCode::NOT_FOUND && marker.is_none() {
         response = context.client.request(Call::new(Method::POST, PATH).json(&lease(node, owner, &patch))).await?;
     }
-    context.floor.mark(generation, &path, &response)
+    context.floor.mark(generation, &path, &response)?;
+    if let Some(renewal) = renewal {
+        Box::pin(renewal.confirm(context)).await;
+    }
+    Ok(())
 }
 
 fn lease(node: &str, owner: &str, patch: &Value) -> Value {

@@ -255,6 +255,10 @@ impl Executor {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             Outcome::ContainerFailed { container: name.clone(), reason, message }
         };
+        let begin_start = || self.context.options.failover.as_ref().map(|guard| guard.begin_start(&self.pod_ref.uid));
+        if let Some(Err(message)) = begin_start() {
+            return failed("FailoverLeaseExpired", message);
+        }
         let reference = container.image.as_deref().unwrap_or_default();
         let image = match self.context.runtime.image_present(reference).await {
             Ok(Some(image)) => image,
@@ -281,8 +285,13 @@ impl Executor {
             Err(error) => return failed("CreateContainerError", error.to_string()),
         };
         self.record_event(Some(&name), false, "Created", format!("Container created: {name}"));
+        // Again, because preparing the container may have taken long.
+        let starting = match begin_start().transpose() {
+            Ok(token) => token,
+            Err(message) => return failed("FailoverLeaseExpired", message),
+        };
         match self.context.runtime.start_container(&id).await {
-            Ok(()) => {}
+            Ok(()) => drop(starting),
             Err(error) => return failed("RunContainerError", error.to_string()),
         }
         // The engine has mounted the volumes.

@@ -5,6 +5,7 @@ mod config;
 mod docker;
 mod drivers;
 mod engine_restart;
+mod failover;
 mod fake_cluster;
 mod health;
 mod lifecycle;

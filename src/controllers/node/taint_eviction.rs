@@ -162,7 +162,8 @@ impl TaintEviction {
         {
             self.context.record_event(COMPONENT, pod, true, "VolumeNodeUnreachable", message);
         }
-        if is_deferred {
+        // A pod with a failover lease gets events of its own.
+        if is_deferred && !super::failover::is_candidate(pod) {
             let message = format!("The pod waits up to five minutes for its node, because {obstacle}");
             self.context.record_event(COMPONENT, pod, false, "EvictionDeferred", message);
         }

@@ -6,6 +6,8 @@ use tokio::sync::watch;
 
 use super::*;
 
+mod failover;
+
 /// What runs on the machine `n1`. The other nodes are healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Machine {

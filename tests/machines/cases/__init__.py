@@ -10,6 +10,7 @@ GROUPS = [
     "reservation",
     "shutdown",
     "power",
+    "failover",
     "removal",
     # On fresh machines only.
     "upgrade",

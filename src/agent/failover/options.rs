@@ -1,0 +1,92 @@
+//! The settings of failover leases, and the time after which an agent with them has stopped its pods. Pure.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The settings of failover leases.
+#[derive(Debug, Clone)]
+pub struct FailoverOptions {
+    /// How long leased pods run without a renewal.
+    pub lease: Duration,
+    /// The longest time between SIGTERM and SIGKILL after that.
+    pub grace: Duration,
+    /// The allowance for starting the agent, for the container engine to kill, and for clock drift.
+    pub margin: Duration,
+    /// The service manager that watches this process.
+    pub supervisor: Option<Supervisor>,
+    /// A hardware watchdog, such as `/dev/watchdog`.
+    pub watchdog_device: Option<PathBuf>,
+}
+
+/// A service manager with a watchdog, such as systemd with `WatchdogSec`.
+#[derive(Debug, Clone, Copy)]
+pub struct Supervisor {
+    /// It kills the process after this time without a ping.
+    pub timeout: Duration,
+    /// It starts the process again after this time; `None` if that is not known.
+    pub restart: Option<Duration>,
+    /// Sends it a ping.
+    pub ping: fn(),
+}
+
+impl Default for FailoverOptions {
+    fn default() -> Self {
+        Self {
+            lease: Duration::from_secs(20),
+            grace: Duration::from_secs(5),
+            margin: Duration::from_secs(10),
+            supervisor: None,
+            watchdog_device: None,
+        }
+    }
+}
+
+impl FailoverOptions {
+    /// The interval of renewals.
+    pub(super) fn interval(&self) -> Duration {
+        self.lease / 5
+    }
+
+    /// The time after a renewal by which leased pods have stopped, even if the agent hangs just before it kills them.
+    /// `hardware` is the timeout of the hardware watchdog. The timeouts add up, because the death of the agent closes
+    /// the device, which restarts its timer.
+    ///
+    /// # Errors
+    /// With the reason and the remedy, if nothing would stop the pods of an agent that hangs or was killed.
+    pub(super) fn stopped_after(&self, hardware: Option<Duration>) -> Result<Duration, String> {
+        let restart = self.supervisor.and_then(|supervisor| supervisor.restart);
+        if restart.is_none() && hardware.is_none() {
+            let remedy = "run it with barque-node.service, or set failover.watchdogDevice in node.yaml";
+            return Err(format!("its agent has no supervisor that restarts it when it hangs or dies: {remedy}"));
+        }
+        let timeout = self.supervisor.map(|supervisor| supervisor.timeout);
+        Ok([timeout, restart, hardware].into_iter().flatten().sum::<Duration>() + self.lease + self.grace + self.margin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_agent_that_is_restarted_or_reset_promises_a_time() {
+        // The supervisor's timeout and restart delay, and the timeout of the hardware watchdog.
+        for (supervisor, hardware, expected) in [
+            (None, None, None),
+            (Some((15, None)), None, None),
+            (Some((15, Some(1))), None, Some(51)),
+            (None, Some(60), Some(95)),
+            (Some((15, None)), Some(60), Some(110)),
+            (Some((15, Some(1))), Some(60), Some(111)),
+        ] {
+            let seconds = Duration::from_secs;
+            let supervisor = supervisor.map(|(timeout, restart): (u64, Option<u64>)| Supervisor {
+                timeout: seconds(timeout),
+                restart: restart.map(seconds),
+                ping: || {},
+            });
+            let options = FailoverOptions { supervisor, ..FailoverOptions::default() };
+            assert_eq!(options.stopped_after(hardware.map(seconds)).ok(), expected.map(seconds), "{options:?}");
+        }
+    }
+}
