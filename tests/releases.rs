@@ -331,11 +331,19 @@ fn masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones() 
     replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
     write(&cluster, "one");
     chain(&cluster);
+    // An old leader would close the connection at a lookup of usage.
+    let node_metrics = ["--context", "master-3", "get", "nodes.v1.metrics.k8s.io", "-o", "name"];
+    cluster.kubectl(&node_metrics).expect("a list, also under an old leader");
 
     // All masters are new, and then an old one joins them.
     for name in ["master-1", "master-2"] {
         replace(&cluster, master_pid(&cluster, name));
+        let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).expect("its log");
+        assert!(!log.contains("/barque/v1/usage"), "{name} has denied a usage report: {log}");
     }
+    until("the usage of the new agent alone", || {
+        cluster.kubectl(&node_metrics).is_ok_and(|names| names.lines().count() == 1)
+    });
     let cluster = cluster.with_program(&old);
     rejoin(&cluster, "master-2");
     write(&cluster, "two");
