@@ -88,7 +88,8 @@ fn reserve_nearly_all_memory(cluster: &Cluster, node: &str) {
 
 #[test]
 fn w40_a_shutdown_loses_no_request_and_a_reservation_holds() {
-    require!(is_root() && chaos::engine_answers(), "root and a Docker engine");
+    require!(is_root(), "root");
+    require!(chaos::engine_answers(), "a Docker engine");
     chaos::ensure_image().expect("the test image");
     let shape = Shape { masters: 1, nodes: 2, runtime: "docker" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
