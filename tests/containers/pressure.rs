@@ -92,7 +92,8 @@ fn limited(node: &SmallNode) -> [(&'static str, Value, &'static str); 3] {
 #[test]
 fn the_hog_goes_and_not_its_neighbor() {
     require!(chaos::engine_answers(), "a Docker engine");
-    require!(precondition::is_root() && Path::new("/dev/loop-control").exists(), "root and loop devices");
+    require!(precondition::is_root(), "root");
+    require!(Path::new("/dev/loop-control").exists(), "loop devices");
     let config = json!({
         "eviction": {
             "hard": {"memory.available": "64Mi", "pid.available": 200, "nodefs.available": "500Mi", "nodefs.inodesFree": "1G"},
