@@ -115,7 +115,7 @@ pub(super) fn volumes(pod: &Pod, state: &State) -> Vec<(String, Option<std::sync
 /// Decides by the first setting that there is: of the StatefulSet, of the pod, or of the class of a volume.
 pub(super) fn choose(stored: &Stored, pod: &Pod, state: &State) -> Choice {
     let Some(owner) = set_of(stored) else { return Choice::No };
-    let set = state.get(&Key::new(SETS, &stored.key.namespace, &*owner.name));
+    let set = state.get(&Key::new(SETS, &stored.key.namespace, &owner.name));
     let volumes = volumes(pod, state);
     let of_class = |volume: &PersistentVolume| {
         class_setting(state.get(&Key::new(CLASSES, "", volume.spec.as_ref()?.storage_class_name.as_deref()?))?)
