@@ -79,7 +79,10 @@ fn limited(node: &SmallNode) -> [(&'static str, Value, &'static str); 3] {
     let mut layer = node.pod("layer", &write("/tmp/file"));
     let mut log = node.pod("log", "busybox yes $(busybox seq 300) | busybox head -c 2000000");
     for pod in [&mut layer, &mut log] {
-        pod["spec"]["containers"][0]["resources"]["limits"]["ephemeral-storage"] = json!("1Mi");
+        let resources = &mut pod["spec"]["containers"][0]["resources"];
+        resources["limits"]["ephemeral-storage"] = json!("1Mi");
+        // The threshold leaves nothing of this disk to request.
+        resources["requests"]["ephemeral-storage"] = json!("0");
     }
     let total = "exceeds the total limit of containers 1Mi";
     [
