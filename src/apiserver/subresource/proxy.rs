@@ -34,7 +34,7 @@ const PORT: u16 = 80;
 /// How long connecting may take, however many endpoints are tried.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(15);
 /// The paths of an agent that clients may read. The others are for masters, which authorize the request first.
-const AGENT_PATHS: [&str; 5] = ["healthz", "metrics", "pods", "containerLogs", "network"];
+const AGENT_PATHS: [&str; 6] = ["healthz", "metrics", "stats", "pods", "containerLogs", "network"];
 
 /// Forwards a request and streams the response. Redirects are returned to the client.
 ///
