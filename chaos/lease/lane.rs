@@ -124,7 +124,7 @@ impl<'a> Lane<'a> {
             Fault::CutAndFrozen | Fault::Frozen => agent.signal(Signal::SIGSTOP)?,
             Fault::CutAndStopped => agent.signal(Signal::SIGTERM)?,
             Fault::CutAndNewLeader => site.restart_leader().await?,
-            Fault::CutBriefly => pause_within(times.handover() - times.lease, times.handover()).await,
+            Fault::CutBriefly => pause_within(times.handover() - times.lease, times.handover() + times.grace).await,
             Fault::PowerCut => agent.signal(Signal::SIGKILL).and_then(|()| site.kill_containers(old.node))?,
         }
         let mut moved_after = None;

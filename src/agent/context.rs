@@ -196,6 +196,12 @@ impl Context {
         resize::check_resize(pod, others, &self.allocatable)
     }
 
+    /// Permits the start of a container unless its pod's failover lease has expired; see
+    /// [`crate::FailoverGuard::begin_start`].
+    pub fn begin_start(&self, uid: &str) -> Result<Option<Arc<()>>, String> {
+        self.options.failover.as_ref().map(|guard| guard.begin_start(uid)).transpose()
+    }
+
     /// Frees the resources of a pod that has ended.
     pub fn release_resources(&self, uid: &str) {
         if let Some(entry) = self.lock_pods().get_mut(uid) {

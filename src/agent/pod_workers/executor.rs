@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
+/// The reason of a start that the failover lease refuses.
+pub(super) const LEASE_EXPIRED: &str = "FailoverLeaseExpired";
+
 /// The outcome of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -255,9 +258,8 @@ impl Executor {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             Outcome::ContainerFailed { container: name.clone(), reason, message }
         };
-        let begin_start = || self.context.options.failover.as_ref().map(|guard| guard.begin_start(&self.pod_ref.uid));
-        if let Some(Err(message)) = begin_start() {
-            return failed("FailoverLeaseExpired", message);
+        if let Err(message) = self.context.begin_start(&self.pod_ref.uid) {
+            return failed(LEASE_EXPIRED, message);
         }
         let reference = container.image.as_deref().unwrap_or_default();
         let image = match self.context.runtime.image_present(reference).await {
@@ -286,9 +288,9 @@ impl Executor {
         };
         self.record_event(Some(&name), false, "Created", format!("Container created: {name}"));
         // Again, because preparing the container may have taken long.
-        let starting = match begin_start().transpose() {
+        let starting = match self.context.begin_start(&self.pod_ref.uid) {
             Ok(token) => token,
-            Err(message) => return failed("FailoverLeaseExpired", message),
+            Err(message) => return failed(LEASE_EXPIRED, message),
         };
         match self.context.runtime.start_container(&id).await {
             Ok(()) => drop(starting),

@@ -1,7 +1,7 @@
 //! The worker of one pod: after every event it syncs the pod, starts the next actions as tasks of their own, and writes
 //! the pod's status.
 
-use super::executor::{Executor, Outcome};
+use super::executor::{Executor, LEASE_EXPIRED, Outcome};
 use super::status_writer::StatusWriter;
 use super::termination_message;
 use super::volume_files::{FilesLock, stamp};
@@ -40,6 +40,9 @@ use tokio::time::Instant;
 
 /// The prefix of the keys of recorded `BackOff` events. No id of a container begins with it.
 const BACKOFF_EVENT: &str = "backoff ";
+
+/// The back-off of a start that the failover lease refuses, in seconds. Short, because an attempt costs nothing.
+const LEASE_RETRY_SECONDS: (i64, i64) = (1, 8);
 
 /// The desired state of a pod.
 #[derive(Debug, Clone, Default)]
@@ -428,6 +431,8 @@ impl Worker {
         self.record.in_progress.insert(key.clone());
         let mut pre_stop = Arc::default();
         match &action {
+            // A start that the failover lease refuses is no crash.
+            Action::Start { .. } if self.context.begin_start(&self.pod_ref.uid).is_err() => {}
             Action::Start { container, attempt, .. } => {
                 if let Some(last) = observed.latest(container)
                     && let Some(finished) = last.state.exit().and_then(|it| it.finished)
@@ -545,7 +550,8 @@ impl Worker {
             Outcome::ContainerFailed { container, reason, message } => {
                 let container = record.container_mut(&container);
                 let previous = container.start_retry.as_ref();
-                container.start_retry = Some(RetryState::after(previous, reason, message, now, RETRY_SECONDS));
+                let bounds = if reason == LEASE_EXPIRED { LEASE_RETRY_SECONDS } else { RETRY_SECONDS };
+                container.start_retry = Some(RetryState::after(previous, reason, message, now, bounds));
             }
             Outcome::CleanedUp => {
                 record.cleaned_up = true;

@@ -140,6 +140,7 @@ async fn an_expired_lease_is_enforced_at_the_start_and_a_stale_list_restarts_not
         eventually("a renewal", async || scene.cluster.get(LEASE) != last).await;
     }
     scene.event("Failed", "failover lease has expired").await;
+    assert!(scene.cluster.all("/events/").iter().all(|event| event["reason"] != "BackOff"), "a refusal is no crash");
     assert_eq!((scene.running().await, instances().await), (vec!["other".to_owned()], before));
 
     scene.cluster.remove("/api/v1/namespaces/stale/pods/p");
