@@ -15,7 +15,7 @@ use crate::{apply, deployment, ok, pod, rolled_out, until, wait};
 const SERVER: &str = "echo up >/tmp/index.html; httpd -f -p 8080 -h /tmp & \
     trap \"kill $!; sleep 1; echo flushed >/dev/termination-log; exit 0\" TERM; wait";
 /// Prints the outcome of each request from the first success on. Nothing is retried.
-const CLIENT: &str = "until wget -qO /dev/null http://web; do sleep 0.1; done; \
+const CLIENT: &str = "until wget -qO /dev/null http://web 2>/dev/null; do sleep 0.1; done; \
     while true; do wget -qO- http://web 2>&1; sleep 0.02; done";
 const IDLE: &str = "trap exit TERM; sleep 1000000 & wait";
 
