@@ -218,7 +218,10 @@ pub(super) fn by_metrics(evidence: &Evidence<'_>, history: &mut History) -> Opti
 
     let is_held = proposed < current && (evidence.is_rolling || (evidence.is_new_leader && is_partial));
     let stable = history.stabilize(spec, current, if is_held { current } else { proposed }, now);
+    let is_early = stable < current && history.has_just_shrunk(now);
+    let stable = if is_early { current } else { stable };
     let (reason, message) = match stable.cmp(&proposed) {
+        _ if is_early => ("ScaleDownStabilized", "waiting for metrics that show the effect of the last scale-down"),
         _ if is_held && evidence.is_rolling => {
             ("ScaleDownStabilized", "not scaling down while a rollout replaces the pods")
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::spec::{Rules, Select, Spec, Step};
+use super::spec::{ROUND, Rules, Select, Spec, Step};
 
 /// The direction of a change of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +44,11 @@ impl History {
         let longest = periods.max().unwrap_or_default();
         self.changes.retain(|(at, _)| now.duration_since(*at) < longest);
         self.changes.push((now, change));
+    }
+
+    /// Whether pods were removed so recently that the samples of the others may not show their added load yet.
+    pub fn has_just_shrunk(&self, now: Instant) -> bool {
+        self.changes.last().is_some_and(|(at, change)| *change < 0 && now.duration_since(*at) < ROUND)
     }
 
     /// Records a recommendation, and returns how far all of those in the window agree with it.

@@ -327,7 +327,7 @@ fn w26_without_behavior_replicas_double_in_15_seconds_and_fall_after_five_minute
         (33, 3, 10, FREE),
         (329, 0, 10, FREE),
         (330, 0, 3, FREE),
-        (333, 0, 1, "TooFewReplicas"),
+        (345, 0, 1, "TooFewReplicas"),
     ];
     assert_course(json!({"maxReplicas": 10}), 1, None, &steps);
     // A spike that is over adds no more pods.
@@ -338,11 +338,18 @@ fn w26_without_behavior_replicas_double_in_15_seconds_and_fall_after_five_minute
 }
 
 #[test]
+fn w26_samples_from_before_a_scale_down_cause_no_second_one() {
+    let eager = || json!({"behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}}});
+    assert_course(eager(), 8, None, &[(0, 4, 4, FREE), (3, 2, 4, FREE), (14, 2, 4, FREE), (15, 2, 2, FREE)]);
+    assert_course(eager(), 8, None, &[(0, 4, 4, FREE), (3, 6, 6, FREE)]);
+}
+
+#[test]
 fn w26_windows_and_policies_bound_changes() {
     let policies = json!([{"type": "Pods", "value": 4, "periodSeconds": 60}, {"type": "Percent", "value": 10, "periodSeconds": 60}]);
     let behavior = |side: &str, select: &str, window: i64| json!({"behavior": {side: {"selectPolicy": select, "policies": policies, "stabilizationWindowSeconds": window}}});
     assert_course(behavior("scaleDown", "Max", 0), 80, None, &[(0, 1, 72, DOWN), (59, 1, 72, DOWN), (60, 1, 64, DOWN)]);
-    assert_course(behavior("scaleDown", "Min", 0), 80, None, &[(0, 78, 78, FREE), (3, 1, 76, DOWN)]);
+    assert_course(behavior("scaleDown", "Min", 0), 80, None, &[(0, 78, 78, FREE), (15, 1, 76, DOWN)]);
     assert_course(behavior("scaleDown", "Disabled", 0), 80, None, &[(0, 1, 80, DOWN)]);
     assert_course(behavior("scaleUp", "Max", 0), 10, None, &[(0, 99, 14, UP), (30, 99, 14, UP), (60, 99, 18, UP)]);
     assert_course(behavior("scaleUp", "Min", 0), 10, None, &[(0, 99, 11, UP), (60, 99, 13, UP)]);
