@@ -14,9 +14,8 @@ const REPLICAS: usize = 2;
 const SETTLING: Duration = Duration::from_secs(15);
 /// A common multiple of the intervals of sampling and evaluation. The runs spread the rise of the load over it.
 const CYCLE: Duration = Duration::from_secs(15);
-/// One unit of work five times a second, and three once a file exists.
-const WORKER: &str = "work() { i=0; while [ $i -lt 4000 ]; do i=$((i+1)); done; }; \
-                      while :; do work & if [ -e /tmp/more ]; then work & work & fi; sleep 0.2; done";
+/// The load of a pod before it rises. The pod spins, so its CPU limit is its load, whatever the machine's speed.
+const MILLICORES: u64 = 100;
 
 #[derive(Debug, clap::Args)]
 pub struct Autoscaling {
@@ -64,8 +63,10 @@ fn usage(cluster: &Cluster, selector: &str) -> Result<Vec<(String, u64)>, Error>
 
 /// One run: the times until the Deployment is scaled, and until one more pod is running.
 fn triple(cluster: &Cluster, name: &str, offset: Duration) -> Result<(Duration, Duration), Error> {
-    let (selector, container) =
-        (format!("app={name}"), json!({"name": "main", "image": IMAGE, "command": ["sh", "-c", WORKER]}));
+    let selector = format!("app={name}");
+    let resources = |limit: u64| json!({"requests": {"cpu": "10m"}, "limits": {"cpu": format!("{limit}m")}});
+    let container = json!({"name": "main", "image": IMAGE, "command": ["sh", "-c", "while :; do :; done"],
+        "resources": resources(MILLICORES)});
     create(
         cluster,
         &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
@@ -80,7 +81,7 @@ fn triple(cluster: &Cluster, name: &str, offset: Duration) -> Result<(Duration, 
     let before = pods.iter().map(|(_, millicores)| millicores).sum::<u64>() / REPLICAS as u64;
 
     // The pods run at two thirds of the target, and then at twice the target.
-    let target = json!({"type": "AverageValue", "averageValue": format!("{}m", (before * 3 / 2).max(1))});
+    let target = json!({"type": "AverageValue", "averageValue": format!("{}m", MILLICORES * 3 / 2)});
     create(
         cluster,
         &json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": name},
@@ -97,9 +98,10 @@ fn triple(cluster: &Cluster, name: &str, offset: Duration) -> Result<(Duration, 
         return Err(Error::Answer(format!("{name} was scaled before its load rose; run this on an idle machine")));
     }
 
+    let tripled = json!({"spec": {"containers": [{"name": "main", "resources": resources(3 * MILLICORES)}]}});
     let began = Instant::now();
     for (pod, _) in &pods {
-        cluster.kubectl(&["exec", pod, "--", "sh", "-c", ": > /tmp/more"])?;
+        cluster.kubectl(&["patch", "pod", pod, "--subresource=resize", "--patch", &tripled.to_string()])?;
     }
     cluster.wait("more replicas", PATIENCE, || Ok(is_scaled()?.then_some(())))?;
     let scaled = began.elapsed();
