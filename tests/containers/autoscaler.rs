@@ -1,7 +1,7 @@
 //! A HorizontalPodAutoscaler scales real containers by the CPU usage that their agents measure.
 
 use chaos::{Cluster, Error};
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::require;
 
 use crate::{apply, cluster, deployment, ok, wait};
@@ -14,36 +14,61 @@ fn prints(cluster: &Cluster, line: &str, parts: &[&str]) -> String {
     })
 }
 
+/// A Deployment of idle pods without requests.
+fn named(name: &str, replicas: usize) -> Value {
+    let mut value = deployment(replicas);
+    value["metadata"]["name"] = json!(name);
+    value["spec"]["selector"]["matchLabels"]["app"] = json!(name);
+    value["spec"]["template"]["metadata"]["labels"]["app"] = json!(name);
+    value
+}
+
+/// Runs the README's example, which is about the Deployment `web`.
+fn follow_readme(cluster: &Cluster) {
+    let lines: Vec<&str> =
+        include_str!("../../README.md").lines().filter_map(|line| line.strip_prefix("    kubectl ")).collect();
+    let outputs: [&[&str]; 3] = [&["CPU(cores)", "web-", "main"], &["web autoscaled"], &["Deployment/web"]];
+    assert_eq!(lines.len(), outputs.len(), "{lines:?}");
+    for (line, parts) in lines.into_iter().zip(outputs) {
+        prints(cluster, line, parts);
+    }
+    prints(cluster, "get hpa web", &["%/80%"]);
+}
+
 #[test]
 fn busy_containers_get_more_replicas() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
-    let mut web = deployment(1);
-    let container = &mut web["spec"]["template"]["spec"]["containers"][0];
+    let mut busy = named("busy", 1);
+    let container = &mut busy["spec"]["template"]["spec"]["containers"][0];
     container["command"] = json!(["sh", "-c", "while :; do :; done"]);
     container["resources"] = json!({"requests": {"cpu": "10m"}, "limits": {"cpu": "100m"}});
+    apply(&cluster, &busy);
+    ok(&cluster, &["autoscale", "deployment", "busy", "--max=2"]);
+    let mut web = deployment(2);
+    web["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "100m"}});
     apply(&cluster, &web);
-    ok(&cluster, &["autoscale", "deployment", "web", "--max=2"]);
 
     // Meanwhile, an autoscaler that cannot work says why.
-    let mut blind = deployment(1);
-    blind["metadata"]["name"] = json!("blind");
-    blind["spec"]["selector"]["matchLabels"]["app"] = json!("blind");
-    blind["spec"]["template"]["metadata"]["labels"]["app"] = json!("blind");
-    apply(&cluster, &blind);
+    apply(&cluster, &named("blind", 1));
     ok(&cluster, &["autoscale", "deployment", "blind", "--max=2"]);
     prints(
         &cluster,
         "describe hpa blind",
         &["<unknown> / 80%", "missing request for cpu in container main of Pod blind-"],
     );
+    follow_readme(&cluster);
 
-    prints(&cluster, "get deployment web", &["2/2"]);
-    prints(&cluster, "describe hpa web", &["ValidMetricFound", "TooManyReplicas", "New size: 2; reason: cpu resource"]);
-    let row = prints(&cluster, "get hpa web", &["Deployment/web", "%/80%"]);
+    prints(&cluster, "get deployment busy", &["2/2"]);
+    prints(
+        &cluster,
+        "describe hpa busy",
+        &["ValidMetricFound", "TooManyReplicas", "New size: 2; reason: cpu resource"],
+    );
+    let row = prints(&cluster, "get hpa busy", &["Deployment/busy", "%/80%"]);
     assert!(!row.contains("<unknown>"), "{row}");
-    let line = "get horizontalpodautoscalers.v1.autoscaling web -o jsonpath={.status.currentCPUUtilizationPercentage}";
+    let line = "get horizontalpodautoscalers.v1.autoscaling busy -o jsonpath={.status.currentCPUUtilizationPercentage}";
     let percent: u32 = prints(&cluster, line, &[]).parse().unwrap();
     assert!(percent > 80, "{percent}");
-    let managers = "get deployment web --show-managed-fields -o jsonpath={.metadata.managedFields[*].subresource}";
+    let managers = "get deployment busy --show-managed-fields -o jsonpath={.metadata.managedFields[*].subresource}";
     prints(&cluster, managers, &["scale"]);
 }
