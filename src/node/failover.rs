@@ -26,7 +26,7 @@ pub(crate) fn options(file: FailoverFile) -> Result<FailoverOptions, Error> {
         grace: seconds("graceSeconds", file.grace_seconds, 0, defaults.grace)?,
         margin: seconds("marginSeconds", file.margin_seconds, 3, defaults.margin)?,
         watchdog_device: file.watchdog_device,
-        supervisor: None,
+        ..defaults
     })
 }
 

@@ -9,7 +9,8 @@ use agent::{FailoverGuard, MachineStop};
 use base::Stopping;
 use base::shutdown::Signals;
 use client::Endpoints;
-use configuration::first_start;
+use configuration::{RuntimeChoice, first_start};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
@@ -39,7 +40,7 @@ pub struct Hooks {
 ///
 /// # Errors
 /// When the node cannot join, another machine has its name, or its agent fails.
-pub async fn run(settings: Settings, signals: Signals, hooks: Hooks) -> Result<(), Error> {
+pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Result<(), Error> {
     let power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
     // A node that has joined before enforces its failover leases before it talks to a master.
     let (record, is_enrolled) = match known(&settings.dir)? {
@@ -47,30 +48,40 @@ pub async fn run(settings: Settings, signals: Signals, hooks: Hooks) -> Result<(
         None => (enrol(&settings).await?, true),
     };
     let runtime = open_runtime(&settings, &record).await?;
-    let options = agent::FailoverOptions { supervisor: hooks.supervisor, ..settings.failover.clone() };
+    let may_simulate = settings.runtime == RuntimeChoice::Auto;
+    let options = agent::FailoverOptions { supervisor: hooks.supervisor, may_simulate, ..settings.failover.clone() };
     let guard = FailoverGuard::start(options, &agent_folder(&settings.dir), runtime.clone(), Stopping::never()).await;
     if guard.holds_pods() {
         // systemd watches only a service that is ready, and no master may answer.
         (hooks.ready)();
     }
-    let record = if is_enrolled { record } else { enrol(&settings).await? };
-    let name = record.name.clone();
-    Box::pin(run_agent(&settings, record, runtime.clone(), &guard, (signals, power), hooks)).await?;
+    let (name, mut is_stopping) = (record.name.clone(), false);
+    let outcome = Box::pin(async {
+        let record = if is_enrolled { record } else { enrol(&settings).await? };
+        let signals = (&mut signals, power);
+        Box::pin(run_agent(&settings, record, runtime.clone(), &guard, signals, hooks, &mut is_stopping)).await
+    })
+    .await;
+    // A supervisor restarts an agent that has failed, but not one that it was stopping.
+    if outcome.is_err() && !is_stopping && signals.next().now_or_never().is_none() {
+        return outcome;
+    }
     // The node may have joined again meanwhile.
     let record = known(&settings.dir).ok().flatten().filter(|_| guard.holds_pods());
     let client = record.and_then(|record| Some(Node::assemble(&settings, &record, runtime).ok()?.client));
     Box::pin(guard.finish(client.as_deref(), &name)).await;
-    Ok(())
+    outcome
 }
 
-/// Runs the agent until a signal comes, and again after the node has joined again.
+/// Runs the agent until a signal comes, and again after the node has joined again. The signal sets `is_stopping`.
 async fn run_agent(
     settings: &Settings,
     mut record: Record,
     runtime: Arc<dyn runtime::Runtime>,
     guard: &Arc<FailoverGuard>,
-    (mut signals, mut power): (Signals, Signal),
+    (signals, mut power): (&mut Signals, Signal),
     hooks: Hooks,
+    is_stopping: &mut bool,
 ) -> Result<(), Error> {
     loop {
         let mut node = Node::assemble(settings, &record, Arc::clone(&runtime))?;
@@ -103,6 +114,7 @@ async fn run_agent(
             }
         };
         if rejoined.is_none() {
+            *is_stopping = true;
             (hooks.stopping)();
             if cause.is_none() {
                 cause = tokio::select! {

@@ -16,6 +16,8 @@ pub struct FailoverOptions {
     pub supervisor: Option<Supervisor>,
     /// A hardware watchdog, such as `/dev/watchdog`.
     pub watchdog_device: Option<PathBuf>,
+    /// Whether an agent that starts while Docker is down simulates containers, and so would not find the real ones.
+    pub may_simulate: bool,
 }
 
 /// A service manager with a watchdog, such as systemd with `WatchdogSec`.
@@ -37,6 +39,7 @@ impl Default for FailoverOptions {
             margin: Duration::from_secs(10),
             supervisor: None,
             watchdog_device: None,
+            may_simulate: false,
         }
     }
 }
@@ -59,6 +62,12 @@ impl FailoverOptions {
             let remedy = "run it with barque-node.service, or set failover.watchdogDevice in node.yaml";
             return Err(format!("its agent has no supervisor that restarts it when it hangs or dies: {remedy}"));
         }
+        if self.may_simulate {
+            let remedy = "set `runtime: docker` in node.yaml";
+            return Err(format!(
+                "its runtime is auto, which loses the containers if Docker is down at a start: {remedy}"
+            ));
+        }
         let timeout = self.supervisor.map(|supervisor| supervisor.timeout);
         Ok([timeout, restart, hardware].into_iter().flatten().sum::<Duration>() + self.lease + self.grace + self.margin)
     }
@@ -67,6 +76,13 @@ impl FailoverOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_agent_that_may_fall_back_to_simulation_promises_nothing() {
+        let options = FailoverOptions { may_simulate: true, ..FailoverOptions::default() };
+        let reason = options.stopped_after(Some(Duration::from_secs(60))).unwrap_err();
+        assert!(reason.contains("runtime: docker"), "{reason}");
+    }
 
     #[test]
     fn only_an_agent_that_is_restarted_or_reset_promises_a_time() {

@@ -27,6 +27,9 @@ def previous_package(package: Path, directory: Path) -> Path:
     program = tree / "usr/bin/barque"
     if released := os.environ.get("BARQUE_RELEASED"):
         program.write_bytes(lzma.decompress(Path(released, RELEASE, "barque.xz").read_bytes()))
+        # Its agent does not feed systemd's watchdog.
+        (unit,) = tree.rglob("barque-node.service")
+        unit.write_text(re.sub(r"(?m)^Watchdog.*\n", "", unit.read_text()))
     version = host(program, "--version").split()[1] + "~previous"
     print(f"(from {version}) ", end="", flush=True)
     control = tree / "DEBIAN/control"
