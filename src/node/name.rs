@@ -71,12 +71,13 @@ pub(crate) async fn claim(
 fn alive_elsewhere(node: &Value, boot: &str, address: IpAddr) -> Option<String> {
     let status = &node["status"];
     let ready = status["conditions"].as_array()?.iter().find(|condition| condition["type"] == "Ready")?;
-    let addresses = status["addresses"].as_array()?.iter().filter(|known| known["type"] == "InternalIP");
-    let addresses: Vec<&str> = addresses.filter_map(|known| known["address"].as_str()).collect();
-    let other = *addresses.first()?;
+    let addresses = status["addresses"].as_array()?;
+    let other = addresses.iter().find(|known| known["type"] == "InternalIP")?["address"].as_str()?;
+    // A node of a local cluster lists its own address as external.
+    let own = address.to_string();
+    let is_own = addresses.iter().any(|known| known["address"].as_str() == Some(own.as_str()));
     let known = status["nodeInfo"]["bootID"].as_str().filter(|id| !id.is_empty())?;
-    (ready["status"] != "Unknown" && known != boot && !addresses.contains(&address.to_string().as_str()))
-        .then(|| other.to_owned())
+    (ready["status"] != "Unknown" && known != boot && !is_own).then(|| other.to_owned())
 }
 
 #[cfg(test)]

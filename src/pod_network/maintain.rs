@@ -527,8 +527,9 @@ async fn apply(router: &Router, planner: &mut Planner, view: &View, own: &Own) -
         router.apply(&inside, &outside).await?;
     }
     let peers = view.nodes.values().filter(|node| node.name != own.node).filter_map(|node| {
-        // A loopback address shows that the node is on this machine, also while it has no router.
-        let address = node.addresses.iter().copied().filter_map(v4).min_by_key(|address| !address.is_loopback())?;
+        let address = node.addresses.iter().copied().find_map(v4)?;
+        // Only nodes of a local cluster have an address in the pod range. They are on this machine, router or not.
+        let address = if own.cluster_pods.contains(&address) { Ipv4Addr::LOCALHOST } else { address };
         let (range, ipv6_range) = (node.ipv4_range()?, node.ipv6_range());
         Some(Peer { name: node.name.clone(), address, range, ipv6_range })
     });

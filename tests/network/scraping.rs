@@ -19,12 +19,13 @@ fn socket(address: &Value, port: &Value) -> SocketAddr {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// What Prometheus' role `node` finds: the first InternalIP of each node, with the agent's port.
+/// What Prometheus' role `node` finds: the InternalIP of each node, with the agent's port.
 fn node_targets(site: &Site) -> Vec<SocketAddr> {
     let target = |node: &Value| {
         let status = &node["status"];
-        let first = list(&status["addresses"]).iter().find(|it| it["type"] == "InternalIP").expect("an address");
-        socket(&first["address"], &status["daemonEndpoints"]["kubeletEndpoint"]["Port"])
+        let internal: Vec<&Value> = list(&status["addresses"]).iter().filter(|it| it["type"] == "InternalIP").collect();
+        assert_eq!(internal.len(), 1, "scripts select the address by its type: {status}");
+        socket(&internal[0]["address"], &status["daemonEndpoints"]["kubeletEndpoint"]["Port"])
     };
     list(&site.get("nodes")["items"]).iter().map(target).collect()
 }

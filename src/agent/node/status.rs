@@ -107,11 +107,12 @@ impl NodeFacts {
             }
             list
         };
-        // Scrapers take the first InternalIP.
-        let own = self.local_address.into_iter().chain([self.options.address]).chain(self.ipv6.map(IpAddr::V6));
+        let own = std::iter::once(self.local_address.unwrap_or(self.options.address)).chain(self.ipv6.map(IpAddr::V6));
         // Nothing must connect to a hollow node, or route to it.
         let own = own.filter(|_| !self.options.hollow).map(|address| ("InternalIP", address.to_string()));
-        let external = self.options.external_address.map(|address| ("ExternalIP", address.to_string()));
+        // Programs outside a local cluster reach its nodes at their loopback addresses.
+        let external = self.options.external_address.or(self.local_address.and(Some(self.options.address)));
+        let external = external.map(|address| ("ExternalIP", address.to_string()));
         let addresses = own.chain(external).chain([("Hostname", self.options.node.clone())]);
         let addresses = addresses.map(|(kind, address)| json!({"type": kind, "address": address}));
         json!({

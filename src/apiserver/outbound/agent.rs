@@ -66,8 +66,10 @@ impl AgentAddress {
             .as_array()
             .into_iter()
             .flatten()
-            .filter(|address| address["type"] == "InternalIP")
-            .filter_map(|address| address["address"].as_str()?.parse::<IpAddr>().ok())
+            .filter_map(|entry| {
+                let address = entry["address"].as_str()?.parse::<IpAddr>().ok()?;
+                (entry["type"] == "InternalIP" || address.is_loopback()).then_some(address)
+            })
             // The agent of a local cluster listens on its loopback address, and only relays from the other one.
             .min_by_key(|address| !address.is_loopback());
         let port =

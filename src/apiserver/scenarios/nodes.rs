@@ -104,7 +104,7 @@ async fn a_second_machine_of_one_name_does_not_get_the_node() {
     }
     // After a reboot, a node of a local cluster reports only its loopback address at first.
     let mut routed = said("c", "10.130.0.254", "True");
-    routed["status"]["addresses"].as_array_mut().unwrap().push(json!({"type": "InternalIP", "address": "127.0.0.11"}));
+    routed["status"]["addresses"].as_array_mut().unwrap().push(json!({"type": "ExternalIP", "address": "127.0.0.11"}));
     world.agent("PATCH", &status, &routed).await.expect(200);
     world.agent("PATCH", &status, &said("d", "127.0.0.11", "True")).await.expect(200);
     world.patch(&status, "merge-patch", &said("c", "10.0.0.3", "Unknown")).await.expect(200);

@@ -205,10 +205,6 @@ fn entrances(node: &Stored) -> Vec<IpAddr> {
     };
     // The world may reach the node by another address than the cluster does.
     let (external, mut own) = (addresses("ExternalIP"), addresses("InternalIP"));
-    // A node of a local cluster also lists an address for pods.
-    if own.iter().any(IpAddr::is_loopback) {
-        own.retain(|address| address.is_loopback() || address.is_ipv6());
-    }
     own.retain(|address| !external.iter().any(|one| one.is_ipv4() == address.is_ipv4()));
     external.into_iter().chain(own).collect()
 }

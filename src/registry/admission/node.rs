@@ -188,10 +188,14 @@ fn is_alive_elsewhere(old: &Value, new: &Value) -> bool {
         && differs("/status/nodeInfo/bootID")
         && differs("/status/addresses")
         // Some addresses are reported only once the node's router exists again.
-        && !internal_ips(old).any(|known| internal_ips(new).any(|address| address == known))
+        && !own_ips(old).any(|known| own_ips(new).any(|address| address == known))
 }
 
-fn internal_ips(node: &Value) -> impl Iterator<Item = &Value> {
+/// A node's internal addresses, and its loopback address, which a node of a local cluster lists as external.
+fn own_ips(node: &Value) -> impl Iterator<Item = &Value> {
     let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-    addresses.filter(|address| address["type"] == "InternalIP").map(|address| &address["address"])
+    let is_loopback = |address: &Value| address.as_str().is_some_and(|text| text.starts_with("127."));
+    addresses
+        .filter(move |address| address["type"] == "InternalIP" || is_loopback(&address["address"]))
+        .map(|address| &address["address"])
 }
