@@ -228,9 +228,7 @@ impl Drop for Cleanup {
             eprintln!("The logs are kept in {}.", kept.display());
         }
         if !self.cluster.is_empty() {
-            let ids = containers(&self.cluster, &["--all"]).unwrap_or_default();
-            let _ =
-                fixture::run(Command::new("docker").args(["rm", "--force", "--volumes"]).args(ids.split_whitespace()));
+            fixture::remove_containers(&self.cluster);
             let _ = agent::delete_memory_volumes(&self.cluster);
         }
         for node in (0..self.nodes).map(Some).chain([None]) {

@@ -303,10 +303,7 @@ impl Drop for Machines {
         // The processes end first; after that, whatever is missing is not left over.
         self.processes.clear();
         if !self.cluster.is_empty() {
-            let label = format!("label=io.barque.cluster={}", self.cluster);
-            let containers = run(Command::new("docker").args(["ps", "-aq", "--filter", &label])).unwrap_or_default();
-            let _ =
-                run(Command::new("docker").args(["rm", "--force", "--volumes"]).args(containers.split_whitespace()));
+            fixture::remove_containers(&self.cluster);
             let _ = agent::delete_memory_volumes(&self.cluster);
         }
         for machine in 1..=MACHINES {
