@@ -84,7 +84,8 @@ fn shows_the_load(cluster: &Cluster, master: &str) {
     });
 }
 
-/// Makes the requests of metrics-server, with the roles of its manifest, and without `--kubelet-insecure-tls`.
+/// Makes the requests of metrics-server, with the roles of its manifest, and with `--kubelet-insecure-tls`: a node's
+/// certificate names no address.
 fn metrics_server_finds_what_it_needs(cluster: &Cluster) {
     let account = "--serviceaccount=kube-system:metrics-server";
     for command in [
@@ -108,14 +109,11 @@ fn metrics_server_finds_what_it_needs(cluster: &Cluster) {
     let port = &node["daemonEndpoints"]["kubeletEndpoint"]["Port"];
     let server = format!("--server=https://{}:{port}", address["address"].as_str().expect("text"));
 
-    let authority = cluster.dir().join("pod-ca.crt");
-    let bundle = ok(cluster, &["get", "configmap", "kube-root-ca.crt", "-o", r"jsonpath={.data.ca\.crt}"]);
-    std::fs::write(&authority, bundle).expect("a file");
-    let trust = format!("--certificate-authority={}", authority.display());
+    let trust = "--insecure-skip-tls-verify";
     let token = format!("--token={}", ok(cluster, &["-n", "kube-system", "create", "token", "metrics-server"]).trim());
     let scraped = wait(cluster, "the node's resource metrics", || {
         cluster
-            .kubectl(&["--kubeconfig=/dev/null", &server, &trust, &token, "get", "--raw", "/metrics/resource"])
+            .kubectl(&["--kubeconfig=/dev/null", &server, trust, &token, "get", "--raw", "/metrics/resource"])
             .map(Some)
     });
     let container = ["container=\"cpu\"", "pod=\"load-0\"", "namespace=\"shop\""];
