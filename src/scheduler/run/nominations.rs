@@ -2,46 +2,57 @@
 
 use std::sync::Arc;
 
-use events::Note;
 use objects::Key;
-use registry::{Draft, Error};
+use registry::Draft;
 use state::{State, Stored};
 
-use super::writes::note;
+use super::writes::{PreparedNomination, note};
 use crate::{NAME, Nomination, PodInfo};
 
-/// One transaction takes no further victim once its pods have this many bytes, which keeps it below the limit of the store.
-/// The others are chosen again when these are gone.
+/// One transaction takes no further pod beyond this many bytes, which keeps it below the limit of the store. The other victims
+/// are chosen again when these are gone, and the other displaced pods lose their nomination when they are planned next.
 const BYTES_MAX: usize = 1 << 20;
 /// Most victims that the event of their preemptor names.
 const NAMES_MAX: usize = 5;
 
 /// Prepares the nomination, the victims' deletion, the charges to their budgets and the end of displaced nominations as one
 /// transaction, which fails if the node or any of these objects has changed since `state`. Also returns the events for it.
-pub(super) fn prepare(nomination: &Nomination, message: &str, state: &State) -> Result<(Draft, Vec<Note>), Error> {
+///
+/// If not even one victim fits into that transaction, it gets a second one. Should that fail, the pod preempts again.
+pub(super) fn prepare(nomination: &Nomination, message: &str, state: &State) -> PreparedNomination {
     let Nomination { pod, node, lacking, .. } = nomination;
     let (mut draft, now) = (Draft::new(), base::clock::now());
     let find = |pod: &Arc<PodInfo>| state.get(&pod.key()).map(Arc::as_ref);
     let (Some(preemptor), Some(stored_node)) = (find(pod), state.get(&Key::new("nodes", "", node))) else {
-        return Ok((draft, Vec::new()));
+        return Ok((Vec::new(), Vec::new()));
     };
     draft.require_unchanged(stored_node);
     draft.nominate(preemptor, node, message, now)?;
-    let mut bytes = preemptor.object.bytes().len();
+    let size = |pod: &Stored| pod.object.bytes().len();
+    let mut bytes = size(preemptor);
     for displaced in nomination.displaced.iter().filter_map(find) {
-        bytes += displaced.object.bytes().len();
-        draft.clear_nomination(displaced)?;
+        if bytes + size(displaced) <= BYTES_MAX {
+            bytes += size(displaced);
+            draft.clear_nomination(displaced)?;
+        }
     }
     let mut victims: Vec<&Stored> = Vec::new();
     // The least important first, in case that not all fit.
     for victim in nomination.victims.iter().rev().filter_map(find) {
-        bytes += victim.object.bytes().len();
-        if bytes > BYTES_MAX && !victims.is_empty() {
+        if bytes + size(victim) > BYTES_MAX && !victims.is_empty() {
             break;
         }
+        bytes += size(victim);
         victims.push(victim);
     }
+    let mut drafts = Vec::new();
+    if bytes > BYTES_MAX && !victims.is_empty() {
+        drafts.push(std::mem::take(&mut draft));
+        draft.require_unchanged(stored_node);
+        draft.require_exists(preemptor);
+    }
     draft.preempt(state, &victims, &format!("{NAME}: preempting to accommodate a higher priority pod"), now)?;
+    drafts.push(draft);
 
     // Events are read by those who may read their namespace, so they name no pod of another one.
     let is_neighbour = |victim: &Stored| victim.key.namespace == preemptor.key.namespace;
@@ -59,5 +70,5 @@ pub(super) fn prepare(nomination: &Nomination, message: &str, state: &State) -> 
         }
         notes.push(note(preemptor, "Preempting", format!("Preempting {} on node {node}: {lacking}", names.join(", "))));
     }
-    Ok((draft, notes))
+    Ok((drafts, notes))
 }

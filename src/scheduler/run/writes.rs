@@ -27,8 +27,8 @@ const BATCH_BYTES_MAX: usize = 128 << 10;
 /// A binding with its pod as it was read.
 type Bound = (Arc<Stored>, Binding);
 
-/// A transaction with its events.
-type PreparedNomination = Result<(Draft, Vec<Note>), Error>;
+/// Transactions to commit in this order, with their events.
+pub(super) type PreparedNomination = Result<(Vec<Draft>, Vec<Note>), Error>;
 
 /// A change of an object.
 type Edit = Box<dyn FnOnce(&mut Value) + Send>;
@@ -38,7 +38,7 @@ type Edit = Box<dyn FnOnce(&mut Value) + Send>;
 pub(super) struct Writes {
     pub grants: Vec<Grant>,
     pub notes: Vec<Note>,
-    /// The prepared transaction of a nomination, with the events that follow its commit.
+    /// A nomination, with the key of its pod.
     pub nomination: Option<(Key, PreparedNomination)>,
     /// Whether the plan left a pod without a node.
     pub has_unschedulable: bool,
@@ -138,6 +138,9 @@ impl Writer {
         results.extend(conditions.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await);
         for (key, result) in results {
             if let Err(error) = result {
+                if matches!(error, Error::Store(store::Error::TooLarge { .. })) {
+                    tracing::warn!(pod = %key, %error, "cannot schedule the pod: make it or the disruption budgets of its victims smaller");
+                }
                 failed.add([key], &error);
             }
         }
@@ -149,8 +152,10 @@ impl Writer {
     }
 
     async fn nominate(&self, prepared: PreparedNomination) -> Result<(), Error> {
-        let (draft, notes) = prepared?;
-        draft.commit(&self.store).await?;
+        let (drafts, notes) = prepared?;
+        for draft in drafts {
+            draft.commit(&self.store).await?;
+        }
         notes.into_iter().for_each(|note| self.recorder.record(note));
         Ok(())
     }
