@@ -40,7 +40,7 @@ pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
     let mut disk = None;
     let cluster = Cluster::start_in(&Cluster::binary_beside()?, shape, |dir| {
         disk = Some(Disk::mount(dir, &dir.join(NODE).join("agent/volumes"))?);
-        Ok(())
+        (1..=shape.nodes).try_for_each(|number| shorten_pressure(&dir.join(format!("node-{number}"))))
     })?;
     let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.name().contains(only)).collect();
     let outcome = under_faults(&cluster, &mut engine, runs, &faults);
@@ -62,6 +62,13 @@ pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
     }
     drop(disk);
     outcome
+}
+
+/// Lets the node in `folder` take pods again as soon as a disk has room, and not five minutes later.
+fn shorten_pressure(folder: &Path) -> Result<(), Error> {
+    std::fs::create_dir_all(folder).map_err(Error::system("make a node's folder"))?;
+    let config = json!({"eviction": {"transitionSeconds": 0}});
+    std::fs::write(folder.join("config.json"), config.to_string()).map_err(Error::system("configure a node"))
 }
 
 fn under_faults(cluster: &Cluster, engine: &mut Engine, runs: usize, faults: &[Fault]) -> Result<bool, Error> {

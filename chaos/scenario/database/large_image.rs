@@ -18,7 +18,10 @@ pub fn pull(cluster: &Cluster, engine: &Engine) -> Result<(), Error> {
     let mut repository = Repository::default();
     repository.add_zeros("large", IMAGE_MIB, Duration::ZERO);
     let image = format!("--image={}/team/app:large", repository.serve(None)?);
-    let placed = format!("--overrides={}", json!({"spec": {"nodeName": NODE, "terminationGracePeriodSeconds": 1}}));
+    // With so little room the node may have disk pressure already, and then admits only critical pods.
+    let spec =
+        json!({"nodeName": NODE, "priorityClassName": "system-node-critical", "terminationGracePeriodSeconds": 1});
+    let placed = format!("--overrides={}", json!({"spec": spec}));
     engine.limit_room(Some(ROOM_MIB))?;
     cluster.kubectl(&["run", POD, &image, &placed])?;
     cluster.wait("the reason in the pod's status", PATIENCE, || {

@@ -336,7 +336,9 @@ impl Worker {
         if has_ended && self.record.eviction.is_none() {
             return;
         }
+        // The kill of an eviction looks like the kernel's in a container that was marked by an earlier one.
         if !has_ended
+            && self.context.eviction(&self.pod_ref.uid).is_none()
             && let Some(eviction) = after_oom_kill(pod, observed, &self.record, self.context.allocatable.memory)
         {
             self.context.ran_out_of_memory.store(true, Ordering::Relaxed);

@@ -8,6 +8,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use objects::quantity::Quantity;
 use pods::view;
 
+/// The largest page size. The kernel rounds the size of a tmpfs up to whole pages.
+const PAGE_BYTES_MAX: u64 = 64 << 10;
+
 /// The eviction of a pod that exceeds the `sizeLimit` of an emptyDir, the sum of its containers' limits of
 /// `ephemeral-storage`, or the limit of one container.
 pub(crate) fn check(pod: &Pod, stats: &PodStats) -> Option<Eviction> {
@@ -18,9 +21,11 @@ pub(crate) fn check(pod: &Pod, stats: &PodStats) -> Option<Eviction> {
 
 fn empty_dir(pod: &Pod, stats: &PodStats) -> Option<String> {
     view::spec(pod).volumes.iter().flatten().find_map(|volume| {
-        let limit = positive(volume.empty_dir.as_ref()?.size_limit.as_ref()?)?;
+        let source = volume.empty_dir.as_ref()?;
+        let limit = positive(source.size_limit.as_ref()?)?;
+        let rounding = if source.medium.as_deref() == Some("Memory") { PAGE_BYTES_MAX } else { 0 };
         let used = stats.volumes.iter().find(|it| it.name == volume.name)?.used.bytes;
-        exceeds(used, limit)
+        exceeds(used.saturating_sub(rounding), limit)
             .then(|| format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\".", volume.name))
     })
 }
@@ -90,6 +95,8 @@ mod tests {
             |name: &str, limit: &str| json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}});
         let volume =
             |limit: Value| json!({"containers": [], "volumes": [{"name": "v", "emptyDir": {"sizeLimit": limit}}]});
+        let mut in_memory = volume(json!("5242k"));
+        in_memory["volumes"][0]["emptyDir"]["medium"] = json!("Memory");
         let two = json!({"containers": [limited("a", "10Mi"), limited("b", "20Mi")]});
         let with_init = json!({"initContainers": [limited("i", "50Mi")], "containers": [limited("a", "10Mi")]});
         let mut with_sidecar = with_init.clone();
@@ -101,6 +108,8 @@ mod tests {
             (&volume(json!("5Mi")), [6, 0, 0], "Usage of EmptyDir volume \"v\" exceeds the limit \"5Mi\"."),
             (&volume(json!("0")), [6, 0, 0], ""),
             (&volume(Value::Null), [6, 0, 0], ""),
+            (&in_memory, [5, 0, 0], ""),
+            (&in_memory, [6, 0, 0], "Usage of EmptyDir volume \"v\" exceeds the limit \"5242k\"."),
             (&two, [20, 5, 5], ""),
             (&two, [21, 5, 5], "Pod ephemeral local storage usage exceeds the total limit of containers 30Mi."),
             (&two, [0, 5, 6], "Container a exceeded its local ephemeral storage limit \"10Mi\"."),
