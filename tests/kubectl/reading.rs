@@ -55,10 +55,9 @@ pub fn what_is_there_is_shown(shell: &Shell) {
     ]);
     shell.refuses("get pods none", "", "Error from server (NotFound): pods \"none\" not found");
     shell.refuses("get nonsense", "", "the server doesn't have a resource type");
-    // Nothing measures yet, and the API says so.
-    for line in ["top nodes", "top pods"] {
-        shell.refuses(line, "", "metrics not available yet");
-    }
+    shell.until("top node node-1", "MEMORY(bytes)|Mi");
+    // Simulated containers have no usage.
+    shell.refuses("top pods", "", "metrics not available yet");
     every_output(shell);
 
     let mut watching = shell.starts("get configmaps --watch");

@@ -401,10 +401,12 @@ async fn echo(address: SocketAddr, sent: Vec<u8>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_says_that_there_are_no_metrics_yet() {
+async fn kubectl_shows_the_usage_that_the_agent_reports() {
     require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
     let world = World::start(kubectl).await;
-    let output = world.run(Way::WebSocket, &["top", "node"], b"").await;
-    assert_eq!(output.status.code(), Some(1));
-    assert_eq!(text(&output.stderr).trim(), "error: metrics not available yet");
+    testkit::until_async("the node's usage in kubectl top", async || {
+        let row = text(&world.run(Way::WebSocket, &["top", "node", "--no-headers"], b"").await.stdout);
+        row.starts_with("n ") && row.contains("Mi")
+    })
+    .await;
 }
