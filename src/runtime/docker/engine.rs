@@ -1,10 +1,10 @@
 //! The connection to a Docker engine: version negotiation, deadlines, and a new connection after one that failed.
 
+use super::cgroup_driver::Driver;
 use super::errors;
 use super::features::{self, Detected};
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
-use super::pods_cgroup::Driver;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
 use crate::{Error, Info, PodsLimits, Result, Scope};
 use http::HeaderValue;

@@ -1,7 +1,7 @@
 //! Detection of what the engine and its machine support. Done once per connection.
 
+use super::cgroup_driver;
 use super::cgroups::OomGroup;
-use super::pods_cgroup;
 use crate::limits::QUERY_DEADLINE;
 use crate::{Features, Unenforced};
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum as Driver, SystemInfoCgroupVersionEnum as Version};
@@ -16,7 +16,7 @@ const API_ANNOTATIONS: (u32, u32) = (1, 43);
 pub(super) struct Detected {
     pub features: Features,
     pub oom_group: OomGroup,
-    pub cgroup_driver: Option<pods_cgroup::Driver>,
+    pub cgroup_driver: Option<cgroup_driver::Driver>,
 }
 
 /// Detects what the engine with this description and API version supports.
@@ -33,7 +33,7 @@ pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
     Detected {
         features: features(info, swaps.lines().count() > 1),
         oom_group,
-        cgroup_driver: pods_cgroup::Driver::of(info),
+        cgroup_driver: cgroup_driver::Driver::of(info),
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! This file maps each call of [`Runtime`] to its module: `engine` holds the connection and sets deadlines, `convert`
 //! and `errors` convert values and errors (both pure), `pods` manages sandboxes and containers; `network`, `images`,
-//! `features`, `cgroups`, `pods_cgroup`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`, `terminal` and
-//! `port_forward` do the rest.
+//! `features`, `cgroups`, `cgroup_driver`, `pods_cgroup`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`,
+//! `terminal` and `port_forward` do the rest.
 //!
 //! Any engine from API 1.40 (Docker 19.03) on will do; the version is negotiated. Podman's Docker socket is not tested.
 
+mod cgroup_driver;
 mod cgroups;
 mod convert;
 mod engine;

@@ -3,11 +3,11 @@
 //! It lies directly below the root, so that its CPU weight counts against all system services together. Which limits are
 //! in force is read back from the kernel: systemd accepts them without the controllers too.
 
+use super::cgroup_driver::Driver;
 use super::engine::Docker;
 use crate::limits::QUERY_DEADLINE;
 use crate::pods_cgroup::CGROUP_ROOT;
 use crate::{Error, PodsCgroup, PodsLimits, Result, Scope};
-use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io::ErrorKind;
@@ -28,26 +28,7 @@ const NODE_NAME_MAX: usize = 160;
 /// cgroup v1 shows "no limit" as a number near 2^63.
 const UNLIMITED: u64 = 1 << 62;
 
-/// How an engine creates cgroups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Driver {
-    systemd: bool,
-    version: u8,
-}
-
 impl Driver {
-    /// `None` for an engine that cannot use a cgroup below the root: a rootless one, or one without cgroups.
-    pub fn of(info: &SystemInfo) -> Option<Self> {
-        let systemd = match info.cgroup_driver? {
-            SystemInfoCgroupDriverEnum::SYSTEMD => true,
-            SystemInfoCgroupDriverEnum::CGROUPFS => false,
-            _ => return None,
-        };
-        let version = if info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2) { 2 } else { 1 };
-        let is_rootless = info.security_options.iter().flatten().any(|option| option == "name=rootless");
-        (!is_rootless).then_some(Self { systemd, version })
-    }
-
     /// The name of a node's cgroup. It has no dash, which would nest a slice in others.
     fn name(self, scope: &Scope) -> String {
         let node: String = scope.node.replace('-', "_").chars().take(NODE_NAME_MAX).collect();
