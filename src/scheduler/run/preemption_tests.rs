@@ -503,10 +503,10 @@ impl Round {
 #[tokio::test]
 async fn the_important_pod_gets_its_place() {
     let mut evictions = 0;
-    for seed in 0..60 {
+    for seed in 0..200 {
         // Shown if the test fails.
         println!("seed {seed}");
         evictions += Box::pin(Round::play(seed)).await;
     }
-    assert!(evictions > 60, "only {evictions} evictions");
+    assert!(evictions > 400, "only {evictions} evictions");
 }
