@@ -5,9 +5,10 @@ use std::time::Duration;
 use agent::MachineStop;
 
 use crate::machine::{program, systemd};
+use crate::notify;
 
-/// How long systemd may take to list its jobs.
-const DEADLINE: Duration = Duration::from_secs(2);
+/// How long systemd may take to list its jobs. At a shutdown it is busy, and so is the disk.
+const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Asks systemd, which queues the job for its final target before it stops any unit. Without an answer it is a restart
 /// of the agent: if the machine goes down after all, other nodes notice that its router is gone.
@@ -15,6 +16,7 @@ pub async fn cause() -> Option<MachineStop> {
     if !systemd::is_booted() {
         return None;
     }
+    notify::extend_timeout(2 * DEADLINE);
     match program::run("systemctl", &["list-jobs", "--no-legend", "--full"], DEADLINE).await {
         Ok(jobs) => cause_in(&jobs),
         Err(error) => {

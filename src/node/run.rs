@@ -36,7 +36,7 @@ pub struct Hooks {
 }
 
 /// Runs a node until a signal comes. Its containers go on, unless the machine goes down, which SIGPWR also announces. A
-/// second signal skips the orderly stop.
+/// second SIGTERM or SIGINT skips the orderly stop.
 ///
 /// # Errors
 /// When the node cannot join, another machine has its name, or its agent fails.
@@ -116,9 +116,12 @@ async fn run_agent(
         if rejoined.is_none() {
             *is_stopping = true;
             (hooks.stopping)();
-            if cause.is_none() {
+            let began_with_power = cause.is_some();
+            if !began_with_power {
                 cause = tokio::select! {
+                    biased;
                     outcome = &mut running => return Ok(outcome?),
+                    _ = power.recv() => Some(MachineStop::PowerOff),
                     cause = (hooks.machine_stop)() => cause,
                 };
             }
@@ -127,9 +130,17 @@ async fn run_agent(
                 let deadline = settings.shutdown.duration_max();
                 (hooks.delays_stop)(deadline);
                 machine_stop.send_replace(Some(cause));
+                let second_signal = async {
+                    if began_with_power {
+                        // The init system follows SIGPWR with its ordinary signal, and starts its timeout then.
+                        signals.next().await;
+                        (hooks.delays_stop)(deadline);
+                    }
+                    signals.next().await
+                };
                 return tokio::select! {
                     outcome = tokio::time::timeout(deadline, running) => Ok(outcome.unwrap_or(Ok(()))?),
-                    _ = signals.next() => Ok(()),
+                    _ = second_signal => Ok(()),
                 };
             }
             info!("stopping agent, containers keep running");

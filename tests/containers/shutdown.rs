@@ -105,6 +105,12 @@ fn w40_a_shutdown_loses_no_request_and_a_reservation_holds() {
     more_requests(&cluster);
 
     cluster.signal(goes.pid, Signal::SIGPWR).unwrap();
+    wait(&cluster, "the announcement", || {
+        let node = get(&cluster, &["node", &goes.name]);
+        Ok((!objects::conditions::is_true(&node["status"], "Ready")).then_some(()))
+    });
+    // As an init system does; it must not cut the shutdown short. On a loaded machine the agent may have ended already.
+    let _ = cluster.signal(goes.pid, Signal::SIGTERM);
     cluster.ended(goes.pid).unwrap();
     let node = get(&cluster, &["node", &goes.name]);
     assert_eq!(objects::conditions::field(&node["status"], "Ready", "reason"), "NodeShuttingDown");

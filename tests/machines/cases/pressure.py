@@ -29,7 +29,8 @@ def test_a_pod_that_takes_all_memory_is_evicted_and_its_neighbor_is_not(lab: Lab
     try:
         cluster.exec("hog", "touch /tmp/go")
         began = time.monotonic()
-        until("the end of the hog", lambda: cluster.get("pod hog")["status"]["phase"] == "Failed", every=1)
+        # Under emulation it may take minutes to fill the memory.
+        until("the end of the hog", lambda: cluster.get("pod hog")["status"]["phase"] == "Failed", timeout=900, every=1)
         lab.measure("a pod takes the emulated guest's memory, until it is evicted", time.monotonic() - began)
         hog = cluster.get("pod hog")
         assert hog["status"]["reason"] == "Evicted" and "resource: memory" in hog["status"]["message"], hog["status"]

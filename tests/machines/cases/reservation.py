@@ -17,7 +17,7 @@ MEMORY, PIDS = 512 * MIB, 300
 # Each takes more than there is, and a bounded amount if nothing stops it.
 HOGS = {
     "memory": "dd if=/dev/zero of=/dev/null bs=800M count=1",
-    "pids": "for n in $(seq 600); do sleep 5 & done; wait",
+    "pids": "for n in $(seq 600); do sleep 600 & done",
     "cpu": "for n in $(seq 16); do timeout 15 sh -c 'while :; do :; done' & done; wait",
 }
 
@@ -30,8 +30,14 @@ def small_budget(cluster: Cluster, machine: Machine) -> Iterator[None]:
     reserved = json.dumps({"memory": str(memory - MEMORY), "pids": pids - PIDS})
     restart = "systemctl restart barque-node"
     machine.run(f"cp /etc/barque/node.yaml /root; echo 'reserved: {reserved}' >>/etc/barque/node.yaml; {restart}")
+
+    def is_reported() -> bool:
+        allocatable = cluster.get(f"node {machine.name}")["status"]["allocatable"]
+        assert allocatable["memory"] == "412Mi", allocatable
+        return True
+
     try:
-        assert cluster.get(f"node {machine.name}")["status"]["allocatable"]["memory"] == "412Mi"
+        until("the new reservation", is_reported, every=1)
         yield
     finally:
         machine.run(f"mv /root/node.yaml /etc/barque; {restart}")
