@@ -14,7 +14,8 @@ def test_a_pod_that_takes_all_memory_is_evicted_and_its_neighbor_is_not(lab: Lab
     # The guest misses heartbeats on a loaded host.
     tolerations = [{"operator": "Exists"}]
     neighbor = cluster.start(manifests.pod("neighbor", node=guest.name, tolerations=tolerations))
-    script = "until [ -e /tmp/go ]; do sleep 1; done; exec tail /dev/zero"
+    # A single process gives up with an error before the memory is full.
+    script = "until [ -e /tmp/go ]; do sleep 1; done; for n in 1 2 3 4; do tail /dev/zero & done; wait"
     cluster.start(manifests.pod("hog", script, node=guest.name, tolerations=tolerations))
     services = [guest.unit(name, "MainPID") for name in ("barque-node", "docker")]
 
