@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::{Call, Client};
 use http::Method;
 use serde_json::json;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 /// How long one attempt may take before the next is made, as an impatient client would.
@@ -42,11 +42,19 @@ pub struct Written {
     pub acknowledged: Instant,
 }
 
+/// The state that a probe shares with its writer task.
+#[derive(Default)]
+struct Shared {
+    stop: AtomicBool,
+    failures: AtomicU64,
+    written: Mutex<Vec<Written>>,
+    /// Held during each write, and while the probe is paused.
+    writing: Arc<Mutex<()>>,
+}
+
 /// Writes in the background until it is stopped.
 pub struct Probe {
-    stop: Arc<AtomicBool>,
-    failures: Arc<AtomicU64>,
-    written: Arc<Mutex<Vec<Written>>>,
+    shared: Arc<Shared>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -62,21 +70,24 @@ impl Probe {
     }
 
     fn paced(client: Client, prefix: &str, pace: Pace) -> Self {
-        let (stop, failures) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let written = Arc::new(Mutex::new(Vec::new()));
-        let task =
-            tokio::spawn(write(client, prefix.to_owned(), pace, stop.clone(), failures.clone(), written.clone()));
-        Self { stop, failures, written, task }
+        let shared = Arc::new(Shared::default());
+        let task = tokio::spawn(write(client, prefix.to_owned(), pace, shared.clone()));
+        Self { shared, task }
+    }
+
+    /// Waits for the write in progress. No other begins until the guard is dropped.
+    pub async fn pause(&self) -> OwnedMutexGuard<()> {
+        self.shared.writing.clone().lock_owned().await
     }
 
     /// How many attempts have failed so far.
     pub fn failures(&self) -> u64 {
-        self.failures.load(Ordering::SeqCst)
+        self.shared.failures.load(Ordering::SeqCst)
     }
 
     /// How many writes have been acknowledged so far.
     pub async fn count(&self) -> usize {
-        self.written.lock().await.len()
+        self.shared.written.lock().await.len()
     }
 
     /// The first acknowledgement of an attempt that began after `since`; waits for it.
@@ -84,7 +95,8 @@ impl Probe {
     /// # Errors
     /// [`crate::Error::Late`] when there is none in time.
     pub async fn first_after(&self, since: Instant, patience: Duration) -> Result<Duration, crate::Error> {
-        let first = async || self.written.lock().await.iter().rev().take_while(|one| one.began > since).last().cloned();
+        let first =
+            async || self.shared.written.lock().await.iter().rev().take_while(|one| one.began > since).last().cloned();
         let first =
             testkit::Wait::new("a write after the fault").within(patience).every(PAUSE).poll_async(first).await?;
         Ok(first.acknowledged - since)
@@ -92,11 +104,11 @@ impl Probe {
 
     /// Stops, and returns what was acknowledged and how many attempts failed.
     pub async fn finish(self) -> (Vec<Written>, u64) {
-        self.stop.store(true, Ordering::SeqCst);
+        self.shared.stop.store(true, Ordering::SeqCst);
         // A writer that panicked has been reported by the runtime; what it wrote before counts.
         let _ = self.task.await;
-        let written = std::mem::take(&mut *self.written.lock().await);
-        (written, self.failures.load(Ordering::SeqCst))
+        let written = std::mem::take(&mut *self.shared.written.lock().await);
+        (written, self.shared.failures.load(Ordering::SeqCst))
     }
 }
 
@@ -105,28 +117,23 @@ pub fn longest(written: &[Written]) -> Duration {
     written.windows(2).map(|pair| pair[1].acknowledged - pair[0].acknowledged).max().unwrap_or_default()
 }
 
-async fn write(
-    client: Client,
-    prefix: String,
-    pace: Pace,
-    stop: Arc<AtomicBool>,
-    failures: Arc<AtomicU64>,
-    written: Arc<Mutex<Vec<Written>>>,
-) {
+async fn write(client: Client, prefix: String, pace: Pace, shared: Arc<Shared>) {
     let mut number = 0_u64;
-    while !stop.load(Ordering::SeqCst) {
+    while !shared.stop.load(Ordering::SeqCst) {
         number += 1;
         let name = format!("{prefix}-{number}");
         let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"n": "1"}});
+        let writing = shared.writing.lock().await;
         let began = Instant::now();
         let call = Call::new(Method::POST, "/api/v1/namespaces/default/configmaps").json(&body).deadline(pace.attempt);
         let outcome = client.json(if pace.repeated { call.repeatable() } else { call }).await;
         // It exists when the answer to an earlier attempt was lost.
         if outcome.as_ref().map_or_else(|error| pace.repeated && error.is_already_exists(), |_| true) {
-            written.lock().await.push(Written { name, began, acknowledged: Instant::now() });
+            shared.written.lock().await.push(Written { name, began, acknowledged: Instant::now() });
         } else {
-            failures.fetch_add(1, Ordering::SeqCst);
+            shared.failures.fetch_add(1, Ordering::SeqCst);
         }
+        drop(writing);
         let next = if pace.repeated { began } else { Instant::now() } + pace.pause;
         tokio::time::sleep_until(next).await;
     }

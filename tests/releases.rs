@@ -39,7 +39,11 @@ fn chain(cluster: &Cluster) -> String {
     };
     let agreed = cluster.wait("one revision on all masters", PATIENCE, || {
         let seen = masters.iter().map(status).collect::<Result<Vec<Value>, _>>()?;
-        Ok(seen.iter().all(|one| one["revision"] == seen[0]["revision"]).then_some(seen))
+        let revisions: Vec<&Value> = seen.iter().map(|one| &one["revision"]).collect();
+        match revisions.iter().all(|revision| *revision == revisions[0]) {
+            true => Ok(Some(seen)),
+            false => Err(chaos::Error::Answer(format!("revisions {revisions:?}"))),
+        }
     });
     let agreed = agreed.expect("agreement");
     assert!(agreed.iter().all(|one| one["chain"] == agreed[0]["chain"]), "the masters have diverged: {agreed:#?}");
@@ -196,6 +200,12 @@ impl Load {
         Self { runtime, probes }
     }
 
+    /// [`chain`] with the clients paused: masters are asked in turn, and a write in between makes their revisions differ.
+    fn chain(&self, cluster: &Cluster) -> String {
+        let _paused = self.probes.each_ref().map(|probe| self.runtime.block_on(probe.pause()));
+        chain(cluster)
+    }
+
     /// Every write was acknowledged, and is there.
     fn end(self, cluster: &Cluster) {
         // A fast machine is through all steps before the clients have written much.
@@ -271,12 +281,12 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
         let output = output.expect("it runs");
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words), "{output:?}");
     }
-    let first = chain(&cluster);
+    let first = load.chain(&cluster);
     let leader = cluster.leader().expect("a leader").name;
     let steps = follow(Path::new(BARQUE), &cluster);
     assert_eq!((steps.len(), &steps[1]), (4, &leader), "the leader is the last master: {steps:?}");
     write(&cluster, "new");
-    assert_ne!(chain(&cluster), first);
+    assert_ne!(load.chain(&cluster), first);
     let finished = upgrade(Path::new(BARQUE), &cluster, "finish").expect("a level that all know");
     assert_eq!(finished["level"], finished["before"], "this release adds none, so the way back stays open");
 
@@ -330,7 +340,7 @@ fn masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones() 
     rejoin(&cluster, "master-3");
     replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
     write(&cluster, "one");
-    chain(&cluster);
+    load.chain(&cluster);
     // An old leader would close the connection at a lookup of usage.
     let node_metrics = ["--context", "master-3", "get", "nodes.v1.metrics.k8s.io", "-o", "name"];
     cluster.kubectl(&node_metrics).expect("a list, also under an old leader");
@@ -347,7 +357,7 @@ fn masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones() 
     let cluster = cluster.with_program(&old);
     rejoin(&cluster, "master-2");
     write(&cluster, "two");
-    chain(&cluster);
+    load.chain(&cluster);
 
     // The way back, on what the new ones have written.
     for name in ["master-1", "master-3"] {
@@ -395,7 +405,7 @@ fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
 
     // The next tenure begins with the command of the new level.
     replace(&cluster, cluster.leader().expect("a leader").pid);
-    chain(&cluster);
+    load.chain(&cluster);
     let old = follower(&cluster);
     let cluster = cluster.with_program(Path::new(BARQUE));
     cluster.signal(old.pid, Signal::SIGTERM).expect("a signal");
