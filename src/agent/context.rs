@@ -53,8 +53,6 @@ pub(crate) struct Context {
     pub network: Arc<PodNetwork>,
     /// The node's resources for pods.
     pub allocatable: Amounts,
-    /// The parent cgroup of all pods, with its limits; `None` while there is none, as with simulated containers.
-    pub pods_cgroup: watch::Sender<Option<runtime::PodsCgroup>>,
     /// The message of the node's condition ReservationNotEnforced; `None` while it does not hold.
     pub reservation_problem: watch::Sender<Option<String>>,
     pub shutdown: ShutdownState,
@@ -140,7 +138,6 @@ impl Context {
             stats: Stats::default(),
             events,
             allocatable,
-            pods_cgroup: watch::Sender::new(None),
             reservation_problem: watch::Sender::new(None),
             shutdown: ShutdownState::default(),
             pressure: watch::Sender::new(Conditions::default()),

@@ -12,6 +12,9 @@ pub(crate) static POD_OPERATIONS: Durations<&str> = Durations::empty();
 /// The setup and removal of a pod's volumes, by the kubelet's `operation_name` and whether it succeeded.
 pub(crate) static STORAGE_OPERATIONS: Durations<(&str, bool)> = Durations::empty();
 
+/// The setup of the cgroup of all pods, by the kubelet's `operation_type`.
+pub(crate) static CGROUP_OPERATIONS: Durations<&str> = Durations::empty();
+
 /// The duration of complete lists of containers.
 pub(crate) static RELISTS: Durations<()> = Durations::empty();
 

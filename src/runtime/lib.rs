@@ -70,6 +70,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`Error::Cgroup`]; pods then run where the engine puts them.
     fn limit_pods(&self, limits: PodsLimits) -> Answer<'_, Option<PodsCgroup>>;
 
+    /// The cgroup that new pods get; `None` until [`limit_pods`](Self::limit_pods) has set one up. It is replaced when the
+    /// engine changes its cgroup driver.
+    fn pods_cgroup(&self) -> Option<PodsCgroup>;
+
     /// Makes sure that the cluster's network exists on this engine and returns its address range (CIDR).
     /// Called implicitly by [`run_sandbox`](Self::run_sandbox) for a sandbox on it.
     fn ensure_network(&self) -> Answer<'_, String>;

@@ -112,8 +112,7 @@ impl Monitor {
     /// Takes readings, and publishes the conditions.
     fn assess(&mut self) -> (Assessment, Vec<Reading>) {
         let (context, now) = (&self.context, Instant::now());
-        let pods_cgroup = context.pods_cgroup.borrow().clone();
-        let readings = self.meters.read(pods_cgroup.as_ref());
+        let readings = self.meters.read(context.runtime.pods_cgroup().as_ref());
         if context.ran_out_of_memory.swap(false, Ordering::Relaxed) {
             let message = "the kernel killed a container because the node ran out of memory: see the evicted pods";
             self.tracker.observe(Pressure::Memory, now, || message.to_owned());

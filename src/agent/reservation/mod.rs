@@ -4,12 +4,14 @@
 pub(crate) mod budget;
 
 use crate::context::Context;
+use crate::instruments::CGROUP_OPERATIONS;
 use crate::limits::PODS_CGROUP_RETRY;
 use crate::{Options, Signal};
 use base::Stopping;
 use budget::{Budget, EvictionMargins, Machine};
 use fit::Amounts;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The budget of a node with this `capacity`; `disk_bytes` is the size of the disk for pods.
 pub(crate) fn plan(options: &Options, info: &runtime::Info, capacity: &Amounts, disk_bytes: u64) -> Budget {
@@ -34,14 +36,13 @@ pub(crate) fn plan(options: &Options, info: &runtime::Info, capacity: &Amounts, 
     budget::budget(&machine, &options.reserved, margins, capacity.pods)
 }
 
-/// Sets up the cgroup of the pods, and publishes it and what it does not enforce. Returns whether it enforces everything.
+/// Sets up the cgroup of the pods, and publishes what it does not enforce. Returns whether it enforces everything.
 pub(crate) async fn enforce(context: &Context, budget: &Budget) -> bool {
-    let unenforced = match context.runtime.limit_pods(budget.limits).await {
-        Ok(cgroup) => {
-            let unenforced = cgroup.as_ref().map(|cgroup| budget::unenforced(&budget.limits, cgroup));
-            context.pods_cgroup.send_if_modified(|known| std::mem::replace(known, cgroup.clone()) != cgroup);
-            unenforced.unwrap_or_default()
-        }
+    let start = Instant::now();
+    let limited = context.runtime.limit_pods(budget.limits).await;
+    CGROUP_OPERATIONS.observe("update", start.elapsed());
+    let unenforced = match limited {
+        Ok(cgroup) => cgroup.map(|cgroup| budget::unenforced(&budget.limits, &cgroup)).unwrap_or_default(),
         Err(error) => vec![format!("pods can take the resources of the system: {error}")],
     };
     let message = Some([&budget.ignored[..], &unenforced[..]].concat().join("; ")).filter(|text| !text.is_empty());

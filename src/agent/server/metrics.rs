@@ -3,8 +3,8 @@
 
 use super::state::ServerState;
 use crate::instruments::{
-    EVICTIONS, POD_OPERATIONS, POD_STARTS, PROBES, ProbeSeries, RELIST_INTERVALS, RELISTS, RENEWAL_ERRORS,
-    STORAGE_OPERATIONS,
+    CGROUP_OPERATIONS, EVICTIONS, POD_OPERATIONS, POD_STARTS, PROBES, ProbeSeries, RELIST_INTERVALS, RELISTS,
+    RENEWAL_ERRORS, STORAGE_OPERATIONS,
 };
 use crate::node::VERSION;
 use crate::stats::{Summary, VolumeStats};
@@ -126,6 +126,10 @@ fn show_operations(text: &mut Exposition) {
     POD_OPERATIONS.show(text, "kubelet_pod_worker_duration_seconds", "Duration of operations on pods", |operation| {
         Labels::new([("operation_type", operation)])
     });
+    let help = "Duration of the setup of the cgroup of all pods";
+    CGROUP_OPERATIONS.show(text, "kubelet_cgroup_manager_duration_seconds", help, |operation| {
+        Labels::new([("operation_type", operation)])
+    });
     // A counter upstream, but OpenMetrics would append `_total` to the name that alerts use.
     text.gauges(
         "kubelet_evictions",
@@ -136,7 +140,8 @@ fn show_operations(text: &mut Exposition) {
     RELIST_INTERVALS.show(text, "kubelet_pleg_relist_interval_seconds", "Interval between such lists", none);
     let help = "Duration of the setup and removal of a pod's volumes";
     STORAGE_OPERATIONS.show(text, "storage_operation_duration_seconds", help, |&(operation, succeeded)| {
-        Labels::new([("operation_name", operation), ("status", if succeeded { "success" } else { "fail-unknown" })])
+        let status = if succeeded { "success" } else { "fail-unknown" };
+        Labels::new([("operation_name", operation), ("status", status), ("volume_plugin", "barque")])
     });
 }
 

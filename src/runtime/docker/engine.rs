@@ -6,7 +6,7 @@ use super::features::{self, Detected};
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
-use crate::{Error, Info, PodsLimits, Result, Scope};
+use crate::{Error, Info, PodsCgroup, PodsLimits, Result, Scope};
 use http::HeaderValue;
 use std::collections::HashMap;
 use std::future::Future;
@@ -47,7 +47,7 @@ struct Shared {
     lowers_oom_score: OnceLock<bool>,
     root_dir: Mutex<Option<PathBuf>>,
     // How the parent cgroup of the pods was set up, once it was.
-    pods_cgroup: Mutex<Option<(Driver, PodsLimits)>>,
+    pods_cgroup: Mutex<Option<(Driver, PodsLimits, PodsCgroup)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
 }
@@ -228,7 +228,7 @@ impl Docker {
         })
     }
 
-    pub(super) fn pods_cgroup(&self) -> MutexGuard<'_, Option<(Driver, PodsLimits)>> {
+    pub(super) fn parent_cgroup(&self) -> MutexGuard<'_, Option<(Driver, PodsLimits, PodsCgroup)>> {
         self.shared.pods_cgroup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -62,6 +62,10 @@ impl Runtime for Docker {
         Box::pin(async move { self.set_up_pods_cgroup(limits).await.map(Some) })
     }
 
+    fn pods_cgroup(&self) -> Option<crate::PodsCgroup> {
+        self.parent_cgroup().as_ref().map(|(.., cgroup)| cgroup.clone())
+    }
+
     fn ensure_network(&self) -> Answer<'_, String> {
         Box::pin(async { Ok(self.network().await?.range) })
     }

@@ -79,13 +79,13 @@ impl Docker {
             Ok(read_limits(cgroup))
         })
         .await?;
-        *self.pods_cgroup() = Some((driver, limits));
+        *self.parent_cgroup() = Some((driver, limits, cgroup.clone()));
         Ok(cgroup)
     }
 
     /// The engine's `CgroupParent` for a new sandbox or container; `None` leaves it to the engine.
     pub(super) async fn cgroup_parent(&self) -> Result<Option<String>> {
-        let known = *self.pods_cgroup();
+        let known = self.parent_cgroup().as_ref().map(|(driver, limits, _)| (*driver, *limits));
         let (Some((used, limits)), Some(driver)) = (known, self.detected().await?.cgroup_driver) else {
             return Ok(None);
         };

@@ -262,6 +262,10 @@ impl Runtime for Sim {
         Box::pin(async { Ok(None) })
     }
 
+    fn pods_cgroup(&self) -> Option<crate::PodsCgroup> {
+        None
+    }
+
     fn ensure_network(&self) -> Answer<'_, String> {
         Box::pin(async {
             let _reachable = self.shared.reach()?;
