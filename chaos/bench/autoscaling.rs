@@ -12,7 +12,8 @@ const TARGET: Duration = Duration::from_secs(20);
 const REPLICAS: usize = 2;
 /// After this time the latest samples show regular work.
 const SETTLING: Duration = Duration::from_secs(15);
-/// A common multiple of the intervals of sampling and evaluation. The runs spread the rise of the load over it.
+/// A common multiple of the intervals of sampling and evaluation. The runs spread the rise of the load over it; their
+/// number should be coprime to it.
 const CYCLE: Duration = Duration::from_secs(15);
 /// The load of a pod before it rises. The pod spins, so its CPU limit is its load, whatever the machine's speed.
 const MILLICORES: u64 = 100;
@@ -20,7 +21,7 @@ const MILLICORES: u64 = 100;
 #[derive(Debug, clap::Args)]
 pub struct Autoscaling {
     /// Times the load is tripled, each on a new Deployment
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 7)]
     runs: u32,
 }
 

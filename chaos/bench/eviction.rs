@@ -37,7 +37,7 @@ struct Hog {
     is_evicted: bool,
 }
 
-fn hogs(arguments: &Arguments) -> [Hog; 5] {
+fn hogs(arguments: &Arguments) -> [Hog; 6] {
     // Two steps before the default threshold, because the neighbors use some memory too.
     let steps = (arguments.memory_mib - (arguments.memory_mib / 10).min(100)) / (STEP_MIB + 1) - 2;
     let slow = format!(
@@ -52,7 +52,9 @@ fn hogs(arguments: &Arguments) -> [Hog; 5] {
         hog("memory, at full speed", ": >$BEGUN; exec busybox tail /dev/zero".to_owned(), true),
         hog("CPU", many(spinners as u64, "(while :; do :; done)"), false),
         hog("process ids", many(2 * PIDS, "sleep 1000"), true),
-        hog("disk space", ": >$BEGUN; busybox dd if=/dev/zero of=/data/file bs=1M".to_owned(), true),
+        hog("disk space, by writing", ": >$BEGUN; busybox dd if=/dev/zero of=/data/file bs=1M".to_owned(), true),
+        // The call fails, and the file keeps every block that was free.
+        hog("disk space, by fallocate", ": >$BEGUN; busybox fallocate -l 1000G /data/file".to_owned(), true),
     ]
 }
 

@@ -62,7 +62,7 @@ pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Res
     Ok(())
 }
 
-/// Uses up the CPU of all nodes, with Deployments that have a disruption budget each.
+/// Uses up the CPU of all nodes, with Deployments of ready pods that have a disruption budget each.
 async fn fill(plane: &Plane, nodes: usize, per_node: usize) -> Result<(), Error> {
     plane.add_nodes(nodes).await?;
     let cpu = json!({"status": {"allocatable": {"cpu": format!("{}m", 100 * per_node)}}});
@@ -77,6 +77,12 @@ async fn fill(plane: &Plane, nodes: usize, per_node: usize) -> Result<(), Error>
         })
         .await?;
     bound.wait_for(pods, || plane.check()).await?;
+    // Only ready pods count against a budget.
+    let names: Vec<String> = bound.tracked.borrow().members.keys().cloned().collect();
+    let ready = manifests::ready_pod_status();
+    plane
+        .for_each(names.len(), async |api, number| api.patch(&format!("{PODS}/{}/status", names[number]), &ready).await)
+        .await?;
     plane.settle().await;
     Ok(())
 }
