@@ -42,7 +42,7 @@ async fn write(client: &Client, node: &str) -> Result<(), Error> {
     client.json(call.body("application/merge-patch+json", patch.to_string()).repeatable()).await.map(drop)
 }
 
-/// The `Ready` condition that announces a restart, which is no reason to keep the pods of a node that has already failed.
+/// The `Ready` condition that announces a restart; `None` if the node has already failed, so that its pods are evicted.
 fn ready_condition(status: &Value, now: Timestamp) -> Option<Value> {
     conditions::is_true(status, "Ready").then(|| {
         json!({

@@ -118,8 +118,8 @@ fn format(key: &str, amount: u64) -> String {
 pub(crate) fn unenforced(wanted: &PodsLimits, cgroup: &PodsCgroup) -> Vec<String> {
     let memory = match cgroup.memory_limit_bytes {
         None => Some(
-            "pods can take all memory, because the memory cgroup controller is missing: add cgroup_enable=memory to the \
-             kernel command line (/boot/firmware/cmdline.txt on Raspberry Pi OS) and reboot"
+            "pods can take all memory, because the memory cgroup controller is missing: add cgroup_enable=memory \
+             cgroup_memory=1 to the kernel command line (/boot/firmware/cmdline.txt on Raspberry Pi OS) and reboot"
                 .to_owned(),
         ),
         Some(limit) if limit > wanted.memory_bytes => Some(format!(
