@@ -43,7 +43,7 @@ fn busy_containers_get_more_replicas() {
     container["command"] = json!(["sh", "-c", "while :; do :; done"]);
     container["resources"] = json!({"requests": {"cpu": "10m"}, "limits": {"cpu": "100m"}});
     apply(&cluster, &busy);
-    ok(&cluster, &["autoscale", "deployment", "busy", "--max=2"]);
+    ok(&cluster, &["autoscale", "deployment", "busy", "--max=2", "--warnings-as-errors"]);
     let mut web = deployment(2);
     web["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "100m"}});
     apply(&cluster, &web);

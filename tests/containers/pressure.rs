@@ -16,11 +16,12 @@ use super::{apply, fail, ok, wait};
 const SIZE: Size = Size { memory_mib: 256, pids: 400, disk_mib: 768 };
 
 /// The hogs, each with its script and the resource for which it is evicted. Only `sudden` goes on to the end of it.
-const HOGS: [(&str, &str, &str); 4] = [
+const HOGS: [(&str, &str, &str); 5] = [
     ("steady", "busybox dd if=/dev/zero bs=200M count=1 | sleep 1000", "memory. Threshold quantity: 64Mi"),
     ("sudden", "exec busybox tail /dev/zero", "memory"),
     ("forks", "for i in $(busybox seq 250); do sleep 1000 & done; wait", "pids"),
     ("writer", "busybox dd if=/dev/zero of=/data/file bs=1M count=250", "ephemeral-storage"),
+    ("files", "cd /data; busybox seq 6000 | busybox xargs busybox touch", "inodes"),
 ];
 
 fn docker(arguments: &[&str]) -> Result<String, Error> {
@@ -99,7 +100,9 @@ fn the_hog_goes_and_not_its_neighbor() {
     require!(Path::new("/dev/loop-control").exists(), "loop devices");
     let config = json!({
         "eviction": {
-            "hard": {"memory.available": "64Mi", "pid.available": 200, "nodefs.available": "500Mi", "nodefs.inodesFree": "1G"},
+            "hard": {"memory.available": "64Mi", "pid.available": 200, "nodefs.available": "500Mi", "nodefs.inodesFree": "90%"},
+            // More than the disk has.
+            "minReclaim": {"nodefs.inodesFree": "1G"},
             "transitionSeconds": 0,
         },
         "imageCleanup": {"highPercent": 0, "minAgeSeconds": 1},

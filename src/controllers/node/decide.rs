@@ -168,6 +168,16 @@ mod tests {
     }
 
     #[test]
+    fn w37_each_pressure_has_its_taint() {
+        for (kind, key) in [("MemoryPressure", "memory"), ("DiskPressure", "disk"), ("PIDPressure", "pid")] {
+            let mut node = node("True");
+            node["status"]["conditions"].as_array_mut().unwrap().push(json!({"type": kind, "status": "True"}));
+            taint(&mut node, false, at(0));
+            assert_eq!(taints(&node), [format!("node.kubernetes.io/{key}-pressure:NoSchedule")]);
+        }
+    }
+
+    #[test]
     fn taints_follow_conditions_and_leave_others_alone() {
         const UN: &str = "node.kubernetes.io/unreachable:NoSchedule";
         const UX: &str = "node.kubernetes.io/unreachable:NoExecute";

@@ -307,6 +307,34 @@ async fn an_installed_metrics_server_takes_over_and_a_silent_adapter_delays_nobo
 }
 
 #[tokio::test(start_paused = true)]
+async fn metrics_of_containers_pods_and_objects_scale_a_deployment() {
+    const CUSTOM: &str = "/apis/custom.metrics.k8s.io/v1beta2/namespaces/default";
+    let (world, outside, web) = start(1).await;
+    register(&world, "v1beta2.custom.metrics.k8s.io");
+    let (metric, target) = (json!({"name": "requests"}), json!({"type": "AverageValue", "averageValue": "10"}));
+
+    let item = json!({"describedObject": {"name": world.live_pods()[0]["metadata"]["name"]}, "value": "20"});
+    outside.set(&format!("{CUSTOM}/pods/*/requests?labelSelector=app%3Dweb"), json!({"items": [item]}));
+    let of_pods = json!({"type": "Pods", "pods": {"metric": metric, "target": target}});
+    let key = autoscaler(&world, "web", json!({"metrics": [of_pods]}));
+    world.rolled_out(&web, 2).await;
+
+    outside.set(&format!("{CUSTOM}/services/web/requests"), json!({"items": [{"value": "30"}]}));
+    let service = json!({"apiVersion": "v1", "kind": "Service", "name": "web"});
+    let of_object =
+        json!({"type": "Object", "object": {"describedObject": service, "metric": metric, "target": target}});
+    world.edit(&key, |value| value["spec"]["metrics"] = json!([of_object]));
+    world.rolled_out(&web, 3).await;
+
+    outside.load.store(10, Ordering::Relaxed);
+    let of_container = json!({"type": "ContainerResource", "containerResource": {"name": "cpu", "container": "c",
+        "target": {"type": "Utilization", "averageUtilization": 50}}});
+    world.edit(&key, |value| value["spec"]["metrics"] = json!([of_container]));
+    world.rolled_out(&web, 1).await;
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn custom_resources_and_objects_of_aggregated_apis_are_scaled() {
     let (world, outside, _) = start(1).await;
     register(&world, "v1beta1.external.metrics.k8s.io");

@@ -478,6 +478,8 @@ mod tests {
             assert_eq!(mode.as_deref(), Some("container:s1"));
         }
         assert_eq!((host.memory, host.memory_swap), (Some(MEMORY_MIN_BYTES), Some(MEMORY_MIN_BYTES)));
+        let log = host.log_config.unwrap().config.unwrap();
+        assert_eq!((&*log["max-size"], &*log["max-file"]), ("10m", "5"), "the engine rotates the log");
         spec.security.seccomp = Seccomp::Profile(" ".into());
         assert!(matches!(container_body(&scope(), &spec), Err(Error::Invalid { .. })));
     }
