@@ -1,15 +1,36 @@
-//! The level of the cluster: raised when an administrator finishes an upgrade. Masters that do not know it can no longer
-//! join.
+//! The level of the cluster: set when it is founded, and raised when an administrator finishes an upgrade. Masters that
+//! do not know it can no longer join.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use base::Backoff;
 use consensus::{Consensus, Leadership};
-use objects::{Status, level};
+use objects::allocation::Network;
+use objects::{Key, Status, level};
 use serde_json::{Value, json};
 use state::{Change, Precondition, State};
 use store::{FencedStore, Store};
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
+
+/// Starts a new cluster at the newest level; does nothing in any other. The leader calls it before its controllers start,
+/// so no master is ready and no join token exists until the level is recorded. Retries until it is cancelled.
+pub async fn initialize(consensus: &Consensus, store: &Store) {
+    let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(5));
+    while is_new(&store.current()) {
+        match raise(consensus, store, state::level::known()).await {
+            Ok(_) => return,
+            Err(status) => warn!(error = %status.message, "failed to record the level of the new cluster, retrying"),
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+/// Whether no controller of any release has run yet. Release 0.1.0 did not record the cluster's address ranges.
+fn is_new(state: &State) -> bool {
+    [Network::key(), Key::new("namespaces", "", "kube-system")].iter().all(|key| state.get(key).is_none())
+}
 
 /// Raises the cluster to a level, if this master leads and all others know the level. A cluster that has it already is no
 /// error.

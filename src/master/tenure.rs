@@ -107,7 +107,9 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     let running = restarting("controllers", stopping, move |stopping| {
         controllers::run(store.clone(), Arc::clone(&registry), Arc::clone(&liveness), options.clone(), stopping)
     });
+    let (consensus, store) = (Arc::clone(&dependencies.consensus), dependencies.store.clone());
     group.spawn("controllers", async move {
+        crate::level::initialize(&consensus, &store).await;
         if tokio::time::timeout(SCHEDULER_HEAD_START, scheduler_ready.notified()).await.is_err() {
             info!("scheduler is still reading the state, starting controllers");
         }

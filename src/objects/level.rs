@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{Error, Key, Kind, Object, allocation};
 
 /// Resource of the record. A group without a dot cannot be a custom resource's.
-const LEVELS: &str = "levels.barque";
+pub const LEVELS: &str = "levels.barque";
 const NAME: &str = "cluster";
 
 static KIND: LazyLock<Kind> = LazyLock::new(|| Kind::undeclared("barque", "v1", "Level", "levels", false));

@@ -3,12 +3,20 @@
 //!
 //! Masters of two releases run side by side during an upgrade, and replay the same log. So what a release adds begins
 //! only once the level is raised, which an administrator does when every master knows it (`barque upgrade finish`).
-//! Until then masters of the older release can come back. The level is a record in the state ([`objects::level`]).
+//! Until then masters of the older release can come back. A new cluster starts at the newest level of its founder.
+//! The level is a record in the state ([`objects::level`]).
 
 /// The newest level that this release knows. Each one is described here, with the release that came before it.
 ///
 /// 1. The first; without a record a cluster is at this level.
-pub const LEVEL: u32 = 1;
+/// 2. After release 0.3.0: [`NETWORK_POLICIES`] and [`FLOATING_ADDRESSES`].
+pub const LEVEL: u32 = 2;
+
+/// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
+pub const NETWORK_POLICIES: u32 = 2;
+
+/// The level from which floating addresses are allocated and announced. Older leaders would not maintain them.
+pub const FLOATING_ADDRESSES: u32 = 2;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {
