@@ -85,6 +85,7 @@ fn crates_use_only_lower_levels() {
         ("schemas", 1),
         ("expressions", 1),
         ("fit", 1),
+        ("policies", 1),
         ("network", 1),
         ("runtime", 1),
         ("spdy", 1),

@@ -1,0 +1,14 @@
+//! The meaning of NetworkPolicies. Pure.
+//!
+//! [`Policy`] is a parsed NetworkPolicy. [`judge`] decides on one connection, as simply as possible: it is the reference
+//! that tests compare the kernel's rules with, and it explains drops.
+
+mod judge;
+mod pod;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+pub use judge::{Connection, End, RuleRef, Side, Verdict, judge};
+pub use pod::{LabelSet, NamedPort, Pod, label_set};
+pub use policy::{Block, Direction, Peer, Policy, Port, Ports, Protocol, Rule};
