@@ -9,6 +9,7 @@
 mod classes;
 mod context;
 mod limit_ranger;
+mod network_policy;
 mod normalize;
 mod pod;
 mod pod_security;
@@ -88,6 +89,7 @@ pub fn validate(request: &Request<'_>, object: &Value) -> Result<Vec<String>, St
     if request.subresource.is_empty() || request.subresource == "ephemeralcontainers" {
         warnings.extend(validation::warnings(request.kind, request.old, object));
         warnings.extend(request.kind.stored_only_warning());
+        warnings.extend(network_policy::warning(request));
     }
     Ok(warnings)
 }

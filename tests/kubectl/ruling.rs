@@ -95,8 +95,8 @@ pub fn quotas_hold_and_what_nothing_acts_upon_is_said(shell: &Shell) {
         ("delete quota small", "deleted"),
         ("rollout status deployment/web --timeout=60s", "successfully rolled out"),
     ]);
-    let policy =
-        "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: closed}\nspec: {podSelector: {}}\n";
+    let template = "apiVersion: v1\nkind: PodTemplate\nmetadata: {name: unused}\n\
+                    template: {spec: {containers: [{name: main, image: 'web:1'}]}}\n";
     // It fails where the server warns.
-    shell.refuses("create --warnings-as-errors -f -", policy, "does not act on them");
+    shell.refuses("create --warnings-as-errors -f -", template, "does not act on them");
 }

@@ -263,18 +263,18 @@ async fn a_claim_that_grows_is_charged_the_difference() {
 #[tokio::test]
 async fn kinds_that_nothing_acts_upon_say_so() {
     let world = World::new().await;
-    let policies = "/apis/networking.k8s.io/v1/namespaces/d/networkpolicies";
-    let policy = json!({"metadata": {"name": "n"}, "spec": {"podSelector": {}}});
-    let told = "299 - \"this version of Barque stores networkpolicies.networking.k8s.io but does not act on them\"";
+    let classes = "/apis/resource.k8s.io/v1/deviceclasses";
+    let class = json!({"metadata": {"name": "n"}, "spec": {}});
+    let told = "299 - \"this version of Barque stores deviceclasses.resource.k8s.io but does not act on them\"";
     for query in ["?dryRun=All", ""] {
-        let answer = world.post(&format!("{policies}{query}"), &policy).await;
+        let answer = world.post(&format!("{classes}{query}"), &class).await;
         answer.expect(201);
         assert_eq!(answer.warnings(), [told]);
     }
     let answer =
-        world.patch(&format!("{policies}/n"), "merge-patch", &json!({"metadata": {"labels": {"a": "b"}}})).await;
+        world.patch(&format!("{classes}/n"), "merge-patch", &json!({"metadata": {"labels": {"a": "b"}}})).await;
     assert_eq!(answer.warnings(), [told]);
-    let read = world.get(&format!("{policies}/n")).await;
+    let read = world.get(&format!("{classes}/n")).await;
     assert!(read.warnings().is_empty());
     for (path, body) in [
         (DEPLOYMENTS, deployment("x", 0)),
@@ -284,6 +284,39 @@ async fn kinds_that_nothing_acts_upon_say_so() {
         let answer = world.post(path, &body).await;
         answer.expect(201);
         assert!(answer.warnings().is_empty(), "{path}");
+    }
+}
+
+const NETWORK_POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/d/networkpolicies";
+
+#[tokio::test]
+async fn network_policies_get_a_warning_until_the_upgrade_is_finished() {
+    let world = World::new().await;
+    let policy = |name: &str| json!({"metadata": {"name": name}, "spec": {"podSelector": {}}});
+    let before = world.post(NETWORK_POLICIES, &policy("before")).await;
+    before.expect(201);
+    let warnings = before.warnings();
+    assert!(warnings.len() == 1 && warnings[0].contains("barque upgrade finish"), "{warnings:?}");
+
+    let record = objects::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(record) }]);
+    let after = world.post(NETWORK_POLICIES, &policy("after")).await;
+    after.expect(201);
+    assert!(after.warnings().is_empty(), "{:?}", after.warnings());
+}
+
+#[tokio::test]
+async fn network_policies_with_100_000_peers_or_ranges_are_refused_with_limit_and_remedy() {
+    let world = World::new().await;
+    let ranges: Vec<String> =
+        (0..100_000).map(|host| format!("{}/32", std::net::Ipv4Addr::from(0x0a00_0000_u32 + host))).collect();
+    for (peers, code, expected) in [
+        (json!([{"ipBlock": {"cidr": "10.0.0.0/8", "except": ranges}}]), 422, "the limit is 10000: use wider CIDRs"),
+        (json!(vec![json!({"podSelector": {}}); 100_000]), 413, "more than 100000 objects; split it"),
+    ] {
+        let policy = json!({"metadata": {"name": "huge"}, "spec": {"podSelector": {}, "ingress": [{"from": peers}]}});
+        let refused = world.post(NETWORK_POLICIES, &policy).await.expect(code);
+        assert!(refused["message"].as_str().unwrap().contains(expected), "{refused}");
     }
 }
 

@@ -102,7 +102,9 @@ pub fn check_extent(value: &Value) -> Result<(), Status> {
             _ => {}
         }
         if objects > OBJECTS_MAX {
-            let message = format!("Request entity too large: the object holds more than {OBJECTS_MAX} objects");
+            let message = format!(
+                "Request entity too large: the object holds more than {OBJECTS_MAX} objects; split it into smaller ones"
+            );
             return Err(Status::new(413, "RequestEntityTooLarge", message));
         }
     }

@@ -3,20 +3,26 @@
 //! Follows `pkg/apis/networking/v1/defaults.go`, `pkg/apis/networking/validation/validation.go` and
 //! `pkg/registry/networking/networkpolicy/strategy.go`.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
 use super::label_selector;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, cidr, is_empty, list};
-use crate::values::{object, objects, set_default};
+use crate::values::{self, object, objects, set_default};
 
 pub(super) static NETWORK_POLICY: Declaration = Declaration {
-    stored_only: true,
     short_names: &["netpol"],
     generation: true,
     set_defaults: Some(set_defaults),
-    validate: Some(validate),
+    validate: Some(|faults, policy| validate(faults, policy, &BTreeSet::new())),
+    // Rules may move within a policy, so a CIDR that an earlier release accepted stays valid at any position.
+    validate_update: Some(|faults, old, new| validate(faults, new, &cidrs(old).collect())),
+    validate_without_spec: Some(|_, _, _| {}),
+    warn: Some(|warnings, _, policy| warn(warnings, policy)),
     columns: &[
         NAME,
         Column::text("Pod-Selector", "Which pods the policy is about.").made(|object, _| {
@@ -30,6 +36,13 @@ pub(super) static NETWORK_POLICY: Declaration = Declaration {
 
 /// The fields of both directions: the rules, and the peers in a rule.
 const DIRECTIONS: [(&str, &str); 2] = [("ingress", "from"), ("egress", "to")];
+
+/// Limits of one policy, which upstream does not have. Every node with a selected pod loads it into its kernel.
+const RULES_MAX: usize = 1_000;
+const PEERS_MAX: usize = 10_000;
+const PORTS_MAX: usize = 1_000;
+/// Most warnings about CIDRs in one response.
+const WARNINGS_MAX: usize = 20;
 
 fn set_defaults(map: &mut Map<String, Value>) {
     let Some(spec) = object(map.get_mut("spec")) else { return };
@@ -45,7 +58,41 @@ fn set_defaults(map: &mut Map<String, Value>) {
     }
 }
 
-fn validate(faults: &mut Faults, value: &Value) {
+/// Each rule of a policy with its peers.
+fn rules(policy: &Value) -> impl Iterator<Item = (&Value, &[Value])> {
+    DIRECTIONS.into_iter().flat_map(move |(direction, peers)| {
+        values::list(&policy["spec"][direction]).iter().map(move |rule| (rule, values::list(&rule[peers])))
+    })
+}
+
+/// Every `cidr` and `except` of a policy.
+fn cidrs(policy: &Value) -> impl Iterator<Item = &str> {
+    let blocks = rules(policy).flat_map(|(_, peers)| peers).map(|peer| &peer["ipBlock"]);
+    blocks.flat_map(|block| values::list(&block["except"]).iter().chain([&block["cidr"]])).filter_map(Value::as_str)
+}
+
+fn validate_size(faults: &mut Faults, policy: &Value) {
+    let (mut rule_count, mut peer_count, mut port_count) = (0, 0, 0);
+    for (rule, peers) in rules(policy) {
+        rule_count += 1;
+        peer_count += peers.iter().map(|peer| 1 + values::list(&peer["ipBlock"]["except"]).len()).sum::<usize>();
+        port_count += values::list(&rule["ports"]).len();
+    }
+    for (count, limit, what, remedy) in [
+        (rule_count, RULES_MAX, "rules", "merge rules that have the same ports or peers"),
+        (peer_count, PEERS_MAX, "peers and `except` ranges", "use wider CIDRs or a label that the peers share"),
+        (port_count, PORTS_MAX, "ports", "use ranges with `endPort`"),
+    ] {
+        if count > limit {
+            let detail = format!("has {count} {what}, but the limit is {limit}: {remedy}, or split the policy");
+            faults.forbidden("spec", detail);
+        }
+    }
+}
+
+/// `accepted` has the CIDRs of the policy that this one replaces.
+fn validate(faults: &mut Faults, value: &Value, accepted: &BTreeSet<&str>) {
+    validate_size(faults, value);
     let spec = &value["spec"];
     label_selector::validate(faults, "spec.podSelector", &spec["podSelector"]);
     for (direction, peers) in DIRECTIONS {
@@ -54,7 +101,7 @@ fn validate(faults: &mut Faults, value: &Value) {
                 self::port(faults, &path, port);
             }
             for (path, peer) in list(&format!("{path}.{peers}"), &rule[peers]) {
-                self::peer(faults, &path, peer);
+                self::peer(faults, &path, peer, accepted);
             }
         }
     }
@@ -63,12 +110,12 @@ fn validate(faults: &mut Faults, value: &Value) {
         return;
     }
     for (path, kind) in list("spec.policyTypes", &spec["policyTypes"]) {
-        faults.one_of(&path, kind, &["Egress", "Ingress"]);
+        faults.one_of(&path, kind, &["Ingress", "Egress"]);
     }
 }
 
 fn port(faults: &mut Faults, path: &str, port: &Value) {
-    faults.one_of(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+    faults.one_of(&format!("{path}.protocol"), &port["protocol"], &["TCP", "UDP", "SCTP"]);
     if !port["port"].is_null() {
         faults.port_or_name(&format!("{path}.port"), &port["port"]);
     }
@@ -77,12 +124,13 @@ fn port(faults: &mut Faults, path: &str, port: &Value) {
         return;
     }
     let at = format!("{path}.endPort");
-    faults.port(&at, end);
     match port["port"].as_i64() {
-        Some(first) if end.as_i64().is_some_and(|end| end < first) => {
-            faults.invalid(&at, end, "must be greater than or equal to `port`");
+        Some(first) => {
+            if end.as_i64().is_some_and(|end| end < first) {
+                faults.invalid(&at, end, "must be greater than or equal to `port`");
+            }
+            faults.port(&at, end);
         }
-        Some(_) => {}
         None if port["port"].is_string() => {
             faults.invalid(&at, end, "may not be specified when `port` is non-numeric");
         }
@@ -90,33 +138,87 @@ fn port(faults: &mut Faults, path: &str, port: &Value) {
     }
 }
 
-fn peer(faults: &mut Faults, path: &str, peer: &Value) {
+fn peer(faults: &mut Faults, path: &str, peer: &Value, accepted: &BTreeSet<&str>) {
     let selectors = ["podSelector", "namespaceSelector"];
     for key in selectors {
         label_selector::validate(faults, &format!("{path}.{key}"), &peer[key]);
     }
     let selects = selectors.iter().any(|key| !peer[*key].is_null());
     let block = &peer["ipBlock"];
+    if !block.is_null() {
+        ip_block(faults, &format!("{path}.ipBlock"), block, accepted);
+    }
     match (selects, block.is_null()) {
         (false, true) => faults.required(path, "must specify a peer"),
         (true, false) => faults.forbidden(path, "may not specify both ipBlock and another peer"),
         _ => {}
     }
-    if block.is_null() {
+}
+
+fn ip_block(faults: &mut Faults, path: &str, block: &Value, accepted: &BTreeSet<&str>) {
+    let at = format!("{path}.cidr");
+    if !faults.needs(&at, &block["cidr"]) {
         return;
     }
-    let at = format!("{path}.ipBlock");
-    if !faults.needs(&format!("{at}.cidr"), &block["cidr"]) {
-        return;
-    }
-    faults.cidr(&format!("{at}.cidr"), &block["cidr"]);
-    let whole = block["cidr"].as_str().and_then(cidr);
-    for (path, part) in list(&format!("{at}.except"), &block["except"]) {
-        faults.cidr(&path, part);
-        if let (Some((_, whole_bits)), Some((_, bits))) = (whole, part.as_str().and_then(cidr))
-            && bits <= whole_bits
+    let Some((network, length)) = subnet(faults, &at, &block["cidr"], accepted) else { return };
+    for (path, except) in list(&format!("{path}.except"), &block["except"]) {
+        if let Some((address, bits)) = subnet(faults, &path, except, accepted)
+            && (bits <= length || masked(address, length) != masked(network, length))
         {
-            faults.invalid(&path, part, "must be a strict subset of `cidr`");
+            faults.invalid(&path, except, "must be a strict subset of `cidr`");
         }
     }
+}
+
+/// Validates a CIDR as upstream's `StrictIPCIDRValidation` does, and returns it if it can be parsed.
+fn subnet(faults: &mut Faults, path: &str, value: &Value, accepted: &BTreeSet<&str>) -> Option<(IpAddr, u8)> {
+    faults.cidr(path, value);
+    let text = value.as_str()?;
+    let (address, bits) = cidr(text)?;
+    if !accepted.contains(text) {
+        if address.to_canonical() != address {
+            faults.invalid(path, value, "must not have an IPv4-mapped IPv6 address");
+        } else if masked(address, bits) != address {
+            faults.invalid(path, value, "must not have bits set beyond the prefix length");
+        }
+    }
+    Some((address, bits))
+}
+
+/// The address with only its first `bits`.
+fn masked(address: IpAddr, bits: u8) -> IpAddr {
+    let bits = u32::from(bits);
+    match address {
+        IpAddr::V4(v4) => IpAddr::V4((v4.to_bits() & !u32::MAX.checked_shr(bits).unwrap_or(0)).into()),
+        IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() & !u128::MAX.checked_shr(bits).unwrap_or(0)).into()),
+    }
+}
+
+/// Upstream's warnings about CIDRs that are valid but not in their standard form.
+fn warn(warnings: &mut Vec<String>, policy: &Value) {
+    let mut check = |path: &str, value: &Value| {
+        if warnings.len() < WARNINGS_MAX {
+            warnings.extend(value.as_str().and_then(cidr_warning).map(|warning| format!("{path}: {warning}")));
+        }
+    };
+    for (direction, peers) in DIRECTIONS {
+        for (path, rule) in list(&format!("spec.{direction}"), &policy["spec"][direction]) {
+            for (path, peer) in list(&format!("{path}.{peers}"), &rule[peers]) {
+                check(&format!("{path}.ipBlock.cidr"), &peer["ipBlock"]["cidr"]);
+                for (path, except) in list(&format!("{path}.ipBlock.except"), &peer["ipBlock"]["except"]) {
+                    check(&path, except);
+                }
+            }
+        }
+    }
+}
+
+fn cidr_warning(text: &str) -> Option<String> {
+    let (address, bits) = cidr(text)?;
+    let network = format!("{}/{bits}", masked(address, bits));
+    if masked(address, bits) != address {
+        let host = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+        return Some(format!("CIDR value {text:?} is ambiguous in this context (should be {network:?} or {host:?}?)"));
+    }
+    (network != text).then(|| format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"))
 }

@@ -5,6 +5,7 @@ mod cost;
 mod defaults;
 mod invalid_manifests;
 mod mistakes;
+mod network_policy;
 mod places;
 mod pod_fields;
 mod round_trip;
