@@ -5,6 +5,7 @@
 //! decision can be replayed.
 
 pub mod allocation;
+pub mod api_address;
 pub mod authorities;
 pub mod canonical;
 pub mod columns;

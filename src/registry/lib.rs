@@ -14,6 +14,7 @@
 
 pub mod admission;
 mod allocation;
+mod api_address;
 pub mod binding;
 mod certificates;
 mod control_plane;
@@ -49,6 +50,7 @@ use store::Store;
 use custom_resources::conversion::Conversions;
 use custom_resources::kinds::CustomKinds;
 
+pub use api_address::api_address;
 pub use create::create;
 pub use delete::{Deleted, delete, delete_with};
 pub use draft::{Draft, Error, kind_of, value_of};
