@@ -19,16 +19,12 @@ const NAME: &str = "cluster";
 static KIND: LazyLock<Kind> = LazyLock::new(|| Kind::undeclared("barque", "v1", "APIAddress", "apiaddresses", false));
 
 /// The floating address of the API.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiAddress {
     /// The IP address.
     pub address: IpAddr,
     /// The port that clients use. Each master forwards it to its own API port, which may differ.
     pub port: u16,
-    /// The ID, with its epoch, of the cluster that last found the address unused. After a restore or rebuild it is that of
-    /// the former cluster, whose masters may still answer for the address.
-    pub claimed_by: String,
 }
 
 /// The key of the record.

@@ -8,5 +8,5 @@ use state::{State, Stored};
 pub fn api_address(state: &State) -> Option<ApiAddress> {
     struct Recorded(Option<ApiAddress>);
     let read = |record: &Stored| Recorded(record.decode::<Value>().ok().as_ref().and_then(ApiAddress::recorded));
-    state.get(&record_key())?.summary(read).0.clone()
+    state.get(&record_key())?.summary(read).0
 }
