@@ -11,6 +11,7 @@ pub mod dns;
 mod ipv6;
 pub mod kernel;
 mod model;
+pub mod policy;
 pub mod rules;
 
 pub use ipv6::{Ipv6, beside};
