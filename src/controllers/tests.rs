@@ -12,6 +12,7 @@ mod namespaces;
 mod node_costs;
 mod node_outages;
 mod nodes;
+mod policy_support;
 mod runner;
 mod services;
 mod sets;

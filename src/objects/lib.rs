@@ -25,6 +25,7 @@ pub mod managed_fields;
 pub mod merge_schema;
 pub mod object;
 pub mod patch;
+pub mod policy_enforcement;
 #[cfg(test)]
 mod property_tests;
 pub mod protobuf;

@@ -9,7 +9,7 @@
 /// The newest level that this release knows. Each one is described here, with the release that came before it.
 ///
 /// 1. The first; without a record a cluster is at this level.
-/// 2. After release 0.3.0: [`NETWORK_POLICIES`] and [`FLOATING_ADDRESSES`].
+/// 2. After release 0.2.0: [`NETWORK_POLICIES`] and [`FLOATING_ADDRESSES`].
 pub const LEVEL: u32 = 2;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.

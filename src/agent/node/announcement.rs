@@ -6,7 +6,7 @@ use client::{Call, Client, Error};
 use fit::ready_reason;
 use http::Method;
 use jiff::Timestamp;
-use objects::{conditions, time};
+use objects::{conditions, policy_enforcement, time};
 use serde_json::{Value, json};
 
 /// Announces that the agent of `node` has stopped and that its containers keep running. Takes three seconds at most.
@@ -34,6 +34,7 @@ async fn write(client: &Client, node: &str) -> Result<(), Error> {
     let mut node = client.get(&path).await?;
     let Some(ready) = ready_condition(&node["status"], base::clock::now()) else { return Ok(()) };
     conditions::set(&mut node["status"], ready, base::clock::now());
+    policy_enforcement::renew(&mut node["status"]);
     let patch = json!({
         "metadata": {"resourceVersion": node["metadata"]["resourceVersion"]},
         "status": {"conditions": node["status"]["conditions"]},

@@ -35,7 +35,7 @@ pub(crate) async fn keep_registered(
     let (mut changes, mut snapshots) = (reflector.subscribe(), context.runtime_cache.subscribe());
     let (mut pressure, mut ipv6) = (context.pressure.subscribe(), context.network.subscribe_host_ipv6());
     let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
-    let mut unknown = context.unknown_pods.subscribe();
+    let (mut unknown, mut policies) = (context.unknown_pods.subscribe(), context.network.policy_problem());
     let (mut reservation, mut shutdown) = (context.reservation_problem.subscribe(), context.shutdown.0.subscribe());
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
@@ -54,6 +54,7 @@ pub(crate) async fn keep_registered(
             runtime,
             pressure: pressure.borrow_and_update().clone(),
             network: connected,
+            policies: policies.borrow_and_update().clone(),
             unknown_pods: unknown.borrow_and_update().message(&facts.options.node),
             rollback: unacknowledged_rollback(&context, seen.as_deref()),
             reservation: reservation.borrow_and_update().clone(),
@@ -122,6 +123,7 @@ pub(crate) async fn keep_registered(
             changed = pressure.changed() => if changed.is_err() { return },
             changed = ipv6.changed() => if changed.is_err() { return },
             changed = network.changed() => if changed.is_err() { return },
+            changed = policies.changed() => if changed.is_err() { return },
             changed = attached.changed() => if changed.is_err() { return },
             changed = reservation.changed() => if changed.is_err() { return },
             changed = shutdown.changed() => if changed.is_err() { return },

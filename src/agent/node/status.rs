@@ -6,7 +6,7 @@ use client::Rollback;
 use fit::Amounts;
 use jiff::Timestamp;
 use objects::quantity::Quantity;
-use objects::{conditions, time};
+use objects::{conditions, policy_enforcement, time};
 use runtime::Info;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -149,6 +149,8 @@ pub(crate) struct NodeProblems {
     /// Whether pods have the cluster's network, or else why they are on the container engine's bridge; `None` while that
     /// is not known.
     pub network: Option<Result<(), String>>,
+    /// Why a node with a router fails to enforce NetworkPolicies.
+    pub policies: Option<String>,
     /// What to tell of pods that the cluster does not know; `None` without such pods.
     pub unknown_pods: Option<String>,
     /// The message of the condition ClusterWentBack.
@@ -175,6 +177,17 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
             rollback.seen
         )
     })
+}
+
+/// Status, reason and message of the condition NetworkPoliciesNotEnforced, which also declares support for them.
+fn policy_condition(problems: &NodeProblems) -> (&'static str, &'static str, String) {
+    match (&problems.network, &problems.policies) {
+        (Some(Err(reason)), _) => {
+            ("True", "NoRouter", format!("NetworkPolicies do not apply to pods on the engine's bridge: {reason}"))
+        }
+        (_, Some(problem)) => ("True", "EnforcementFailed", problem.clone()),
+        _ => ("False", "Supported", "the agent supports NetworkPolicies".to_owned()),
+    }
 }
 
 /// The conditions of this agent, after those of others.
@@ -204,6 +217,7 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
         Err(reason) => ("True", "NoRouter", format!("pods can only reach pods on the same machine: {reason}")),
     });
     let own = [
+        (policy_enforcement::CONDITION, policy_condition(problems)),
         pressure(
             Pressure::Memory,
             "KubeletHasInsufficientMemory",
@@ -328,6 +342,25 @@ mod tests {
     }
 
     #[test]
+    fn e14_every_status_declares_support_for_policies_and_reports_why_they_are_not_enforced() {
+        let marked = json!({"conditions": [
+            {"type": policy_enforcement::CONDITION, "status": "True", "reason": policy_enforcement::AGENT_TOO_OLD},
+        ]});
+        for (network, policies, expected) in [
+            (None, None, None),
+            (Some(Ok(())), None, None),
+            (Some(Ok(())), Some("the kernel refuses"), Some("the kernel refuses")),
+            (Some(Err("nft is missing".to_owned())), None, Some("bridge: nft is missing")),
+        ] {
+            let problems = NodeProblems { network, policies: policies.map(str::to_owned), ..NodeProblems::default() };
+            let status = facts().status(&marked, &problems, None, Timestamp::UNIX_EPOCH);
+            let problem = policy_enforcement::problem(&status);
+            assert!(policy_enforcement::is_supported(&status) && problem.is_some() == expected.is_some(), "{status}");
+            assert!(problem.unwrap_or_default().ends_with(expected.unwrap_or_default()), "{status}");
+        }
+    }
+
+    #[test]
     fn conditions_keep_their_times_and_those_of_others() {
         let known = json!({"conditions": [
             {"type": PODS_ON_BRIDGE, "status": "False"},
@@ -351,6 +384,7 @@ mod tests {
                 ignored_thresholds: Some("too high".into()),
             },
             network: Some(Err("nft is missing".into())),
+            policies: None,
             unknown_pods: Some("d/web-0".into()),
         };
         let down = facts().status(&known, &problems, None, Timestamp::UNIX_EPOCH)["conditions"].clone();

@@ -9,6 +9,7 @@ mod mass_failure;
 mod outage;
 mod pod_gc;
 mod pod_ranges;
+mod policy_support;
 mod replacement;
 mod signs_of_life;
 mod summary;
@@ -37,6 +38,7 @@ pub(crate) use failover::Failover;
 pub(crate) use health::{NodeHealth, detect_suspensions};
 pub(crate) use pod_gc::PodGc;
 pub(crate) use pod_ranges::NodeRanges;
+pub(crate) use policy_support::PolicySupport;
 pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";

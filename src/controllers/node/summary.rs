@@ -5,6 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use objects::conditions;
+use objects::policy_enforcement::{AGENT_TOO_OLD, CONDITION, is_supported};
 use serde_json::Value;
 use state::Stored;
 
@@ -25,6 +26,8 @@ pub(super) struct NodeSummary {
     pub has_no_execute: bool,
     /// Whether it is not ready, and an administrator has confirmed by a taint that it is shut down.
     pub is_out_of_service: bool,
+    /// Whether it neither declares support for NetworkPolicies nor is marked as too old for them.
+    pub lacks_policy_condition: bool,
 }
 
 impl NodeSummary {
@@ -43,6 +46,8 @@ impl NodeSummary {
             has_reported: !ready.is_empty() && decide::ready_reason(node) != decide::NEVER_UPDATED,
             status_heartbeat: matches!(ready, "True" | "False").then(|| heartbeat.into()),
             is_settled: ready == "True" && tainted["spec"] == node["spec"],
+            lacks_policy_condition: !is_supported(&node["status"])
+                && conditions::field(&node["status"], CONDITION, "reason") != AGENT_TOO_OLD,
             has_returned: decide::has_returned(node),
             has_no_execute: taints.iter().any(|taint| taint["effect"] == "NoExecute"),
             is_out_of_service: taints.iter().any(|taint| taint["key"] == ::claims::OUT_OF_SERVICE)
