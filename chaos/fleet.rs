@@ -101,6 +101,22 @@ impl Fleet {
         masters: usize,
         timers: Timers,
     ) -> Result<Self, Error> {
+        Self::start_founded_by(None, world, folder, barque, program, masters, timers).await
+    }
+
+    /// As [`Fleet::start`], but an `earlier` release founds the cluster, which therefore keeps that release's level.
+    ///
+    /// # Errors
+    /// As [`Fleet::start`].
+    pub async fn start_founded_by(
+        earlier: Option<Program>,
+        world: World,
+        folder: &Path,
+        barque: &Path,
+        program: Program,
+        masters: usize,
+        timers: Timers,
+    ) -> Result<Self, Error> {
         let seats = (0..masters)
             .map(|number| {
                 let disk = Disk::mount_with(&seat_dir(folder, number), SYNC)?;
@@ -112,7 +128,7 @@ impl Fleet {
             world,
             folder: folder.to_owned(),
             program,
-            other: None,
+            other: earlier,
             admin,
             timers,
             seats,
@@ -120,6 +136,7 @@ impl Fleet {
             gateway: None,
             access: None,
         };
+        fleet.seats[0].is_other = fleet.other.is_some();
         fleet.configure(0, None)?;
         fleet.launch(0)?;
         let founding = Founding {
@@ -131,6 +148,9 @@ impl Fleet {
             patience: Duration::from_secs(20),
         };
         fleet.access = Some(founding.found().await?);
+        if fleet.other.take().is_some() {
+            fleet.restart(0).await?;
+        }
         for (host, join) in (1..).zip(founding.joins()?) {
             fleet.configure(host, Some(join))?;
             fleet.launch(host)?;

@@ -39,7 +39,7 @@ enum What {
         /// Number of masters
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
         masters: u8,
-        /// Program of another release, to which masters go at a restart, and back
+        /// Program of an earlier release, which founds the cluster, and to which masters go at a restart, and back
         #[arg(long)]
         other: Option<PathBuf>,
         /// Only the faults whose name contains this, such as `rebuilt`

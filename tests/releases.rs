@@ -15,7 +15,9 @@ use std::time::Duration;
 use chaos::figures::longest;
 use chaos::{Cluster, Master, Probe, Shape};
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use objects::policy_enforcement::CONDITION;
+use serde_json::{Value, json};
+use state::level::LEVEL;
 use testkit::until;
 
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
@@ -89,6 +91,13 @@ fn assert_has_objects(release: &str, kubeconfig: &Path) {
         }
     }
     assert_eq!(kubectl("get secret login -n shop -o go-template={{.data.password|base64decode}}"), "pä$$ wörd");
+    assert_eq!(level(kubeconfig), 1, "only `barque upgrade finish` raises the level");
+}
+
+/// The level of a cluster.
+fn level(kubeconfig: &Path) -> Value {
+    let status = until("the status", || deployed::kubectl(kubeconfig, "get --raw /barque/v1/status"));
+    serde_json::from_str::<Value>(&status).expect("JSON")["level"]["cluster"].take()
 }
 
 fn metadata<'a>(object: &'a Value, key: &str) -> &'a str {
@@ -262,6 +271,19 @@ fn follower(cluster: &Cluster) -> Master {
     cluster.masters().expect("masters").into_iter().find(|master| master.name != leader).expect("a follower")
 }
 
+/// Asserts that a master refuses to start with the `old` program, and has lost nothing by the attempt.
+fn assert_cannot_return(cluster: Cluster, old: &Path, new: &Path) -> Cluster {
+    let master = follower(&cluster);
+    let cluster = cluster.with_program(old);
+    cluster.signal(master.pid, Signal::SIGTERM).expect("a signal");
+    cluster.ended(master.pid).expect("its end");
+    let refused = cluster.up().expect_err("a release that does not know the level").to_string();
+    assert!(refused.contains("upgrade this master first"), "{refused}");
+    let cluster = cluster.with_program(new);
+    cluster.up().expect("it starts again");
+    cluster
+}
+
 #[test]
 fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -287,8 +309,8 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
     assert_eq!((steps.len(), &steps[1]), (4, &leader), "the leader is the last master: {steps:?}");
     write(&cluster, "new");
     assert_ne!(load.chain(&cluster), first);
-    let finished = upgrade(Path::new(BARQUE), &cluster, "finish").expect("a level that all know");
-    assert_eq!(finished["level"], finished["before"], "this release adds none, so the way back stays open");
+    let plan = upgrade(Path::new(BARQUE), &cluster, "check").expect("a plan");
+    assert!(plan["cluster"]["level"] == 1 && plan["next"]["step"] == "finish", "{plan}");
 
     // The way back, on what today's has written.
     let cluster = cluster.with_program(&old);
@@ -299,6 +321,15 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
         replace(&cluster, node.pid);
     }
     write(&cluster, "back");
+    load.chain(&cluster);
+
+    // Forward again, and this time the upgrade is finished.
+    let cluster = cluster.with_program(Path::new(BARQUE));
+    assert_eq!(follow(Path::new(BARQUE), &cluster).len(), 6);
+    let finished = upgrade(Path::new(BARQUE), &cluster, "finish").expect("a level that all know");
+    assert!(finished["before"] == 1 && finished["level"] == LEVEL, "{finished}");
+    load.chain(&cluster);
+    let cluster = assert_cannot_return(cluster, &old, Path::new(BARQUE));
     load.end(&cluster);
     chain(&cluster);
     for round in ["old", "one", "new", "back"] {
@@ -365,14 +396,54 @@ fn masters_and_agents_of_release_ea3a773_lead_follow_and_join_beside_new_ones() 
     }
     replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
     write(&cluster, "back");
+    load.chain(&cluster);
+
+    let cluster = cluster.with_program(new);
+    finish_with_old_agents(&cluster);
+    load.chain(&cluster);
+    let cluster = assert_cannot_return(cluster, &old, new);
     load.end(&cluster);
     chain(&cluster);
+}
+
+/// Upgrades the masters of a cluster with a NetworkPolicy, finishes the upgrade, and then upgrades one of two agents.
+/// That one was new before, so its Node still has the condition that it wrote then.
+fn finish_with_old_agents(cluster: &Cluster) {
+    let new = Path::new(BARQUE);
+    let policy = cluster.dir().join("policy.json");
+    let deny = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
+    std::fs::write(&policy, deny.to_string()).expect("a file");
+    cluster.kubectl(&["create", "-f", &policy.to_string_lossy()]).expect("a policy");
+    let check = || until("a plan", || upgrade(new, cluster, "check"))["networkPolicies"].take();
+    let expected = json!({"pending": ["default/deny"], "oldAgents": ["node-1", "node-2"], "failingNodes": []});
+    until("both agents to be listed", || check() == expected);
+    let text = until("the plan as text", || {
+        let output = Command::new(new).args(["upgrade", "check", "--kubeconfig"]).arg(cluster.kubeconfig()).output();
+        String::from_utf8(output.ok()?.stdout).ok().filter(|text| text.contains("Next:"))
+    });
+    assert!(text.starts_with("These NetworkPolicies") && text.contains("\n  default/deny\n"), "{text}");
+
+    for name in ["master-1", "master-2", "master-3"] {
+        replace(cluster, master_pid(cluster, name));
+    }
+    let reasons = || {
+        let path = format!("jsonpath={{.items[*].status.conditions[?(@.type=='{CONDITION}')].reason}}");
+        cluster.kubectl(&["get", "nodes", "-o", &path]).unwrap_or_else(|error| error.to_string())
+    };
+    assert!(!reasons().contains("AgentTooOld"), "nothing is enforced yet");
+    let finished = until("the end of the upgrade", || upgrade(new, cluster, "finish"));
+    assert!(finished["level"] == LEVEL && finished["networkPolicies"] == expected, "{finished}");
+    until("the leader to mark both agents", || reasons() == "AgentTooOld AgentTooOld");
+    replace(cluster, cluster.nodes().expect("nodes")[0].pid);
+    until("the upgraded agent to clear its condition", || reasons() == "Supported AgentTooOld");
+    assert_eq!(check(), json!({"pending": [], "oldAgents": ["node-2"], "failingNodes": []}));
 }
 
 /// The same program as a later release, which knows one more level and a command of it.
 fn later(folder: &Path) -> PathBuf {
     let program = folder.join("later");
-    let level = state::level::LEVEL + 1;
+    let level = LEVEL + 1;
     let script = format!("#!/bin/sh\nBARQUE_TEST_LEVEL={level} exec {BARQUE} \"$@\"\n");
     std::fs::write(&program, script).expect("a file");
     run(Command::new("chmod").arg("+x").arg(&program));
@@ -384,15 +455,16 @@ fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let later = later(folder.path());
     let cluster = Cluster::for_failover(Path::new(BARQUE), Shape { nodes: 1, ..SHAPE }).expect("a cluster of today");
+    assert_eq!(level(&cluster.kubeconfig()), LEVEL, "a new cluster starts at the newest level");
     let load = Load::start(&cluster);
 
     let cluster = cluster.with_program(&later);
     replace(&cluster, follower(&cluster).pid);
     let refused = upgrade(&later, &cluster, "finish").expect_err("the leader does not know it");
-    assert!(refused.contains(", runs a release that supports levels up to 1"), "{refused}");
+    assert!(refused.contains(&format!(", runs a release that supports levels up to {LEVEL}")), "{refused}");
     replace(&cluster, cluster.leader().expect("a leader").pid);
     let refused = upgrade(&later, &cluster, "finish").expect_err("one master does not know it");
-    assert!(refused.contains("up to 1: upgrade it first"), "{refused}");
+    assert!(refused.contains(&format!("up to {LEVEL}: upgrade it first")), "{refused}");
 
     // There, back with one master, and there again: nothing has begun.
     follow(&later, &cluster);
@@ -401,21 +473,12 @@ fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
     let cluster = cluster.with_program(&later);
     assert_eq!(follow(&later, &cluster).len(), 1);
     let finished = upgrade(&later, &cluster, "finish").expect("all know it");
-    assert_eq!((finished["before"].as_u64(), finished["level"].as_u64()), (Some(1), Some(2)));
+    assert!(finished["before"] == LEVEL && finished["level"] == LEVEL + 1, "{finished}");
 
     // The next tenure begins with the command of the new level.
     replace(&cluster, cluster.leader().expect("a leader").pid);
     load.chain(&cluster);
-    let old = follower(&cluster);
-    let cluster = cluster.with_program(Path::new(BARQUE));
-    cluster.signal(old.pid, Signal::SIGTERM).expect("a signal");
-    cluster.ended(old.pid).expect("its end");
-    let refused = cluster.up().expect_err("a release that does not know the level").to_string();
-    assert!(refused.contains("upgrade this master first"), "{refused}");
-
-    // It has lost nothing by the attempt.
-    let cluster = cluster.with_program(&later);
-    cluster.up().expect("it starts again");
+    let cluster = assert_cannot_return(cluster, Path::new(BARQUE), &later);
     load.end(&cluster);
     chain(&cluster);
 }

@@ -61,7 +61,7 @@ pub struct Plan {
     pub masters: usize,
     /// What runs as a master.
     pub program: Program,
-    /// Another release, to which masters go at a restart, and back.
+    /// An earlier release, which founds the cluster, and to which masters go at a restart, and back.
     pub other: Option<Program>,
     /// The faults to draw from; all of them come once before one comes twice.
     pub faults: Vec<Fault>,
@@ -148,8 +148,10 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
     let folder = tempfile::Builder::new().prefix("barque-chaos-").tempdir().map_err(Error::system("make a folder"))?;
     let barque = Cluster::binary_beside()?;
     let world = World::make(plan.masters)?;
+    let (earlier, program) = (plan.other.clone(), plan.program.clone());
     let mut fleet =
-        Fleet::start(world, folder.path(), &barque, plan.program.clone(), plan.masters, Timers::PRODUCTION).await?;
+        Fleet::start_founded_by(earlier, world, folder.path(), &barque, program, plan.masters, Timers::PRODUCTION)
+            .await?;
     if plan.faults.iter().any(|fault| fault.needs_clocks()) {
         fleet.give_clocks()?;
         for host in 0..fleet.len() {

@@ -54,7 +54,7 @@ pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::restore;
-pub use state::level::known as known_level;
+pub use state::level::{NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
 pub use storage::FORMAT as DATA_FORMAT;
 pub use store::STATE_BYTES_MAX;
 

@@ -55,7 +55,8 @@ mod tests {
             (CONDITION, "True", AGENT_TOO_OLD, "now", false),
             ("Other", "False", "Supported", "now", false),
         ] {
-            let status = status(json!({"type": kind, "status": value, "reason": reason, "message": "m", HEARTBEAT: time}));
+            let status =
+                status(json!({"type": kind, "status": value, "reason": reason, "message": "m", HEARTBEAT: time}));
             assert_eq!(is_supported(&status), supported, "{status}");
             assert_eq!(problem(&status), (value == "True").then_some("m"));
         }

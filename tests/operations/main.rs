@@ -37,6 +37,12 @@ fn refusal(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+fn assert_level_is_kept(cluster: &Cluster) {
+    let status = testkit::until("the status", || cluster.kubectl(&["get", "--raw", "/barque/v1/status"]));
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    assert_eq!(status["level"]["cluster"], state::level::LEVEL);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_cluster_outlives_stolen_keys_its_quorum_and_all_its_disks() {
     let cluster =
@@ -46,6 +52,8 @@ async fn one_cluster_outlives_stolen_keys_its_quorum_and_all_its_disks() {
     }
     Box::pin(untrusted::what_a_removed_master_knew_is_of_no_use(&cluster)).await;
     Box::pin(rebuild::the_survivor_goes_on_and_those_who_return_mislead_nobody(&cluster)).await;
+    assert_level_is_kept(&cluster);
     Box::pin(backup::a_backup_and_the_keys_bring_everything_back(&cluster)).await;
+    assert_level_is_kept(&cluster);
     Box::pin(backup::backups_leave_the_machine_and_are_never_stale(&cluster)).await;
 }

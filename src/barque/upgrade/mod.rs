@@ -2,6 +2,7 @@
 //! when told so.
 
 mod plan;
+mod policies;
 mod table;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 use crate::cli::{AdministratorOptions, Output, UpgradeArgs, UpgradeCommand};
 use crate::{Error, kubeconfig, leader, quorum, status, version};
 use plan::{Cluster, Master, Node, Release};
+use policies::Policies;
 
 /// How long one master may take to name its release.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(1_500);
@@ -33,13 +35,16 @@ fn own() -> Release {
 async fn check(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
     let (cluster, own) = (look(&client).await?, own());
-    let obstacles = cluster.obstacles(&own);
+    let (obstacles, policies) = (cluster.obstacles(&own), policies(&client, &cluster).await?);
     match options.output {
         Output::Json => {
             let next = cluster.next(&own);
-            println!("{}", json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles}));
+            println!(
+                "{}",
+                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles, "networkPolicies": policies})
+            );
         }
-        Output::Text => print!("{}", table::render(&cluster, &own, &obstacles)),
+        Output::Text => print!("{}{}", policies.before_finish(), table::render(&cluster, &own, &obstacles)),
     }
     match obstacles.len() {
         0 => Ok(()),
@@ -65,12 +70,14 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
             leader.name, leader.release.level
         )));
     }
+    let policies = policies(&client, &cluster).await?;
     let mut answer = if cluster.level == own.level {
         json!({"level": own.level, "before": own.level})
     } else {
         leader::ask(&client, "/barque/v1/level", &json!({"level": own.level}), quorum::DEADLINE).await?
     };
     answer["downgradeLimits"] = json!(cluster.downgrade_limits);
+    answer["networkPolicies"] = json!(policies);
     let (level, before) = (&answer["level"], &answer["before"]);
     match options.output {
         Output::Json => println!("{answer}"),
@@ -83,11 +90,22 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
             }
         ),
         Output::Text => println!(
-            "The cluster was raised from level {before} to {level}. Masters can no longer be downgraded to releases \
-             that do not support it."
+            "{}The cluster was raised from level {before} to {level}. Masters can no longer be downgraded to releases \
+             that do not support it.",
+            policies.after_finish()
         ),
     }
     Ok(())
+}
+
+/// The stored NetworkPolicies that are not enforced yet, and the nodes that do not enforce any.
+async fn policies(client: &Client, cluster: &Cluster) -> Result<Policies, Error> {
+    let list = if cluster.quorum && cluster.level < master::NETWORK_POLICIES_LEVEL {
+        quorum::guard(client, client.list("/apis/networking.k8s.io/v1/networkpolicies")).await?
+    } else {
+        Value::Null
+    };
+    Ok(Policies::new(list["items"].as_array().map_or(&[][..], Vec::as_slice), &cluster.nodes))
 }
 
 /// The cluster as its masters describe it.
@@ -118,6 +136,8 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
         version: barque_version(&node["status"]["nodeInfo"]["kubeletVersion"]).unwrap_or_default(),
         ready: objects::conditions::is_true(&node["status"], "Ready"),
+        supports_network_policies: objects::policy_enforcement::is_supported(&node["status"]),
+        policy_problem: policies::reported_problem(&node["status"]),
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
     Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best) })

@@ -38,6 +38,19 @@ pub struct Node {
     pub version: String,
     /// Whether it is Ready.
     pub ready: bool,
+    /// Whether its agent declares support for NetworkPolicies.
+    #[serde(rename = "supportsNetworkPolicies")]
+    pub supports_network_policies: bool,
+    /// Why such an agent cannot enforce them.
+    #[serde(skip)]
+    pub policy_problem: Option<String>,
+}
+
+impl Node {
+    /// Whether it has an agent of Barque that does not support NetworkPolicies.
+    pub fn is_too_old_for_policies(&self) -> bool {
+        !self.version.is_empty() && !self.supports_network_policies
+    }
 }
 
 /// A cluster between two releases, or before or after that.
@@ -79,9 +92,10 @@ impl Cluster {
         left
     }
 
-    /// Nodes whose agents do not run `release` yet.
+    /// Nodes whose agents do not run `release` yet. Builds between two releases share a version.
     pub fn nodes_left(&self, release: &Release) -> Vec<&Node> {
-        self.nodes.iter().filter(|node| release.version.as_deref() != Some(node.version.as_str())).collect()
+        let has_other_version = |node: &Node| release.version.as_deref() != Some(node.version.as_str());
+        self.nodes.iter().filter(|node| has_other_version(node) || node.is_too_old_for_policies()).collect()
     }
 
     /// The next step towards `release`.
@@ -148,6 +162,8 @@ mod tests {
             name: format!("n{number}"),
             version: version.into(),
             ready: true,
+            supports_network_policies: true,
+            policy_problem: None,
         };
         Cluster {
             downgrade_limits: Vec::new(),
@@ -171,6 +187,13 @@ mod tests {
         assert_eq!(finished.next(&two), Step::Done);
         // The way back is the same way.
         assert_eq!(cluster(["2", "1", "2"], ["1", "1"]).next(&release("1", 1)), Step::Master("m3".into()));
+    }
+
+    #[test]
+    fn an_agent_of_the_same_version_without_policy_support_is_not_upgraded_yet() {
+        let mut cluster = cluster(["2", "2", "2"], ["2", "2"]);
+        cluster.nodes[1].supports_network_policies = false;
+        assert_eq!(cluster.next(&release("2", 2)), Step::Node("n2".into()));
     }
 
     #[test]

@@ -91,7 +91,13 @@ mod tests {
             quorum: true,
             masters: vec![master("master-1", "0.1.0", "leader"), master("master-2", "0.2.0", "follower")],
             downgrade_limits: Vec::new(),
-            nodes: vec![Node { name: "node-1".into(), version: "0.1.0".into(), ready: true }],
+            nodes: vec![Node {
+                name: "node-1".into(),
+                version: "0.1.0".into(),
+                ready: true,
+                supports_network_policies: true,
+                policy_problem: None,
+            }],
         };
         let own = release("0.2.0", 1);
         let text = render(&cluster, &own, &[]);

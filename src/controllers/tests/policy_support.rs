@@ -23,7 +23,9 @@ async fn e14_old_agents_are_marked_once_the_level_is_raised() {
     let ready = |time: &str| json!({"type": "Ready", "status": "True", "lastHeartbeatTime": time});
     let reason = |key: &Key| conditions::field(&world.value(key).unwrap()["status"], CONDITION, "reason").to_owned();
     report(&world, &new, json!([declared, ready(first)]));
-    world.until("the nodes have pod ranges", |world| world.value(&foreign).unwrap()["spec"]["podCIDR"].is_string()).await;
+    world
+        .until("the nodes have pod ranges", |world| world.value(&foreign).unwrap()["spec"]["podCIDR"].is_string())
+        .await;
     assert_eq!(reason(&old), "");
 
     let record = level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();

@@ -1,5 +1,6 @@
 """An upgrade of the package in a cluster that was configured by hand."""
 
+import json
 import lzma
 import os
 import re
@@ -18,6 +19,12 @@ from harness.traffic import assert_pods_reach_each_other, containers
 
 RELEASE = "ea3a773"
 NEEDRESTART = "/etc/needrestart/conf.d/barque.conf"
+ALLOW_ALL = {
+    "apiVersion": "networking.k8s.io/v1",
+    "kind": "NetworkPolicy",
+    "metadata": {"name": "allow-all"},
+    "spec": {"podSelector": {}, "ingress": [{}]},
+}
 
 
 def previous_package(package: Path, directory: Path) -> Path:
@@ -65,6 +72,7 @@ def test_the_package_is_upgraded_one_machine_at_a_time(lab: Lab) -> None:
     cluster.apply(manifests.claim("keeper"))
     cluster.start(manifests.pod_with_claim("keeper"))
     cluster.exec("keeper", "echo precious >/data/file")
+    cluster.apply(ALLOW_ALL)
     web = cluster.start_web()
     running, pods = on_each(machines, programs), containers(cluster)
 
@@ -80,7 +88,14 @@ def test_the_package_is_upgraded_one_machine_at_a_time(lab: Lab) -> None:
     for machine, unit in masters + [(machine, "barque-node") for machine in machines]:
         machine.run(f"systemctl restart {unit}")
         cluster.wait_healthy()
-    cluster.admin.run("barque upgrade check; barque upgrade finish")
+    plan = json.loads(cluster.admin.out("barque upgrade check -o json"))
+    assert not plan["networkPolicies"]["oldAgents"], plan
+    # The stand-in for the last release is this program, which founds a cluster at its own level.
+    level = plan["release"]["level"]
+    before = 1 if os.environ.get("BARQUE_RELEASED") else level
+    assert plan["networkPolicies"]["pending"] == (["default/allow-all"] if before == 1 else []), plan
+    finished = json.loads(cluster.admin.out("barque upgrade finish -o json"))
+    assert (finished["before"], finished["level"]) == (before, level), finished
     version = cluster.admin.out("barque --version").split()[1]
     assert all(version in node["status"]["nodeInfo"]["kubeletVersion"] for node in cluster.items("nodes"))
     assert_pods_reach_each_other(cluster, web)
