@@ -7,6 +7,7 @@
 //!
 //! Not here: who has which address range (masters decide), and when a pod starts (the agent does).
 
+pub mod announce;
 pub mod dns;
 mod ipv6;
 pub mod kernel;
