@@ -78,6 +78,7 @@ fn crates_use_only_lower_levels() {
         ("base", 0),
         ("objects", 0),
         ("usage", 0),
+        ("floating", 0),
         ("state", 1),
         ("storage", 1),
         ("identity", 1),

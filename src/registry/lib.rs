@@ -12,6 +12,7 @@
 //! conflict. A [`Draft`] collects several objects for one transaction, as controllers need it; bindings of pods and records
 //! that no client writes go into it as they are.
 
+mod address_pools;
 pub mod admission;
 mod allocation;
 mod api_address;
@@ -50,6 +51,7 @@ use store::Store;
 use custom_resources::conversion::Conversions;
 use custom_resources::kinds::CustomKinds;
 
+pub use address_pools::address_pool_of;
 pub use api_address::api_address;
 pub use create::create;
 pub use delete::{Deleted, delete, delete_with};

@@ -173,6 +173,7 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         // What a node needs to route traffic and to answer DNS, as upstream's `system:node-proxier`.
         ("", "nodes" | "services", "", "get" | "list" | "watch") => NodeDecision::Allow,
         ("discovery.k8s.io", "endpointslices", "", "get" | "list" | "watch") => NodeDecision::Allow,
+        ("network.barque", "floatingaddresses", "", "get" | "list" | "watch") => NodeDecision::Allow,
         // Admission checks which Node or Lease is created: the name is in the body.
         ("", "nodes", "", "create") => NodeDecision::Allow,
         ("", "nodes", "", "update" | "patch") if own => NodeDecision::Allow,
