@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::frames::{Frame, Mac};
 use super::links::{self, Link};
@@ -27,6 +27,7 @@ pub struct Announcer {
     cluster: u64,
     wanted: watch::Sender<Terms>,
     states: watch::Sender<States>,
+    again: Notify,
 }
 
 /// The addresses of one IP family on one link.
@@ -50,7 +51,7 @@ impl Announcer {
     /// An announcer of the cluster with this id. Holders of other clusters count as foreign hosts.
     pub fn new(cluster: &str) -> Self {
         let cluster = Sha256::digest(cluster).first_chunk().copied().map_or(0, u64::from_be_bytes);
-        Self { cluster, wanted: watch::Sender::default(), states: watch::Sender::default() }
+        Self { cluster, wanted: watch::Sender::default(), states: watch::Sender::default(), again: Notify::new() }
     }
 
     /// Replaces the addresses. Each has a term, which must grow with every choice of a holder for it.
@@ -58,6 +59,11 @@ impl Announcer {
     /// An address that is left out is still answered until its successor announces it, for a second at most.
     pub fn set(&self, wanted: BTreeMap<IpAddr, u64>) {
         self.wanted.send_if_modified(|known| replace(known, wanted));
+    }
+
+    /// Announces the addresses that are held once more, for hosts that may have missed the earlier announcements.
+    pub fn announce_again(&self) {
+        self.again.notify_one();
     }
 
     /// The state of each address, now and after each change.
@@ -104,6 +110,9 @@ impl Announcer {
             let deadline = sessions.iter().map(|session| session.machine.deadline()).min();
             tokio::select! {
                 _ = wanted.changed() => is_stale = true,
+                () = self.again.notified() => {
+                    sessions.iter_mut().for_each(|session| session.machine.announce_again(Instant::now()));
+                }
                 listed = &mut listing => {
                     links = listed.unwrap_or(links);
                     (listing, is_stale) = (Box::pin(list_links(LINK_INTERVAL)), true);

@@ -155,6 +155,15 @@ impl Machine {
         }
     }
 
+    /// Makes the next [`Machine::poll`] announce every address that is held and still wanted.
+    pub fn announce_again(&mut self, now: Instant) {
+        for entry in self.entries.values_mut().filter(|entry| entry.expires.is_none()) {
+            if let Phase::Holding { next, .. } = &mut entry.phase {
+                *next = now.min(*next);
+            }
+        }
+    }
+
     /// Handles a frame from the link. Answers come from the next [`Machine::poll`].
     pub fn receive(&mut self, frame: &Frame, now: Instant) {
         self.wake(now);

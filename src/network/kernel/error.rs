@@ -74,6 +74,9 @@ pub enum Error {
     /// The kernel refuses a change of elements.
     #[error("failed to update nftables set elements: {0}")]
     Elements(io::Error),
+    /// A master cannot renew the forwarding of the API address.
+    #[error("failed to activate the forwarding of the API address: {0}")]
+    ApiForwarding(io::Error),
     /// A socket in the router cannot be opened.
     #[error("failed to listen on {address} in the node's router: {source}")]
     Socket {

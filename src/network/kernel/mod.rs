@@ -4,6 +4,7 @@
 //! should be is decided by pure functions (in `plan`, `peers` and `firewall`) from what the kernel reports; they
 //! write the commands that `ip`, `bridge` and `iptables` then run.
 
+mod api_forwarding;
 mod changes;
 mod connections;
 mod conntrack;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 use tables::{Change, Table};
 use tokio::sync::Mutex;
 
+pub use api_forwarding::ApiForwarding;
 pub use error::Error;
 pub use neighbours::Neighbours;
 pub use peers::Peer;
