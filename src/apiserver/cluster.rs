@@ -1,5 +1,6 @@
 //! The interface of the API server to the master that it belongs to.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -26,6 +27,12 @@ pub struct Readiness {
 pub enum ClusterChange {
     /// Raises the level: commands, formats and rules up to it may begin.
     RaiseLevel(u32),
+    /// Only says whether this master could hold a floating address for the API.
+    CheckApiAddress(IpAddr),
+    /// Gives the API a floating address.
+    SetApiAddress(IpAddr),
+    /// Removes the floating address of the API.
+    RemoveApiAddress,
     /// Makes a backup on this master, now.
     MakeBackup,
     /// Replaces all keys that masters hold.

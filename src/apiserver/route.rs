@@ -69,6 +69,8 @@ pub enum BarqueApi {
     KeyReplacement,
     /// The removal of a master.
     MasterRemoval,
+    /// The floating address of the API.
+    ApiAddress,
     /// The backups on a master.
     Backups,
 }
@@ -95,6 +97,7 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         "/barque/v1/keys" => return Ok(Route::Barque(BarqueApi::EncryptionKeys)),
         "/barque/v1/keys/replace" => return Ok(Route::Barque(BarqueApi::KeyReplacement)),
         "/barque/v1/level" => return Ok(Route::Barque(BarqueApi::Level)),
+        "/barque/v1/api-address" => return Ok(Route::Barque(BarqueApi::ApiAddress)),
         "/barque/v1/backups" => return Ok(Route::Barque(BarqueApi::Backups)),
         "/barque/v1/masters/remove" => return Ok(Route::Barque(BarqueApi::MasterRemoval)),
         "/api" | "/api/" | "/apis" | "/apis/" => return Ok(Route::Document),

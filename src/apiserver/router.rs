@@ -192,6 +192,7 @@ async fn dispatch(
                     | BarqueApi::KeyReplacement
                     | BarqueApi::Level
                     | BarqueApi::MasterRemoval
+                    | BarqueApi::ApiAddress
                     | BarqueApi::Backups
             )
     ) {

@@ -57,6 +57,11 @@ pub enum Command {
     Token(TokenArgs),
     /// List, rotate and replace the cluster's keys
     Keys(KeysArgs),
+    /// Set, show or remove the floating IP address at which the API survives the loss of any master
+    ApiAddress {
+        #[command(subcommand)]
+        command: ApiAddressCommand,
+    },
     /// Create, list and verify cluster backups
     Backup(BackupArgs),
     /// Diagnose pod network problems
@@ -256,6 +261,23 @@ pub struct MasterRestoreArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
+}
+
+/// `barque api-address …`.
+#[derive(Debug, Subcommand)]
+pub enum ApiAddressCommand {
+    /// Give the API a floating address, and add it to the masters' certificates
+    Set {
+        /// An unused address in a network that all masters share
+        #[arg(value_name = "IP")]
+        address: IpAddr,
+        #[command(flatten)]
+        options: AdministratorOptions,
+    },
+    /// Show the address and the master that holds it
+    Show(AdministratorOptions),
+    /// Remove the address; kubeconfigs that use it stop working
+    Remove(AdministratorOptions),
 }
 
 /// `barque backup`.
@@ -537,8 +559,8 @@ pub struct KubeconfigArgs {
     #[arg(long, exclusive = true)]
     pub install: bool,
     /// API addresses to write, separated by commas; the first is the default context. Without --user, print an
-    /// administrator's kubeconfig, signed with the keys in --dir
-    #[arg(long, value_delimiter = ',', required_unless_present_any = ["update", "user", "install"])]
+    /// administrator's kubeconfig, signed with the keys in --dir [default: the cluster's API address, then its masters]
+    #[arg(long, value_delimiter = ',')]
     pub servers: Vec<String>,
     /// Data directory of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
@@ -616,6 +638,10 @@ mod tests {
             "barque node --masters a:1,b:2,c:3 --token t",
             "barque token create --role node",
             "barque token create --role master --uses 2 --hours 1",
+            "barque init --api-address 192.0.2.100",
+            "barque api-address set 192.0.2.100 --kubeconfig f -o json",
+            "barque api-address show",
+            "barque api-address remove",
             "barque keys show",
             "barque keys rotate --kubeconfig f -o json",
             "barque doctor --bundle",
@@ -640,6 +666,7 @@ mod tests {
             "barque up --masters 0",
             "barque master",
             "barque master remove",
+            "barque api-address set 192.0.2.100/24",
             "barque master rebuild --lost m2",
             "barque up --runtime lxc",
             "barque token create --role king",

@@ -1,17 +1,21 @@
 //! The kubeconfig of a member: `/etc/barque/kubeconfig`, and its entries in `~/.kube/config`.
 //!
 //! Its default context leads to the node's gateway, or to the machine's own master, so it depends on no other machine.
+//! The cluster's API address, if it has one, is the last context.
 
 use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use client::{Address, Client, Endpoints};
+use identity::{CaBundle, Credential, ReloadableCert, tls};
 use serde_json::json;
 
+use crate::cli::KubeconfigArgs;
 use crate::kubeconfig_merge::{Document, Entries};
 use crate::layout::remove_if_present;
 use crate::member::{self, Member};
-use crate::{Error, kubeconfig, kubeconfig_home, machine};
+use crate::{Error, api_address, kubeconfig, kubeconfig_home, machine, status};
 
 /// What [`install`] has done.
 pub struct Installed(Vec<String>);
@@ -24,23 +28,48 @@ impl Installed {
 }
 
 /// `barque kubeconfig --install`.
-pub fn run() -> Result<(), Error> {
+pub async fn run() -> Result<(), Error> {
     let _lock = machine::lock("kubeconfig --install")?;
-    for line in install()?.lines() {
+    for line in install().await?.lines() {
         println!("{line}");
     }
     Ok(())
 }
 
+/// `barque kubeconfig` without `--servers`: an administrator's kubeconfig for the servers that this machine's master names.
+pub async fn print_for_others(mut args: KubeconfigArgs) -> Result<(), Error> {
+    let usage = |reason: &str| Error::Usage(format!("{reason}: pass the API addresses with --servers HOST:PORT"));
+    let own = Member::discover()?.master.filter(|own| own.dir == args.dir);
+    let own = own.ok_or_else(|| usage(&format!("{} does not describe a master in --dir", machine::MASTER_CONFIG)))?;
+    let (authority, credential) = master::administrator(&own.dir)?;
+    let views = survey(&[own.api.parse()?], &authority.serving()?, credential).await?;
+    if status::best(&views).is_none() {
+        return Err(usage("this machine's master does not answer"));
+    }
+    args.servers = api_address::servers(&views).iter().map(Address::authority).collect();
+    kubeconfig::run(args)
+}
+
+/// The views of the masters that these servers lead to.
+async fn survey(servers: &[Address], trust: &CaBundle, credential: Credential) -> Result<Vec<status::View>, Error> {
+    let tls = tls::api_client(trust, Some(ReloadableCert::new(credential)?))?;
+    Ok(status::masters(&Client::new(Endpoints::in_order(servers.to_vec())?, tls)).await)
+}
+
 /// Writes or renews the kubeconfig. A user's file that cannot be updated is a warning.
-pub fn install() -> Result<Installed, Error> {
+pub async fn install() -> Result<Installed, Error> {
     let member = Member::discover()?;
     let identity = member.identity()?.ok_or_else(|| {
         Error::Machine("this machine is not a member of a cluster: run `barque init` or `barque join` first".into())
     })?;
+    let mut addresses = member::distinct_addresses(servers(&member))?;
+    if !addresses.is_empty() {
+        let views = survey(&addresses, &identity.trust, identity.credential.clone()).await?;
+        addresses.extend(api_address::in_views(&views));
+    }
     let embedded = Entries {
         id: kubeconfig::short(&identity.cluster),
-        servers: member::distinct_addresses(servers(&member))?.iter().map(ToString::to_string).collect(),
+        servers: addresses.iter().map(ToString::to_string).collect(),
         authority: STANDARD.encode(identity.trust.pem()),
         user: json!({
             "client-certificate-data": STANDARD.encode(identity.credential.certificate_pem()),

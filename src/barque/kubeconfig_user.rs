@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::cli::KubeconfigArgs;
 use crate::kubeconfig_roles::{self as roles, Grant};
-use crate::{Error, kubeconfig, member, quorum, status};
+use crate::{Error, api_address, kubeconfig, member, quorum, status};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const LIFE_DEFAULT: Duration = Duration::from_hours(30 * 24);
@@ -39,10 +39,8 @@ pub async fn run(user: &str, args: &KubeconfigArgs) -> Result<(), Error> {
         Error::Machine("failed to read the list of masters: use the kubeconfig of an administrator".into())
     })?;
     let id = kubeconfig::short(status["cluster"].as_str().unwrap_or_default());
-    let mut masters: Vec<_> = views.iter().collect();
-    masters.sort_by_key(|(.., view)| view.is_err());
-    let addresses =
-        if given.is_empty() { masters.iter().map(|(_, address, _)| address.clone()).collect() } else { given };
+    let addresses = if given.is_empty() { api_address::servers(&views) } else { given };
+    let is_floating = api_address::in_views(&views).is_some_and(|address| addresses.first() == Some(&address));
     // Signed first: a failure then changes nobody's permissions.
     let credential = quorum::guard(&client, sign(&client, user, args.expires.unwrap_or(LIFE_DEFAULT))).await?;
     let notes = quorum::guard(&client, roles::apply(&client, user, Some(&grant))).await?;
@@ -62,10 +60,14 @@ pub async fn run(user: &str, args: &KubeconfigArgs) -> Result<(), Error> {
     notes.iter().for_each(|note| eprintln!("{note}"));
     eprintln!(
         "User {user} has the role {grant}. The kubeconfig expires on {expires}; keep it secret.\n\
-         To revoke:  barque kubeconfig --user {user} --revoke\n\
-         kubectl uses one master. If that fails, use another context, or run `barque gateway --kubeconfig FILE` and \
-         `kubectl --server https://127.0.0.1:7443`."
+         To revoke:  barque kubeconfig --user {user} --revoke"
     );
+    if !is_floating {
+        eprintln!(
+            "kubectl uses one master. If that fails, use another context, or run `barque gateway --kubeconfig FILE` and \
+             `kubectl --server https://127.0.0.1:7443`."
+        );
+    }
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! The `barque` command: arguments in, exit code out.
 
+mod api_address;
 mod backup;
 mod cli;
 mod doctor;
@@ -125,6 +126,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Hollow(args) => Box::pin(hollow::run(args)).await,
         Command::Token(args) => token::run(args).await,
         Command::Keys(args) => keys::run(args).await,
+        Command::ApiAddress { command } => Box::pin(api_address::run(command)).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Doctor { args, output } => Box::pin(doctor::run(args, output)).await,
         Command::Net(args) => net::run(args).await,
@@ -132,7 +134,8 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Kubeconfig(args) => match (&args.update, &args.user) {
             (Some(path), _) => kubeconfig_update::run(path, &args.servers).await,
             (None, Some(user)) => Box::pin(kubeconfig_user::run(user, &args)).await,
-            (None, None) if args.install => kubeconfig_member::run(),
+            (None, None) if args.install => kubeconfig_member::run().await,
+            (None, None) if args.servers.is_empty() => kubeconfig_member::print_for_others(args).await,
             (None, None) => kubeconfig::run(args),
         },
         Command::Version(args) => version::run(&args),

@@ -1,7 +1,7 @@
 //! This master's own certificates: issued at each start by the authority in its folder, and renewed while it runs.
 
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use base::Stopping;
@@ -23,6 +23,8 @@ pub struct Certificates {
     names: Vec<String>,
     /// The address of the Service `kubernetes`, once the state has the cluster's address ranges.
     service: Arc<OnceLock<IpAddr>>,
+    /// The floating address in the API's certificate. Locked while that is issued, so that no renewal loses a name.
+    floating: Arc<Mutex<Option<IpAddr>>>,
     peer: Arc<ReloadableCert>,
     api: Arc<ReloadableCert>,
     agents: Arc<ReloadableCert>,
@@ -62,6 +64,7 @@ impl Certificates {
             id: record.id,
             names,
             service: Arc::default(),
+            floating: Arc::default(),
             peer_server: tls::peer_server(&peers_trust, Arc::clone(&peer))?,
             peer_client: tls::peer_client(&peers_trust, Arc::clone(&peer))?,
             api_server: tls::api_server(&clients_trust, Arc::clone(&api))?,
@@ -106,10 +109,19 @@ impl Certificates {
         };
         // A cluster keeps its ranges: this is the first and only address.
         let _ = self.service.set(network.api());
-        let renewed = authority.api_serving(self.id, &self.api_names()).and_then(|own| self.api.replace(own));
-        if let Err(error) = renewed {
+        if let Err(error) = self.renew_api(&authority) {
             error!(%error, "failed to add the kubernetes Service IP to the API certificate; restart this master to retry");
         }
+    }
+
+    /// Issues the API's certificate with this floating address, or without one, unless it is so already.
+    pub fn set_api_address(&self, authority: &Authority, address: Option<IpAddr>) -> Result<(), identity::Error> {
+        let mut floating = self.floating.lock().unwrap_or_else(PoisonError::into_inner);
+        if *floating != address {
+            self.issue_api(authority, address)?;
+            *floating = address;
+        }
+        Ok(())
     }
 
     /// Start and end of the validity of the certificate that expires first.
@@ -139,14 +151,20 @@ impl Certificates {
         }
     }
 
-    /// The names and addresses under which this master serves the API.
-    fn api_names(&self) -> Vec<String> {
-        self.names.iter().cloned().chain(self.service.get().map(IpAddr::to_string)).collect()
+    fn renew_api(&self, authority: &Authority) -> Result<(), identity::Error> {
+        let floating = self.floating.lock().unwrap_or_else(PoisonError::into_inner);
+        self.issue_api(authority, *floating)
+    }
+
+    fn issue_api(&self, authority: &Authority, floating: Option<IpAddr>) -> Result<(), identity::Error> {
+        let addresses = self.service.get().into_iter().chain(&floating).map(IpAddr::to_string);
+        let names: Vec<String> = self.names.iter().cloned().chain(addresses).collect();
+        self.api.replace(authority.api_serving(self.id, &names)?)
     }
 
     fn renew(&self, authority: &Authority) -> Result<(), identity::Error> {
         self.peer.replace(authority.master_peer(self.id)?)?;
-        self.api.replace(authority.api_serving(self.id, &self.api_names())?)?;
+        self.renew_api(authority)?;
         self.agents.replace(authority.master_client(self.id)?)?;
         self.front_proxy.replace(authority.front_proxy_client()?)
     }
@@ -193,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_api_serves_under_the_address_of_its_service() {
+    async fn the_api_serves_under_its_service_ip_and_its_floating_address() {
         let authority = Arc::new(Authority::generate("test").unwrap());
         let record = Record {
             version: 1,
@@ -222,5 +240,14 @@ mod tests {
         for name in ["10.70.0.1", "10.0.0.1", "m1", "kubernetes.default.svc"] {
             assert!(serves(&authority, &certificates, name).await, "{name}");
         }
+
+        certificates.set_api_address(&authority, Some([10, 0, 0, 100].into())).unwrap();
+        let replaced = Authority::generate("test").unwrap();
+        certificates.adopt(&replaced).unwrap();
+        for name in ["10.0.0.100", "10.70.0.1"] {
+            assert!(serves(&replaced, &certificates, name).await, "{name} after the keys were replaced");
+        }
+        certificates.set_api_address(&replaced, None).unwrap();
+        assert!(!serves(&replaced, &certificates, "10.0.0.100").await);
     }
 }

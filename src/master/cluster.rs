@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use state::Stored;
 use store::Store;
 
+use crate::api_address::{self, Holder};
 use crate::authorities::{self, Authorities};
 use crate::backups::Backups;
 use crate::certificates::Certificates;
@@ -41,6 +42,7 @@ pub struct Serving {
     disk: Arc<Disk>,
     backups: Arc<Backups>,
     monitor: Arc<Monitor>,
+    holder: Arc<Holder>,
     /// Held while the use of a join token is counted.
     pub(crate) joining: tokio::sync::Mutex<()>,
     draining: AtomicBool,
@@ -55,6 +57,7 @@ impl Serving {
         authorities: Arc<Authorities>,
         observed: Arc<controllers::ControllerStatus>,
         certificates: &Certificates,
+        holder: Arc<Holder>,
         home: (&str, Arc<Disk>, Arc<Backups>, Arc<Monitor>),
     ) -> Arc<Self> {
         let (id, disk, backups, monitor) = home;
@@ -77,6 +80,7 @@ impl Serving {
             disk,
             backups,
             monitor,
+            holder,
             joining: tokio::sync::Mutex::default(),
             draining: AtomicBool::new(false),
         })
@@ -177,6 +181,9 @@ impl Cluster for Serving {
         shown["backups"] = self.backups.status();
         shown["serving_authority"] = json!(self.authority.serving().and_then(|serving| serving.hash()).ok());
         shown["replaces_keys"] = json!(authorities::read(&state).is_some_and(|record| record.replacing));
+        if let Some(facts) = self.holder.facts() {
+            shown["api_address"] = json!(facts);
+        }
         shown["draining"] = json!(self.draining.load(Ordering::SeqCst));
         shown
     }
@@ -196,6 +203,13 @@ impl Cluster for Serving {
     fn change(&self, change: ClusterChange) -> BoxFuture<'_, Result<Value, Status>> {
         match change {
             ClusterChange::RaiseLevel(wanted) => Box::pin(level::raise(&self.consensus, &self.store, wanted)),
+            ClusterChange::CheckApiAddress(address) => {
+                Box::pin(api_address::check(&self.consensus, &self.store, self.holder.listen(), address))
+            }
+            ClusterChange::SetApiAddress(address) => {
+                Box::pin(api_address::set(&self.consensus, &self.store, self.holder.listen(), address))
+            }
+            ClusterChange::RemoveApiAddress => Box::pin(api_address::remove(&self.consensus, &self.store)),
             ClusterChange::MakeBackup => Box::pin(async {
                 let made = self.backups.make().await.map_err(Status::unavailable)?;
                 Ok(json!({"name": made}))

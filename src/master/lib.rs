@@ -2,6 +2,7 @@
 //!
 //! It founds, joins or resumes a cluster. Nothing is decided here; every part is built in its own crate and wired here.
 
+mod api_address;
 mod authorities;
 pub mod backups;
 mod bootstrap;
@@ -42,6 +43,7 @@ use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 pub use ::audit;
+pub use api_address::check_new_api_address;
 pub use apiserver::api_level as kubernetes_version;
 pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
@@ -241,12 +243,20 @@ pub async fn run_with(
         Arc::clone(&authority),
         certificates.clone(),
     );
+    let holder = api_address::Holder::new(
+        &record.cluster,
+        options.api.listen,
+        store.clone(),
+        certificates.clone(),
+        Arc::clone(&authority),
+    );
     let serving = cluster::Serving::new(
         Arc::clone(&consensus),
         store.clone(),
         Arc::clone(&authorities),
         Arc::clone(&observed),
         &certificates,
+        Arc::clone(&holder),
         (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&monitor)),
     );
 
@@ -292,6 +302,9 @@ pub async fn run_with(
         "disk",
         disk::watch(disk, compaction, Arc::clone(&consensus), store.clone(), stopping.clone()),
     );
+    // It stops last: open connections need its rules while they drain.
+    let address = base::Shutdown::new();
+    let holding = base::task::spawn("api-address", Arc::clone(&holder).run(consensus.leadership(), address.stopping()));
     let served = base::task::spawn(
         "api",
         apiserver::serve(api_options, api_listener, certificates.api_server.clone(), registry, cluster, api.stopping()),
@@ -318,11 +331,16 @@ pub async fn run_with(
     {
         warn!(%error, "failed to transfer leadership; the other masters will hold an election");
     }
+    if outcome.is_ok() {
+        holder.hand_over().await;
+    }
     api.trigger();
     let drain = if outcome.is_ok() { DRAIN_DEADLINE } else { DRAIN_DEADLINE_FAILED };
     if tokio::time::timeout(drain, served).await.is_err() {
         warn!("timed out draining requests, aborting them");
     }
+    address.trigger();
+    holding.join().await;
     renewal.abort_and_join().await;
     naming.abort_and_join().await;
     following.abort_and_join().await;

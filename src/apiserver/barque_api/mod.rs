@@ -6,7 +6,7 @@ mod encryption_keys;
 pub mod openid;
 mod usage;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use http::{HeaderValue, Method};
@@ -98,6 +98,7 @@ pub async fn answer(context: &RequestContext, which: BarqueApi, body: body::Inco
         (BarqueApi::MasterRemoval, &Method::POST) => {
             change(context, body, |Removal { name, dry_run }| ClusterChange::RemoveMaster { name, dry_run }).await
         }
+        (BarqueApi::ApiAddress, &Method::POST) => change(context, body, ApiAddress::into_change).await,
         (BarqueApi::Backups, &Method::GET) => backups::show(context).await,
         (BarqueApi::Backups, &Method::POST) => {
             Ok(reply::value(200, &context.api.cluster.change(ClusterChange::MakeBackup).await?))
@@ -177,6 +178,25 @@ struct Removal {
     name: String,
     #[serde(default)]
     dry_run: bool,
+}
+
+/// What an administrator wants done with the floating address of the API.
+#[derive(Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase")]
+enum ApiAddress {
+    Check { address: IpAddr },
+    Set { address: IpAddr },
+    Remove,
+}
+
+impl ApiAddress {
+    fn into_change(self) -> ClusterChange {
+        match self {
+            Self::Check { address } => ClusterChange::CheckApiAddress(address),
+            Self::Set { address } => ClusterChange::SetApiAddress(address),
+            Self::Remove => ClusterChange::RemoveApiAddress,
+        }
+    }
 }
 
 /// Reads what is to be changed in the cluster, and changes it.

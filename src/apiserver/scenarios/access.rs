@@ -217,7 +217,8 @@ async fn only_administrators_change_the_cluster() {
     let world = World::governed().await;
     let (level, removal) = ("/barque/v1/level", "/barque/v1/masters/remove");
     let replacement = ("/barque/v1/keys/replace", r#"{"finish": true}"#);
-    for (path, body) in [(level, r#"{"level": 2}"#), (removal, r#"{"name": "m2"}"#), replacement] {
+    let address = ("/barque/v1/api-address", r#"{"action": "set", "address": "192.0.2.100"}"#);
+    for (path, body) in [(level, r#"{"level": 2}"#), (removal, r#"{"name": "m2"}"#), replacement, address] {
         let send = |caller, body: &'static str| world.send(caller, "POST", path, &[], body.as_bytes());
         send(Caller::anonymous(), body).await.expect(401);
         send(Caller::authenticated("u", Vec::new()), body).await.expect(403);

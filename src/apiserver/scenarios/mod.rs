@@ -109,6 +109,8 @@ impl Cluster for TestCluster {
         Box::pin(async move {
             Ok(match change {
                 ClusterChange::RaiseLevel(level) => json!({"level": level}),
+                ClusterChange::CheckApiAddress(address) | ClusterChange::SetApiAddress(address) => json!(address),
+                ClusterChange::RemoveApiAddress => json!({"removed": null}),
                 ClusterChange::MakeBackup => json!({"name": "b"}),
                 ClusterChange::ReplaceKeys { finish, dry_run } => json!({"finish": finish, "dryRun": dry_run}),
                 ClusterChange::RemoveMaster { name, dry_run } => json!({"name": name, "dryRun": dry_run}),

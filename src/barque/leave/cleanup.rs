@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use network::kernel::ApiForwarding;
 use node::join::Record;
 use node::{agent_folder, sim_folder};
 use tokio::task::JoinSet;
@@ -49,6 +50,9 @@ pub async fn stop_services(progress: &mut Progress) -> Result<(), Error> {
         if systemd::state(unit).await?.active_state == "failed" {
             systemd::systemctl(&["reset-failed", unit]).await?;
         }
+    }
+    if let Err(error) = ApiForwarding::remove_all().await {
+        progress.note(&format!("failed to remove the inactive nftables table of the API address: {error}"));
     }
     Ok(())
 }

@@ -57,6 +57,9 @@ pub struct InitArgs {
     /// Address range of Services; cannot be changed later [default: 10.96.0.0/16, or another free range]
     #[arg(long, value_name = "CIDR")]
     pub service_range: Option<String>,
+    /// Floating address for the API, so that kubectl survives the loss of any machine: an unused address in the masters' network
+    #[arg(long, value_name = "IP")]
+    pub api_address: Option<IpAddr>,
 }
 
 fn founder_roles() -> impl TypedValueParser<Value = Roles> {

@@ -15,7 +15,7 @@ use super::steps::{Admin, Setup};
 use super::summary::{self, HIGHLY_AVAILABLE};
 use super::{address, name, ranges, refused};
 use crate::progress::Progress;
-use crate::{Error, machine, token};
+use crate::{Error, api_address, machine, token};
 
 const TOKEN_HOURS: u32 = 24;
 /// A saved token is printed again only if it is valid for this long.
@@ -40,6 +40,11 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     setup.found.check_init(setup.roles, marker.exists()).map_err(refused)?;
     let settings = plan(setup, args).await?;
     let founding = setup.master_options(&settings)?;
+    if let (Some(address), Some(options)) = (args.api_address, &founding) {
+        setup.progress.begin("Checking the API address");
+        let checked = master::check_new_api_address(address.to_canonical(), options.api.listen, options.network).await;
+        checked.map_err(|reason| refused(format!("--api-address: {reason}")))?;
+    }
     setup.offer_live_restore(args.machine.live_restore).await?;
     if let Some(options) = founding {
         setup.progress.begin("Creating the cluster and its keys");
@@ -47,6 +52,11 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
         master::enroll(&options, None).await?;
     }
     let admin = setup.start_master(&settings).await?;
+    if let Some(address) = args.api_address {
+        setup.progress.begin("Announcing the API address");
+        let (_, warnings) = api_address::set(&admin.client, address).await?;
+        warnings.iter().for_each(|warning| setup.progress.note(warning));
+    }
     if setup.roles.has_node() {
         setup.join_own_node(&settings, &admin).await?;
         setup.start_node(&settings).await?;

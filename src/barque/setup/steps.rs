@@ -150,7 +150,7 @@ impl Setup {
     /// Writes the kubeconfig, waits until it shows this machine ready, and prints the state of the cluster.
     pub async fn finish(&mut self, settings: &Settings) -> Result<Facts, Error> {
         self.progress.begin("Writing the kubeconfig");
-        let installed = kubeconfig_member::install()?;
+        let installed = kubeconfig_member::install().await?;
         self.progress.done();
         for line in installed.lines() {
             eprintln!("    {line}");

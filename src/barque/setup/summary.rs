@@ -35,10 +35,17 @@ pub fn state(facts: &Facts, name: &str, address: IpAddr, roles: Roles) -> String
         0 => "no failure".to_owned(),
         failures => count(failures, "failure"),
     };
+    let floating = facts.api_address.as_ref().map(|floating| {
+        format!(
+            "\nIts API address is https://{}; `barque kubeconfig` on a master prints a kubeconfig with it.",
+            floating.address
+        )
+    });
     format!(
-        "This machine, {name} at {address}, is {role} of cluster {}.\nThe cluster has {} and tolerates {tolerated}.",
+        "This machine, {name} at {address}, is {role} of cluster {}.\nThe cluster has {} and tolerates {tolerated}.{}",
         facts.cluster.as_deref().unwrap_or_default(),
         count(facts.members.len(), "master"),
+        floating.unwrap_or_default(),
     )
 }
 

@@ -24,6 +24,7 @@ use crate::{Error, kubeconfig, process};
 use configuration::RuntimeChoice;
 pub use finding::{Finding, Severity};
 use observation::{Local, Observation};
+pub use report::ApiAddress;
 use report::Report;
 use survey::Survey;
 pub use survey::{View, best, masters};
@@ -101,6 +102,15 @@ pub async fn live(dir: &Path) -> Result<(), Error> {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+/// The floating address of the API with its holder, if the cluster has one.
+pub async fn api_address(client: &Client) -> Result<Option<ApiAddress>, Error> {
+    let seen = Observation::new(Survey { masters: masters(client).await, others: Vec::new() }, base::clock::now());
+    if seen.answering().next().is_none() {
+        return Err(Error::Machine(format!("no master is reachable ({}): see `barque status`", seen.reasons())));
+    }
+    Ok(ApiAddress::of(&seen))
 }
 
 /// The status of a cluster and its masters, for `barque doctor`.

@@ -16,6 +16,8 @@ pub struct Report {
     pub cluster: Option<String>,
     leader: Option<String>,
     term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    api_address: Option<ApiAddress>,
     masters: Vec<Master>,
     nodes: Vec<Node>,
     /// How many more masters may fail, counting only those that answer here and keep up with the leader.
@@ -24,6 +26,31 @@ pub struct Report {
     warnings: Vec<String>,
     /// The most urgent first.
     pub findings: Vec<Finding>,
+}
+
+/// The floating address of the API.
+#[derive(Debug, Serialize)]
+pub struct ApiAddress {
+    /// Its URL.
+    pub url: String,
+    /// The name of the master that answers for it.
+    pub holder: Option<String>,
+}
+
+impl ApiAddress {
+    /// That of an observation, if the cluster has one.
+    pub fn of(seen: &Observation) -> Option<Self> {
+        let url = format!("https://{}", seen.cluster.api_address.as_ref()?.address);
+        let holders = seen.answering().filter(|(_, facts)| facts.api_address.as_ref().is_some_and(|own| own.holds));
+        // The former holder answers until it has heard its successor.
+        let holder = holders.max_by_key(|(_, facts)| seen.cluster.leader == Some(facts.id));
+        Some(Self { url, holder: holder.map(|(master, _)| master.name.clone()) })
+    }
+
+    /// Its line of text.
+    pub fn line(&self) -> String {
+        format!("API address {}, held by {}", self.url, self.holder.as_deref().unwrap_or("no reachable master"))
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -74,6 +101,7 @@ impl Report {
             cluster: seen.cluster.cluster.clone(),
             leader: seen.leader().map(|leader| leader.name.clone()),
             term: seen.cluster.term,
+            api_address: ApiAddress::of(seen),
             masters: seen.masters.iter().map(row).collect(),
             nodes: nodes
                 .map(|node| Node { name: node.name.clone(), pid: pid(&node.name), ready: node.ready })
@@ -91,7 +119,8 @@ impl Report {
         let shown = |pid: Option<i32>| pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         // Writing to a string cannot fail.
         let _ = writeln!(out, "Leader {leader}, term {}, tolerates {} more failure(s)", self.term, self.tolerates);
-        let _ = writeln!(out, "Cluster {}\n", self.cluster.as_deref().unwrap_or("unknown"));
+        let _ = writeln!(out, "Cluster {}", self.cluster.as_deref().unwrap_or("unknown"));
+        let _ = writeln!(out, "{}", self.api_address.as_ref().map(|it| it.line() + "\n").unwrap_or_default());
         let _ = writeln!(out, "{:<14} {:<12} {:>12} {:>6} {:>8}  URL", "MASTER", "ROLE", "APPLIED", "LAG", "PID");
         for Master { name, role, last_applied, lag, pid, url, .. } in &self.masters {
             let _ = writeln!(out, "{name:<14} {role:<12} {last_applied:>12} {lag:>6} {:>8}  {url}", shown(*pid));
@@ -141,6 +170,19 @@ mod tests {
         });
         let report = Report::new(&seen, |_| None);
         assert_eq!((report.leader.as_deref(), report.term, report.tolerates), (Some("m1"), 4, 0));
+    }
+
+    #[test]
+    fn the_api_address_is_shown_with_its_holder() {
+        for (holders, expected) in [([true, false, true], "m1"), ([false; 3], "no reachable master")] {
+            let seen = observed(|views| {
+                for (view, holds) in views.iter_mut().zip(holders) {
+                    view["api_address"] = json!({"address": "192.0.2.100:6443", "holds": holds});
+                }
+            });
+            let text = Report::new(&seen, |_| None).render();
+            assert!(text.contains(&format!("\nAPI address https://192.0.2.100:6443, held by {expected}\n\n")), "{text}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! Older releases report fewer facts: every field has a default, and is optional where absence has a meaning.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,19 @@ pub struct Facts {
     pub backups: Option<BackupFacts>,
     /// Facts that releases before `barque status --check` do not report.
     pub health: Option<Health>,
+    /// The floating address of the API, if the cluster has one.
+    pub api_address: Option<ApiAddressFacts>,
+}
+
+/// The floating address of the API, as one master sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiAddressFacts {
+    /// Address and port.
+    pub address: SocketAddr,
+    /// Whether the master answers for it.
+    pub holds: bool,
+    /// Why the master cannot hold it, with the remedy.
+    pub problem: Option<String>,
 }
 
 /// One member, as the reporting master knows it.

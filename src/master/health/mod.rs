@@ -8,7 +8,7 @@ mod monitor;
 mod node_clocks;
 mod saved_keys;
 
-pub use facts::{BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, SizeFacts, Validity};
+pub use facts::{ApiAddressFacts, BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, SizeFacts, Validity};
 pub(crate) use former_masters::FormerMasters;
 pub(crate) use metrics::exposition;
 pub(crate) use monitor::Monitor;

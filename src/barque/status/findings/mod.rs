@@ -3,6 +3,7 @@
 //! A new finding needs its fact in [`master::health::Facts`], a few lines in the file of its subject, a case in `tests.rs`, a row
 //! in `docs/operations.md`, and, if a master knows the fact, a metric and a rule in `config/alerts.yaml`.
 
+mod api_address;
 mod backups;
 mod certificates;
 mod masters;
@@ -21,7 +22,7 @@ use super::observation::Observation;
 /// All findings, the most urgent first.
 pub fn find(seen: &Observation) -> Vec<Finding> {
     let subjects =
-        [quorum::find, masters::find, rollbacks::find, storage::find, certificates::find, backups::find, nodes::find];
+        [quorum::find, masters::find, api_address::find, rollbacks::find, storage::find, certificates::find, backups::find, nodes::find];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
     findings.sort_by_key(|finding| Reverse(finding.severity));
     findings

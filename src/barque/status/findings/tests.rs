@@ -138,6 +138,14 @@ fn rollbacks_and_clones_are_named() {
 }
 
 #[test]
+fn a_master_that_cannot_hold_the_api_address_is_named() {
+    let facts = |problem: Value| json!({"address": "192.0.2.100:6443", "holds": false, "problem": problem});
+    check(&with(ALL, "api_address", facts(Value::Null)), &[], &[]);
+    check(&with(&[1], "api_address", facts(json!("no nft"))), &["api-address-down"], &["m1", "192.0.2.100", "no nft"]);
+    check(&with(&[3], "api_address", facts(json!("no nft"))), &["api-address-at-risk"], &["m3", "no nft"]);
+}
+
+#[test]
 fn full_and_slow_disks_are_named() {
     for (free_mib, codes) in
         [(0_u64, &["disk-full"][..]), (1_023, &["disk-full"]), (2_047, &["disk-filling"]), (2_048, &[])]

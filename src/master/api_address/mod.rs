@@ -1,0 +1,14 @@
+//! The floating address of the API. The leader answers for it during its tenure, so the election is the only choice of a holder,
+//! and a master without a quorum holds nothing. No agent takes part.
+//!
+//! `rules` decides which addresses are usable, `machine` applies that to this machine, `holder` follows the record and the
+//! leadership, and `change` sets and removes the record.
+
+mod change;
+mod holder;
+mod machine;
+mod rules;
+
+pub(crate) use change::{check, remove, set};
+pub(crate) use holder::Holder;
+pub use machine::check_new_api_address;
