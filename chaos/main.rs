@@ -80,6 +80,18 @@ enum What {
     /// StatefulSet pods with a failover lease, whose agents are cut off, frozen and killed: none may run twice; as root,
     /// with Docker
     Lease(Lease),
+    /// kubectl writes through the floating address of the API while masters die, hang and are cut off
+    ApiAddress {
+        /// Rounds of all faults
+        #[arg(long, default_value_t = 3)]
+        rounds: usize,
+        /// Only the faults whose row in the table contains this
+        #[arg(long, default_value = "")]
+        only: String,
+        /// Do not fail when a gap is longer than its target, as on a busy machine
+        #[arg(long)]
+        untimed: bool,
+    },
     /// All measurements
     Numbers(Measured),
     /// Measures SIGKILL, SIGSTOP and SIGTERM of the leader
@@ -182,7 +194,7 @@ fn main() -> ExitCode {
     let apart = matches!(
         cli.what,
         None | Some(
-            What::Campaign { .. } | What::Rollout { .. } | What::Planted { .. } | What::Timers | What::Database { .. }
+            What::Campaign { .. } | What::Rollout { .. } | What::Planted { .. } | What::Timers | What::Database { .. } | What::ApiAddress { .. }
         )
     );
     let outcome = network(cli.what.as_ref()).and_then(|held| {
@@ -224,7 +236,8 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
     let Some(what) = what else {
         let held = campaign(&Plan::new(minutes_long(5.0), drawn(None))?).await?
             & rollout(3).await?
-            & planted(None, None).await?;
+            & planted(None, None).await?
+            & scenario::api_address::run(1, "", true).await?;
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
@@ -249,6 +262,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
             chaos::ensure_image()?;
             absence::measure(&cluster(MASTERS, "docker")?, minutes_long(*minutes)).await
         }
+        What::ApiAddress { rounds, only, untimed } => scenario::api_address::run(*rounds, only, !untimed).await,
         What::Database { runs, only } => database::run(*runs, only).await,
         What::Upgrade { from, steps } => upgrade::measure(from, &Cluster::binary_beside()?, *steps).await,
         What::Backup { objects } => {

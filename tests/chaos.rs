@@ -33,6 +33,11 @@ fn informers_see_every_change_once_while_leaders_die() {
 }
 
 #[test]
+fn kubectl_writes_through_the_api_address_when_its_holder_is_killed() {
+    chaos(&["api-address", "--rounds", "1", "--only", "killed", "--untimed"]);
+}
+
+#[test]
 fn a_planted_stale_read_is_found() {
     chaos(&["planted", "stale-read"]);
 }

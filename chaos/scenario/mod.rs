@@ -2,6 +2,7 @@
 
 pub mod absence;
 pub mod api;
+pub mod api_address;
 pub mod backup;
 pub mod busy;
 pub mod database;

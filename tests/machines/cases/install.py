@@ -100,6 +100,30 @@ def test_join_can_be_limited_to_one_role(lab: Lab) -> None:
     assert [(entry["metadata"]["name"], is_ready(entry)) for entry in nodes] == [(node.name, True)]
 
 
+def test_the_api_address_survives_its_holder(lab: Lab) -> None:
+    *masters, laptop = lab.fresh(4)
+    first = masters[0]
+    with inspection.unchanged(first):
+        refusal = first.run(f"barque init --api-address {laptop.address}", check=False).stderr
+    assert "already answers" in refusal, refusal
+    address = first.network.address(200)
+    join = join_command(first.out(f"barque init --api-address {address}"))
+    for other in masters[1:]:
+        assert f"API address is https://{address}:6443" in other.run(f"{join} --role master").output
+    laptop.write("/root/.kube/config", first.out("barque kubeconfig"), "600")
+    assert f"server: https://{address}:6443" in laptop.out("kubectl config view --minify")
+    laptop.run("kubectl create configmap before")
+
+    holder = next(master for master in masters if first.out("barque api-address show").endswith(f" {master.name}"))
+    holder.power_cut()
+    until("the next holder", lambda: laptop.succeeds("kubectl --request-timeout=2s get configmap before"))
+
+    # A killed master cannot remove its table.
+    survivor = next(master for master in masters if master is not holder)
+    survivor.run("systemctl kill --signal=KILL barque-master; barque leave --stop-only")
+    assert "barque-api" not in survivor.out("nft list tables")
+
+
 def test_a_laptop_gets_a_kubeconfig_with_a_role_and_an_expiry(lab: Lab) -> None:
     cluster, (laptop,) = lab.cluster(), lab.fresh()
     command = f"barque kubeconfig --user alice --role edit --namespace {cluster.namespace} --expires 2d"
