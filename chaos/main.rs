@@ -194,7 +194,12 @@ fn main() -> ExitCode {
     let apart = matches!(
         cli.what,
         None | Some(
-            What::Campaign { .. } | What::Rollout { .. } | What::Planted { .. } | What::Timers | What::Database { .. } | What::ApiAddress { .. }
+            What::Campaign { .. }
+                | What::Rollout { .. }
+                | What::Planted { .. }
+                | What::Timers
+                | What::Database { .. }
+                | What::ApiAddress { .. }
         )
     );
     let outcome = network(cli.what.as_ref()).and_then(|held| {

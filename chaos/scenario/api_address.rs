@@ -81,10 +81,12 @@ async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Re
     site.settled_holder().await?;
     let acknowledged = writers.finish();
     let stored = site.kubectl(None, "get configmaps -o name")?;
-    let stored: std::collections::BTreeSet<&str> = stored.lines().filter_map(|it| it.strip_prefix("configmap/")).collect();
+    let stored: std::collections::BTreeSet<&str> =
+        stored.lines().filter_map(|it| it.strip_prefix("configmap/")).collect();
     let lost = acknowledged.iter().filter(|name| !stored.contains(name.as_str())).count();
 
-    let mut held = check(lost == 0, "acknowledged writes are lost") & check(!readings.is_empty(), "no fault was selected");
+    let mut held =
+        check(lost == 0, "acknowledged writes are lost") & check(!readings.is_empty(), "no fault was selected");
     let mut rows = Vec::new();
     for ((name, target), gaps) in readings {
         let longest = gaps.iter().max().copied().unwrap_or_default();

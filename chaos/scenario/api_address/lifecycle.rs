@@ -99,5 +99,9 @@ async fn in_all_certificates(site: &Site) -> Result<(), Error> {
 }
 
 fn expect(text: &str, words: &str) -> Result<(), Error> {
-    if text.contains(words) { Ok(()) } else { Err(Error::broken("api-address", format!("{words:?} is not in {text:?}"))) }
+    if text.contains(words) {
+        Ok(())
+    } else {
+        Err(Error::broken("api-address", format!("{words:?} is not in {text:?}")))
+    }
 }

@@ -48,7 +48,9 @@ impl Writers {
             std::thread::spawn(move || {
                 for number in (0_u64..).take_while(|_| !shared.stop.load(Ordering::SeqCst)) {
                     let (name, began) = (format!("write-{writer}-{number}"), Instant::now());
-                    if run(through_address(Command::new(&binary), &kubeconfig).args(["create", "configmap", &name])).is_ok() {
+                    if run(through_address(Command::new(&binary), &kubeconfig).args(["create", "configmap", &name]))
+                        .is_ok()
+                    {
                         let mut writes = shared.writes();
                         writes.push(Write { name, began, acknowledged: Instant::now() });
                     }

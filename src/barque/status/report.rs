@@ -181,7 +181,10 @@ mod tests {
                 }
             });
             let text = Report::new(&seen, |_| None).render();
-            assert!(text.contains(&format!("\nAPI address https://192.0.2.100:6443, held by {expected}\n\n")), "{text}");
+            assert!(
+                text.contains(&format!("\nAPI address https://192.0.2.100:6443, held by {expected}\n\n")),
+                "{text}"
+            );
         }
     }
 

@@ -67,7 +67,8 @@ async fn validate(
         .ok_or_else(|| Status::unavailable("the cluster's address ranges are not recorded yet: try again"))?;
     let mut machines = Vec::new();
     for member in consensus.status().members {
-        let addresses = [&member.api, &member.peer].map(|text| text.parse::<Address>().ok()?.host().parse::<IpAddr>().ok());
+        let addresses =
+            [&member.api, &member.peer].map(|text| text.parse::<Address>().ok()?.host().parse::<IpAddr>().ok());
         machines.extend(addresses.into_iter().flatten().map(|own| (own, format!("master {}", member.name))));
     }
     for node in state.list(&Resource::from("nodes")) {
@@ -76,7 +77,8 @@ async fn validate(
         let addresses = listed.filter_map(|entry| entry["address"].as_str()?.parse::<IpAddr>().ok());
         machines.extend(addresses.map(|own| (own, format!("node {}", node.key.name))));
     }
-    rules::check_unused(address, &InUse { network, machines, pool: registry::address_pool_of(state, address) }).map_err(refused)?;
+    rules::check_unused(address, &InUse { network, machines, pool: registry::address_pool_of(state, address) })
+        .map_err(refused)?;
     machine::check_capable(record.endpoint(), listen).await.map_err(refused)?;
     Ok(record)
 }

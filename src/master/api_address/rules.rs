@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn an_address_that_the_cluster_uses_is_refused() {
-        let network = Network::DEFAULT.with_ipv6(Some("fd12:3456:789a::/56"), Some("fd12:3456:789a:ff00::/112")).unwrap();
+        let network =
+            Network::DEFAULT.with_ipv6(Some("fd12:3456:789a::/56"), Some("fd12:3456:789a:ff00::/112")).unwrap();
         for (address, pool, expected) in [
             ("192.0.2.100", None, "usable"),
             ("10.245.0.9", None, "is in the pod range 10.244.0.0/15"),

@@ -21,8 +21,16 @@ use super::observation::Observation;
 
 /// All findings, the most urgent first.
 pub fn find(seen: &Observation) -> Vec<Finding> {
-    let subjects =
-        [quorum::find, masters::find, api_address::find, rollbacks::find, storage::find, certificates::find, backups::find, nodes::find];
+    let subjects = [
+        quorum::find,
+        masters::find,
+        api_address::find,
+        rollbacks::find,
+        storage::find,
+        certificates::find,
+        backups::find,
+        nodes::find,
+    ];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
     findings.sort_by_key(|finding| Reverse(finding.severity));
     findings
