@@ -12,6 +12,7 @@ mod network;
 mod operations;
 mod options;
 mod plane;
+mod policies;
 mod preemption;
 mod report;
 mod requests;
@@ -79,6 +80,8 @@ enum What {
     Top(top::Arguments),
     /// Rules of Services beside iptables, names, and the throughput of VXLAN; needs root
     Network(network::Network),
+    /// What NetworkPolicies add to a new connection, and how soon a change holds on all nodes; needs Docker and root
+    Policies(policies::Arguments),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
     Volumes(volumes::Volumes),
     /// The time from a tripled load until an autoscaler has more pods running; needs Docker
@@ -126,6 +129,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Footprint(arguments)) => footprint::measure(arguments),
         Some(What::Top(arguments)) => top::measure(arguments),
         Some(What::Network(network)) => network::measure(network),
+        Some(What::Policies(arguments)) => policies::measure(arguments),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
         Some(What::Autoscaling(autoscaling)) => autoscaling::measure(autoscaling),
         None => run(&cli.options, async |to| {

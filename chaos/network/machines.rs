@@ -23,7 +23,7 @@ use crate::{Error, Timers};
 pub const MACHINES: u8 = 3;
 /// The place of the bridge, from which all machines are reached.
 pub const OUTSIDE: u8 = 0;
-const API_PORT: u16 = 6443;
+pub(super) const API_PORT: u16 = 6443;
 /// How long anything may take on a slow, loaded machine before it counts as not happening.
 const PATIENCE: Duration = Duration::from_secs(90);
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use chaos::network::{self, Planted};
+use chaos::network::{self, Planted, PolicyPlan};
 use chaos::{Cluster, Error};
 use clap::Subcommand;
 
-use crate::minutes_long;
+use crate::{drawn, minutes_long};
 
 /// Requests a second that two cores carry beside everything else; see docs/numbers.md.
 const RATE: f64 = 200.0;
@@ -43,6 +43,18 @@ enum What {
         #[arg(long, default_value_t = 10.0)]
         minutes: f64,
     },
+    /// Random NetworkPolicies against their model, also without agents and masters, and with planted faults
+    Policies {
+        /// Random cases while everything runs
+        #[arg(long, default_value_t = 100)]
+        rounds: u16,
+        /// How often agents and masters are killed
+        #[arg(long, default_value_t = 3)]
+        outages: u8,
+        /// The same seed draws the same policies and labels
+        #[arg(long)]
+        seed: Option<u64>,
+    },
     /// Faults are planted into a node's network: the checks have to find them
     Planted {
         /// One of them; all when absent
@@ -64,8 +76,12 @@ impl Network {
             Some(What::Rollouts { rounds, rate }) => network::rollouts(&barque, *rounds, *rate),
             Some(What::Firewall { rounds }) => network::firewall(&barque, *rounds),
             Some(What::Absence { minutes }) => network::absence(&barque, minutes_long(*minutes)),
+            Some(What::Policies { rounds, outages, seed }) => {
+                network::policies(&barque, PolicyPlan { seed: drawn(*seed), rounds: *rounds, outages: *outages })
+            }
             Some(What::Planted { fault }) => network::planted(&barque, *fault),
             None => Ok(network::planted(&barque, None)?
+                & network::policies(&barque, PolicyPlan { seed: drawn(None), rounds: 10, outages: 1 })?
                 & network::chart(&barque)?
                 & network::rollouts(&barque, 3, RATE)?
                 & network::firewall(&barque, 1)?
