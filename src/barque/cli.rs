@@ -493,7 +493,7 @@ pub struct NetArgs {
 pub enum NetCommand {
     /// Check connectivity between all nodes, and to cluster DNS and the API; exits with 1 on failure
     Check(AdministratorOptions),
-    /// Trace the path from a pod to a Service and show the first failing step; exits with 1 on failure
+    /// Trace the path from a pod to a Service, pod or address, including NetworkPolicies; exits with 1 on failure
     Why(NetWhyArgs),
 }
 
@@ -502,10 +502,11 @@ pub enum NetCommand {
 pub struct NetWhyArgs {
     /// Name of the client pod
     pub pod: String,
-    /// Target Service: NAME, NAME.NAMESPACE or its full DNS name, with an optional port
-    #[arg(value_name = "SERVICE[:PORT]")]
-    pub service: String,
-    /// Namespace of the pod, and default namespace of the Service
+    /// A Service (NAME, NAME.NAMESPACE or its full DNS name), pod/[NAMESPACE/]NAME or an IP address. The port of a pod or
+    /// address may end in /udp or /sctp
+    #[arg(value_name = "TARGET[:PORT]")]
+    pub target: String,
+    /// Namespace of the pod, and default namespace of the target
     #[arg(short, long, default_value = "default")]
     pub namespace: String,
     /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]

@@ -3,16 +3,16 @@
 
 use crate::collisions::{self, Collisions};
 use crate::context::Context;
-use crate::findings::{EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings};
+use crate::findings::{EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings, WayQuery};
 use crate::taken::Taken;
 use crate::{API_PORT, DNS_PORT, Mode, Routed, echo, masters, probe, v4};
 use futures::{StreamExt, stream};
 use ipnet::Ipv4Net;
-use network::rules::{Own, Reach, endpoints};
+use network::policy::Dropped;
+use network::rules::{Own, Reach, endpoints, ipv6_endpoints};
 use network::{Port, Protocol, Service, View};
 use runtime::Sandbox;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
-use std::sync::Arc;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -66,13 +66,13 @@ pub async fn check(context: &Context) -> NodeFindings {
 }
 
 /// Follows the way from a pod of this node to a Service (`namespace/name`); `None` if the node has no such pod.
-pub async fn way(context: &Context, namespace: &str, pod: &str, service: &str) -> Option<WayFindings> {
+pub async fn way(context: &Context, namespace: &str, pod: &str, service: &str, query: &WayQuery) -> Option<WayFindings> {
     let pod = context.pods.by_name(namespace, pod)?;
     let sandbox = context.sandbox(pod.metadata.uid.as_deref().unwrap_or_default());
     let mode = context.network.mode.borrow().clone();
     let routed = match mode {
         Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => {
-            return Some(WayFindings { pod: PodLink::NoRouter(reason), ports: None });
+            return Some(WayFindings { pod: PodLink::NoRouter(reason), ports: None, connections: Vec::new(), from_pod: true });
         }
         Mode::Routed(routed) => routed,
     };
@@ -81,26 +81,43 @@ pub async fn way(context: &Context, namespace: &str, pod: &str, service: &str) -
     let view = masters::left_out(view, context.client.endpoints());
     let node = &context.node;
     let own = routed.settings.own(node, view.nodes.get(node).and_then(|node| node.zone.clone()));
-    let mut ports = view.services.get(service).map(|service| ports(&view, service, &own));
+    let mut ports = view.services.get(service).map(|service| ports(&view, service, &own, query.ipv6));
     ports.iter_mut().flatten().for_each(|port| port.known = known);
-    let found = ports.iter_mut().flatten();
-    let tcp = found.filter(|port| port.protocol == Protocol::Tcp.as_str());
-    let untried: Vec<&mut EndpointFindings> =
-        tcp.flat_map(|port| port.endpoints.iter_mut().take(ENDPOINTS_MAX)).collect();
-    let addresses: Vec<SocketAddrV4> = untried.iter().map(|endpoint| endpoint.address).collect();
-    let connections = stream::iter(addresses)
-        .map(|address| connect(routed.clone(), address))
-        .buffered(PARALLEL)
-        .collect::<Vec<_>>()
-        .await;
-    for (endpoint, connection) in untried.into_iter().zip(connections) {
-        endpoint.connection = Some(connection);
+    let mut way = WayFindings { pod: link(sandbox.as_ref(), own.pods), ports, connections: Vec::new(), from_pod: true };
+    if let Some(sandbox) = sandbox
+        && way.pod == PodLink::Routed
+        && (sandbox.host_network || sandbox.namespace.is_some())
+    {
+        connect(&sandbox, query, &mut way).await;
     }
-    Some(WayFindings { pod: link(sandbox.as_ref(), own.pods), ports })
+    Some(way)
 }
 
-async fn connect(routed: Arc<Routed>, address: SocketAddrV4) -> Probe {
-    probe::connect(&routed.router, address).await
+/// Connects from a pod to the TCP endpoints in `way` and to the ports of the query, and records the outcomes.
+async fn connect(sandbox: &Sandbox, query: &WayQuery, way: &mut WayFindings) {
+    let tcp = way.ports.iter_mut().flatten().filter(|port| port.protocol == Protocol::Tcp.as_str());
+    let untried: Vec<&mut EndpointFindings> =
+        tcp.flat_map(|port| port.endpoints.iter_mut().take(ENDPOINTS_MAX)).collect();
+    let ports = query.ports.split(',').filter_map(|port| port.parse().ok()).take(ENDPOINTS_MAX);
+    let direct: Vec<SocketAddr> = ports.filter_map(|port| Some(SocketAddr::new(query.address?, port))).collect();
+    let addresses: Vec<SocketAddr> = untried.iter().map(|one| one.address).chain(direct.iter().copied()).collect();
+    let namespace = sandbox.namespace.clone();
+    let attempts = stream::iter(addresses).map(move |address| probe::connect(namespace.clone(), address));
+    let mut outcomes = attempts.buffered(PARALLEL).collect::<Vec<_>>().await.into_iter();
+    for endpoint in untried {
+        endpoint.connection = outcomes.next();
+    }
+    way.connections = direct.iter().map(SocketAddr::port).zip(outcomes).collect();
+}
+
+/// The packets that NetworkPolicies have dropped on this node recently; none on a node without a router.
+///
+/// # Errors
+/// When the kernel's sets cannot be read.
+pub async fn recent_drops(context: &Context) -> Result<Vec<Dropped>, network::kernel::Error> {
+    let mode = context.network.mode.borrow().clone();
+    let Mode::Routed(routed) = mode else { return Ok(Vec::new()) };
+    routed.router.recent_drops().await
 }
 
 /// The routers of the other nodes: each has the first address of its node's range.
@@ -154,7 +171,7 @@ fn link(sandbox: Option<&Sandbox>, range: Ipv4Net) -> PodLink {
 }
 
 /// The ports of a Service with the endpoints that this node uses, none of them tried yet.
-fn ports(view: &View, service: &Service, own: &Own) -> Vec<PortFindings> {
+fn ports(view: &View, service: &Service, own: &Own, ipv6: bool) -> Vec<PortFindings> {
     let key = service.key();
     let slices = || view.slices.values().filter(|slice| slice.service == key);
     let reach = if service.internal_local { Reach::Local } else { Reach::Cluster };
@@ -162,12 +179,13 @@ fn ports(view: &View, service: &Service, own: &Own) -> Vec<PortFindings> {
     let findings = |port: &Port| {
         let used = match router {
             // The router itself answers for the API and DNS.
-            Some(address) => vec![SocketAddrV4::new(address, port.port)],
-            None => endpoints(view, service, port, own, reach),
+            Some(address) => vec![SocketAddr::from((address, port.port))],
+            None if ipv6 => ipv6_endpoints(view, service, port, own, reach),
+            None => endpoints(view, service, port, own, reach).into_iter().map(SocketAddr::V4).collect(),
         };
-        let found = |address: SocketAddrV4| {
+        let found = |address: SocketAddr| {
             let mut all = slices().flat_map(|slice| &slice.endpoints);
-            let endpoint = all.find(|endpoint| endpoint.address == IpAddr::V4(*address.ip()));
+            let endpoint = all.find(|endpoint| endpoint.address == address.ip());
             let node = endpoint.and_then(|endpoint| endpoint.node.clone());
             EndpointFindings {
                 address,
@@ -195,6 +213,7 @@ mod tests {
     use network::{Node, Slice};
     use serde_json::json;
     use std::collections::BTreeMap;
+    use std::sync::Arc;
 
     fn view() -> View {
         let service = |name: &str, address: &str| {
@@ -229,7 +248,7 @@ mod tests {
         let own = Settings::new(ranges, "10.1.2.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 1), None).unwrap();
         let (own, view) = (own.own("a", None), view());
         let found = |service: &str| {
-            let port = ports(&view, &view.services[service], &own).remove(0);
+            let port = ports(&view, &view.services[service], &own, false).remove(0);
             let endpoint = port.endpoints.into_iter().map(|one| (one.address.to_string(), one.node.unwrap(), one.pod));
             (port.known, endpoint.collect::<Vec<_>>())
         };

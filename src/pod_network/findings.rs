@@ -1,7 +1,7 @@
 //! What a node finds out about its network: the JSON of the agent's server, which `barque net` reads.
 
 use serde::{Deserialize, Serialize};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The outcome of a question over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +74,25 @@ pub struct WayFindings {
     pub pod: PodLink,
     /// The Service's ports; `None` if the node does not know the Service.
     pub ports: Option<Vec<PortFindings>>,
+    /// The outcome for each port of [`WayQuery::address`] that was tried.
+    #[serde(default)]
+    pub connections: Vec<(u16, Probe)>,
+    /// Whether connections were made from the pod. Agents of earlier releases connect from the router, which
+    /// NetworkPolicies treat differently.
+    #[serde(default)]
+    pub from_pod: bool,
+}
+
+/// The query of a request for [`WayFindings`]. Agents of earlier releases ignore it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct WayQuery {
+    /// Whether to use the Service's IPv6 endpoints.
+    pub ipv6: bool,
+    /// An address to connect to directly.
+    pub address: Option<IpAddr>,
+    /// Its TCP ports, separated by commas.
+    pub ports: String,
 }
 
 /// How a pod is linked to the network.
@@ -109,11 +128,11 @@ pub struct PortFindings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointFindings {
     /// Its address and port.
-    pub address: SocketAddrV4,
+    pub address: SocketAddr,
     /// Its node.
     pub node: Option<String>,
     /// Its pod, as `namespace/name`.
     pub pod: Option<String>,
-    /// A connection from the node's router; `None` if none was tried.
+    /// The outcome of a connection; `None` if none was tried.
     pub connection: Option<Probe>,
 }

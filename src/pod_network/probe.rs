@@ -2,11 +2,12 @@
 
 use crate::findings::Probe;
 use identity::handshake;
-use network::kernel::Router;
+use network::kernel::{Router, connect_from};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UdpSocket;
@@ -44,10 +45,10 @@ pub(crate) async fn ask(socket: &UdpSocket, question: &[u8], is_answer: impl Fn(
     outcome
 }
 
-/// Connects from a router to a TCP port.
-pub(crate) async fn connect(router: &Router, address: SocketAddrV4) -> Probe {
+/// Connects to a TCP port from a pod's network namespace, so that the pod's NetworkPolicies apply; `None` is the machine's.
+pub(crate) async fn connect(namespace: Option<PathBuf>, address: SocketAddr) -> Probe {
     let began = Instant::now();
-    match timeout(CONNECT_DEADLINE, router.connect(address)).await {
+    match timeout(CONNECT_DEADLINE, connect_from(namespace.as_deref(), address)).await {
         Ok(Ok(_)) => since(began),
         Ok(Err(error)) => failure(&error),
         Err(_) => Probe::Failed("no response".to_owned()),

@@ -114,6 +114,7 @@ fn router(state: ServerState) -> Router {
         .route("/portForward/{namespace}/{pod}", get(portforward::handle).post(portforward::handle))
         .route("/dial/{namespace}/{pod}/{port}", get(dial::handle))
         .route("/network/check", get(network::check))
+        .route("/network/drops", get(network::drops))
         .route("/network/way/{namespace}/{pod}/{service_namespace}/{service}", get(network::way))
         .fallback(|| async { error_response(&Status::no_such_path()) })
         .with_state(state)

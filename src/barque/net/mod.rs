@@ -1,11 +1,14 @@
 //! `barque net`: faults in the network of pods, each with what to do about it.
 
 mod check;
+mod destination;
 mod explanation;
 mod findings;
 mod pairs;
 mod paragraph;
+mod policy;
 mod report;
+mod steps;
 mod target;
 mod why;
 

@@ -1,57 +1,139 @@
-//! `barque net why`: gathers what is known about the way from a pod to a Service, and shows it.
+//! `barque net why`: gathers what is known about the way from a pod to a Service, pod or address, and shows it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use client::Client;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use pod_network::WayFindings;
+use policies::Protocol;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::explanation::{Facts, explain};
+use super::destination::{Destination, Direct, is_pod_name, service_at};
+use super::explanation::{Facts, ServiceFacts, TargetFacts, explain};
+use super::policy::{self, NodeFacts, PolicyFacts};
 use super::findings;
-use super::target::{Target, is_label, similar};
+use super::target::{Target, similar};
 use crate::cli::{NetWhyArgs, Output};
 use crate::{Error, kubeconfig, quorum};
 
-/// Follows the way from a pod to a Service and shows what fails first.
+/// In the agent's route, in place of the namespace and name of a Service.
+const NO_SERVICE: &str = "-/-";
+
+/// Follows the way from a pod to its target and shows what fails first.
 pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
     let (namespace, pod) = (args.namespace, args.pod);
-    let target = Target::read(&args.service, &namespace).ok_or_else(|| {
-        Error::Usage(format!("invalid Service {:?}: use NAME or NAME.NAMESPACE, optionally with :PORT", args.service))
+    let destination = Destination::parse(&args.target, &namespace).ok_or_else(|| {
+        Error::Usage(format!(
+            "invalid target {:?}: use a Service's NAME or NAME.NAMESPACE, pod/NAME, pod/NAMESPACE/NAME or an IP \
+             address, optionally with :PORT",
+            args.target
+        ))
     })?;
-    if !is_label(&namespace) || !pod.split('.').all(is_label) {
+    if !is_pod_name(&namespace, &pod) {
         return Err(Error::Usage(format!(
             "invalid pod {namespace}/{pod}: pass only its name, and its namespace with -n"
         )));
     }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
-    let explanation = explain(&quorum::guard(&client, gather(&client, namespace, pod, target)).await?);
+    let facts = quorum::guard(&client, Box::pin(gather(&client, namespace, pod, destination))).await?;
+    let explanation = explain(&facts);
     match args.output {
         Output::Json => println!("{}", json!(explanation)),
         Output::Text => print!("{}", explanation.render()),
     }
     if explanation.remedy.is_some() {
-        return Err(Error::Network("the pod cannot reach the Service".to_owned()));
+        let target = if matches!(facts.target, TargetFacts::Service(_)) { "Service" } else { "target" };
+        return Err(Error::Network(format!("the pod cannot reach the {target}")));
     }
     Ok(())
 }
 
-async fn gather(client: &Client, namespace: String, pod: String, target: Target) -> Result<Facts, Error> {
-    let object = read(client, &format!("/api/v1/namespaces/{namespace}/pods/{pod}")).await?;
-    let service = read(client, &format!("/api/v1/namespaces/{}/services/{}", target.namespace, target.name)).await?;
-    let hint = if service.is_none() { hint(client, &target).await? } else { None };
-    let node = object.as_ref().and_then(|pod| pod["spec"]["nodeName"].as_str()).filter(|node| !node.is_empty());
+async fn gather(client: &Client, namespace: String, pod: String, destination: Destination) -> Result<Facts, Error> {
+    let object: Option<Pod> = read(client, &format!("/api/v1/namespaces/{namespace}/pods/{pod}")).await?;
+    let target = Box::pin(resolve(client, &destination)).await?;
+    let node = object.as_ref().and_then(|pod| pod.spec.as_ref()?.node_name.clone()).filter(|node| !node.is_empty());
     let way = match node {
         Some(node) => {
-            let path = format!("way/{namespace}/{pod}/{}/{}", target.namespace, target.name);
-            Some((node.to_owned(), findings::ask::<WayFindings>(client, node, &path).await))
+            let path = format!("way/{namespace}/{pod}/{}", way_to(&destination, &target));
+            let way = findings::ask::<WayFindings>(client, &node, &path).await;
+            Some((node, way))
         }
         None => None,
     };
-    Ok(Facts { namespace, pod, target, exists: object.is_some(), way, service, hint })
+    let exists = object.is_some();
+    // After the probes, so that their drops are among the recent ones.
+    let policies = match (object, &way) {
+        (Some(source), Some((_, Ok(way)))) => {
+            let (addresses, namespace) = destinations(&target, way);
+            Box::pin(policy::gather(client, source, &addresses, namespace)).await?
+        }
+        _ => PolicyFacts::default(),
+    };
+    Ok(Facts { namespace, pod, exists, way, target, policies })
+}
+
+/// Reads the object that a target names, or that has its address.
+async fn resolve(client: &Client, destination: &Destination) -> Result<TargetFacts, Error> {
+    let target = match destination {
+        Destination::Service(target) => target.clone(),
+        Destination::Pod { namespace, name, port } => {
+            let pod: Option<Pod> = read(client, &format!("/api/v1/namespaces/{namespace}/pods/{name}")).await?;
+            return Ok(TargetFacts::Direct(Direct::of_pod(namespace, name, pod.as_ref(), port.as_ref())));
+        }
+        Destination::Address(address, port) => {
+            let nodes: Vec<NodeFacts> = policy::nodes(client).await?;
+            let services: Vec<Service> = policy::list(client, "/api/v1/services").await?;
+            let is_node = nodes.iter().any(|node| node.has_address(*address));
+            let Some(target) = service_at(&services, *address, port.as_ref(), is_node) else {
+                let pods = policy::pods_at(client, &nodes, &BTreeSet::from([*address]), None).await?;
+                return Ok(TargetFacts::Direct(Direct::of_address(*address, pods.first(), port.as_ref())));
+            };
+            target
+        }
+    };
+    let path = format!("/api/v1/namespaces/{}/services/{}", target.namespace, target.name);
+    let object: Option<Value> = read(client, &path).await?;
+    let hint = if object.is_none() { hint(client, &target).await? } else { None };
+    let by_name = matches!(destination, Destination::Service(_));
+    Ok(TargetFacts::Service(ServiceFacts { target, object, hint, by_name }))
+}
+
+/// The end of the agent's route: the Service and a `WayQuery`.
+fn way_to(destination: &Destination, target: &TargetFacts) -> String {
+    match target {
+        TargetFacts::Service(ServiceFacts { target, object, .. }) => {
+            let ipv6 = match destination {
+                Destination::Address(address, _) => address.is_ipv6(),
+                _ => object.as_ref().is_some_and(|service| service["spec"]["ipFamilies"][0] == "IPv6"),
+            };
+            format!("{}/{}?ipv6={ipv6}", target.namespace, target.name)
+        }
+        TargetFacts::Direct(Ok(Direct { address, ports, .. })) => {
+            let tcp = ports.iter().filter(|(protocol, _)| *protocol == Protocol::Tcp);
+            let ports: Vec<String> = tcp.map(|(_, port)| port.to_string()).collect();
+            format!("{NO_SERVICE}?address={address}&ports={}", ports.join(","))
+        }
+        TargetFacts::Direct(Err(_)) => NO_SERVICE.to_owned(),
+    }
+}
+
+/// The addresses that the pod's connections go to, and the namespace of a Service's pods.
+fn destinations<'a>(target: &'a TargetFacts, way: &WayFindings) -> (BTreeSet<IpAddr>, Option<&'a str>) {
+    match target {
+        TargetFacts::Service(service) => {
+            let endpoints = way.ports.iter().flatten().flat_map(|port| &port.endpoints);
+            (endpoints.map(|endpoint| endpoint.address.ip()).collect(), Some(service.target.namespace.as_str()))
+        }
+        TargetFacts::Direct(direct) => (direct.iter().map(|direct| direct.address).collect(), None),
+    }
 }
 
 /// Reads an object; `None` if there is none.
-async fn read(client: &Client, path: &str) -> Result<Option<Value>, Error> {
+async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     match client.get(path).await {
-        Ok(object) => Ok(Some(object)),
+        Ok(object) => serde_json::from_value(object).map(Some).map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}"))),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }

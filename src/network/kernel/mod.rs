@@ -50,6 +50,7 @@ pub use api_forwarding::ApiForwarding;
 pub use error::Error;
 pub use neighbours::Neighbours;
 pub use peers::Peer;
+pub use sockets::connect_from;
 
 /// The file of the network namespace that a thread is in: at its start, the host's.
 const HOST: &str = "/proc/thread-self/ns/net";

@@ -4,11 +4,11 @@
 // TODO: `runtime/docker/port_forward.rs` also opens sockets in another network namespace; share the code.
 
 use super::Error;
-use super::programs::inside;
+use super::programs::{inside, on_thread};
 use nix::sys::socket::sockopt::{ReuseAddr, ReusePort};
 use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, SockaddrIn, bind, listen, setsockopt, socket};
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
@@ -32,8 +32,17 @@ pub(super) async fn udp(namespace: &Path, address: SocketAddrV4) -> Result<tokio
 
 /// A connection to a TCP port.
 pub(super) async fn connect(namespace: &Path, address: SocketAddrV4) -> io::Result<tokio::net::TcpStream> {
-    let socket = inside(namespace, tokio::net::TcpSocket::new_v4).await.map_err(io::Error::other)??;
-    socket.connect(address.into()).await
+    connect_from(Some(namespace), address.into()).await
+}
+
+/// Connects to a TCP port from any network namespace, such as a pod's; `None` is the machine's own.
+///
+/// # Errors
+/// When the namespace cannot be entered, or the connection fails.
+pub async fn connect_from(namespace: Option<&Path>, address: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+    let open = if address.is_ipv4() { tokio::net::TcpSocket::new_v4 } else { tokio::net::TcpSocket::new_v6 };
+    let socket = on_thread(namespace, open).await.map_err(io::Error::other)??;
+    socket.connect(address).await
 }
 
 fn open(kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {

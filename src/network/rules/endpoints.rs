@@ -23,11 +23,19 @@ pub enum Reach {
 /// These are the ready ones; if there is none, those that terminate and still serve. Topology hints count if every
 /// ready endpoint has one and one fits this node, else this zone.
 pub fn endpoints(view: &View, service: &Service, port: &Port, own: &Own, reach: Reach) -> Vec<SocketAddrV4> {
-    let key = service.key();
-    let slices: Vec<&Slice> = view.slices.values().map(|slice| &**slice).filter(|slice| slice.service == key).collect();
-    let chosen = choose(view, &slices, port, &Side::ipv4(own), reach).into_iter();
+    let chosen = choose(view, &slices_of(view, service), port, &Side::ipv4(own), reach).into_iter();
     let ipv4 = |socket| if let SocketAddr::V4(socket) = socket { Some(socket) } else { None };
     chosen.filter_map(ipv4).collect()
+}
+
+/// The same for IPv6; none on a node without it.
+pub fn ipv6_endpoints(view: &View, service: &Service, port: &Port, own: &Own, reach: Reach) -> Vec<SocketAddr> {
+    Side::ipv6(own, view).map(|side| choose(view, &slices_of(view, service), port, &side, reach)).unwrap_or_default()
+}
+
+fn slices_of<'a>(view: &'a View, service: &Service) -> Vec<&'a Slice> {
+    let key = service.key();
+    view.slices.values().map(|slice| &**slice).filter(|slice| slice.service == key).collect()
 }
 
 /// All IPv4 addresses that pods of a node can have, whether or not a Service leads there.

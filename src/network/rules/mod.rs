@@ -30,7 +30,7 @@ use ipnet::Ipv4Net;
 use crate::{Ipv6, Protocol};
 
 pub(crate) use elements::{ElementGroup, Key, Value};
-pub use endpoints::{Reach, endpoints, pods_of};
+pub use endpoints::{Reach, endpoints, ipv6_endpoints, pods_of};
 pub use flows::{Flow, stale_flows, withdrawn};
 pub use planner::Planner;
 pub use table::Rules;
