@@ -3,7 +3,9 @@
 
 use crate::collisions::{self, Collisions};
 use crate::context::Context;
-use crate::findings::{EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings, WayQuery};
+use crate::findings::{
+    EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings, WayQuery,
+};
 use crate::taken::Taken;
 use crate::{API_PORT, DNS_PORT, Mode, Routed, echo, masters, probe, v4};
 use futures::{StreamExt, stream};
@@ -66,13 +68,24 @@ pub async fn check(context: &Context) -> NodeFindings {
 }
 
 /// Follows the way from a pod of this node to a Service (`namespace/name`); `None` if the node has no such pod.
-pub async fn way(context: &Context, namespace: &str, pod: &str, service: &str, query: &WayQuery) -> Option<WayFindings> {
+pub async fn way(
+    context: &Context,
+    namespace: &str,
+    pod: &str,
+    service: &str,
+    query: &WayQuery,
+) -> Option<WayFindings> {
     let pod = context.pods.by_name(namespace, pod)?;
     let sandbox = context.sandbox(pod.metadata.uid.as_deref().unwrap_or_default());
     let mode = context.network.mode.borrow().clone();
     let routed = match mode {
         Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => {
-            return Some(WayFindings { pod: PodLink::NoRouter(reason), ports: None, connections: Vec::new(), from_pod: true });
+            return Some(WayFindings {
+                pod: PodLink::NoRouter(reason),
+                ports: None,
+                connections: Vec::new(),
+                from_pod: true,
+            });
         }
         Mode::Routed(routed) => routed,
     };

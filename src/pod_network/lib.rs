@@ -35,7 +35,8 @@ mod withdrawals;
 pub use check::{check, recent_drops, way};
 pub use context::{Context, NetworkOptions, NodePods};
 pub use findings::{
-    EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings, WayQuery,
+    EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings,
+    WayQuery,
 };
 pub use health_ports::serve_health;
 pub use maintain::maintain;

@@ -1,6 +1,7 @@
 //! The network of real pods: Services, names and the API from every node, through rolling updates, and while masters and
 //! agents die.
 
+mod charts;
 mod deaths;
 mod entrances;
 mod faults;

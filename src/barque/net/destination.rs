@@ -133,7 +133,9 @@ impl Direct {
             None => containers
                 .flat_map(|container| container.ports.iter().flatten())
                 .filter(|one| port.is_none_or(|port| port.is(one.name.as_deref(), None, None)))
-                .filter_map(|one| Some((Protocol::parse(one.protocol.as_deref())?, one.container_port.try_into().ok()?)))
+                .filter_map(|one| {
+                    Some((Protocol::parse(one.protocol.as_deref())?, one.container_port.try_into().ok()?))
+                })
                 .collect(),
         };
         ports.sort_unstable();
@@ -163,7 +165,8 @@ pub fn service_at(services: &[Service], address: IpAddr, port: Option<&Port>, is
         let is_cluster_ip = spec.cluster_ips.iter().flatten().any(is_address);
         let found = spec.ports.iter().flatten().find(|one| {
             let is = |number| port.is_some_and(|port| port.is(one.name.as_deref(), number, one.protocol.as_deref()));
-            ((is_cluster_ip || is_external) && is(Some(one.port))) || (is_node && one.node_port.is_some() && is(one.node_port))
+            ((is_cluster_ip || is_external) && is(Some(one.port)))
+                || (is_node && one.node_port.is_some() && is(one.node_port))
         });
         let port = match found {
             Some(one) => Some(one.name.clone().filter(|name| !name.is_empty()).unwrap_or_else(|| one.port.to_string())),
@@ -181,7 +184,8 @@ mod tests {
 
     #[test]
     fn targets_are_services_pods_or_addresses() {
-        let port = |port: Option<Port>| port.map(|port| format!(" {} {:?}", port.text, port.protocol)).unwrap_or_default();
+        let port =
+            |port: Option<Port>| port.map(|port| format!(" {} {:?}", port.text, port.protocol)).unwrap_or_default();
         let parse = |text: &str| match Destination::parse(text, "d") {
             Some(Destination::Service(target)) => format!("service {}/{}", target.namespace, target.name),
             Some(Destination::Pod { namespace, name, port: found }) => format!("pod {namespace}/{name}{}", port(found)),
@@ -203,7 +207,9 @@ mod tests {
         ] {
             assert_eq!(parse(text), expected, "{text}");
         }
-        for text in ["pod/", "pod/a/b/c", "pod/../x", "pod/a?b", "pod/a:", "pod/a:0", "pod/a:65536", "pod/a:1/icmp", "[a]:1"] {
+        for text in
+            ["pod/", "pod/a/b/c", "pod/../x", "pod/a?b", "pod/a:", "pod/a:0", "pod/a:65536", "pod/a:1/icmp", "[a]:1"]
+        {
             assert_eq!(parse(text), "invalid", "{text}");
         }
     }
@@ -218,7 +224,9 @@ mod tests {
         }))
         .unwrap();
         let ports = |pod: Option<&Pod>, port: &str| {
-            Direct::of_pod("d", "db", pod, Port::parse(port).as_ref()).map(|found| found.ports).map_err(|fault| fault.problem)
+            Direct::of_pod("d", "db", pod, Port::parse(port).as_ref())
+                .map(|found| found.ports)
+                .map_err(|fault| fault.problem)
         };
         assert_eq!(ports(Some(&pod), ""), Ok(vec![(Protocol::Tcp, 5432), (Protocol::Udp, 514)]));
         assert_eq!(ports(Some(&pod), "log"), Ok(vec![(Protocol::Udp, 514)]));

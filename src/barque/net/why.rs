@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::destination::{Destination, Direct, is_pod_name, service_at};
 use super::explanation::{Facts, ServiceFacts, TargetFacts, explain};
-use super::policy::{self, NodeFacts, PolicyFacts};
 use super::findings;
+use super::policy::{self, NodeFacts, PolicyFacts};
 use super::target::{Target, similar};
 use crate::cli::{NetWhyArgs, Output};
 use crate::{Error, kubeconfig, quorum};
@@ -133,7 +133,9 @@ fn destinations<'a>(target: &'a TargetFacts, way: &WayFindings) -> (BTreeSet<IpA
 /// Reads an object; `None` if there is none.
 async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     match client.get(path).await {
-        Ok(object) => serde_json::from_value(object).map(Some).map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}"))),
+        Ok(object) => serde_json::from_value(object)
+            .map(Some)
+            .map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}"))),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -141,7 +141,14 @@ fn service<'a>(facts: &'a ServiceFacts, out: &mut Explanation) -> Option<&'a Val
 }
 
 /// The endpoints of the port that was named, or of all.
-fn ports(target: &Target, node: &str, way: &WayFindings, service: &Value, review: &mut Review<'_>, out: &mut Explanation) {
+fn ports(
+    target: &Target,
+    node: &str,
+    way: &WayFindings,
+    service: &Value,
+    review: &mut Review<'_>,
+    out: &mut Explanation,
+) {
     let Some(ports) = &way.ports else {
         let text = format!("{node} has not received the Service yet.");
         out.bad("service", text, "check with `barque status` that the node's agent can reach a master.");
@@ -276,7 +283,11 @@ impl Attempt<'_> {
         let (about, place) = (self.about, &self.place);
         match self.probe {
             Some(Probe::Micros(_) | Probe::Refused) if decision.is_dropped() && self.from_pod => {
-                out.bad(about, format!("{place}, which was reached although NetworkPolicies forbid it."), OUTDATED_RULES);
+                out.bad(
+                    about,
+                    format!("{place}, which was reached although NetworkPolicies forbid it."),
+                    OUTDATED_RULES,
+                );
             }
             _ if decision.is_dropped() => {
                 let text = format!("{place}, but {} the connection.", decision.culprits());

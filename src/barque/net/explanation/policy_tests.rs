@@ -32,7 +32,8 @@ fn cluster(policies: Vec<NetworkPolicy>) -> Facts {
             "status": {"podIPs": addresses.map(|ip| json!({"ip": ip}))},
         }))
     };
-    let namespace = |name: &str| typed(json!({"metadata": {"name": name, "labels": {"kubernetes.io/metadata.name": name}}}));
+    let namespace =
+        |name: &str| typed(json!({"metadata": {"name": name, "labels": {"kubernetes.io/metadata.name": name}}}));
     let node = |number: u8| {
         let ranges = [format!("10.1.{}.0/24", number + 1), format!("fd00:{}::/64", number + 1)];
         NodeFacts::read(&json!({
@@ -177,7 +178,8 @@ fn a_partly_blocked_service_is_reported_and_the_suggestion_isolates_no_other_pod
 #[test]
 fn e15_blocked_dns_fails_a_name_and_is_a_warning_for_an_address() {
     let egress = |ports: Value| {
-        let mut facts = cluster(vec![policy("d", "out", json!({"egress": [{"ports": ports}], "policyTypes": ["Egress"]}))]);
+        let mut facts =
+            cluster(vec![policy("d", "out", json!({"egress": [{"ports": ports}], "policyTypes": ["Egress"]}))]);
         port(&mut facts).endpoints[0].connection = Some(Probe::Micros(300));
         facts
     };
@@ -252,7 +254,8 @@ fn e16_recent_drops_of_the_pod_are_shown_and_reveal_outdated_rules() {
             ("n1".into(), Err("it is away".into())),
             ("n2".into(), Ok(vec![dropped("10.1.2.2", age), dropped("10.1.2.9", 0)])),
         ];
-        let shown = format!("n2 dropped 3 packets to 10.1.3.2:8080/tcp (pod d/api-1) at ingress, the last {age} s ago.");
+        let shown =
+            format!("n2 dropped 3 packets to 10.1.3.2:8080/tcp (pod d/api-1) at ingress, the last {age} s ago.");
         let found = assert_says(&facts, true, &[expected, &shown, "from the agent on n1: it is away"]);
         assert_eq!(found.drops.len(), 1);
     }

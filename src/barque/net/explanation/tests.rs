@@ -21,7 +21,10 @@ pub(super) fn facts() -> Facts {
         namespace: "d".into(),
         pod: "web".into(),
         exists: true,
-        way: Some(("n1".into(), Ok(WayFindings { pod: PodLink::Routed, ports: Some(vec![port]), connections: Vec::new(), from_pod: true }))),
+        way: Some((
+            "n1".into(),
+            Ok(WayFindings { pod: PodLink::Routed, ports: Some(vec![port]), connections: Vec::new(), from_pod: true }),
+        )),
         target: TargetFacts::Service(ServiceFacts {
             target: Target::read("api", "d").unwrap(),
             object: Some(json!({
@@ -82,7 +85,10 @@ fn the_first_fault_ends_the_way_and_has_the_remedy() {
         (|facts| way(facts).pod = PodLink::NotRunning, 1, "is not running", "kubectl describe pod"),
         (|facts| named(facts).object = None, 2, "Service d/api was not found", "kubectl get services"),
         (
-            |facts| { named(facts).object = None; named(facts).hint = Some("api.shop".into()); },
+            |facts| {
+                named(facts).object = None;
+                named(facts).hint = Some("api.shop".into());
+            },
             2,
             "Service d/api was not found",
             "did you mean api.shop",

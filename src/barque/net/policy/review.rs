@@ -106,7 +106,8 @@ impl<'a> Review<'a> {
         let unknown = api::Namespace::default();
         let (mut source, mut pods) = (None, BTreeMap::new());
         for object in &facts.pods {
-            let pod = Pod::new(object, namespaces.get(&object.metadata.namespace.as_deref()).copied().unwrap_or(&unknown));
+            let pod =
+                Pod::new(object, namespaces.get(&object.metadata.namespace.as_deref()).copied().unwrap_or(&unknown));
             if !has_host_network(object) {
                 pods.extend(addresses(object).into_iter().map(|address| (address, pod.clone())));
             }
@@ -168,7 +169,8 @@ impl<'a> Review<'a> {
         let End::Pod(pod, _) = own else { return None };
         let first = side.isolating.first()?;
         let object = &self.facts.policies[self.policies.iter().position(|one| std::ptr::eq(one, *first))?];
-        let policies: Vec<String> = side.isolating.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
+        let policies: Vec<String> =
+            side.isolating.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
         let (end, field) = (end_name(direction), field(direction));
         let text = match side.allowing.first() {
             Some(rule) => {
@@ -213,13 +215,18 @@ impl<'a> Review<'a> {
             (Some(end), _) => {
                 match &end.unenforced {
                     Some(unenforced) => out.warn("dns", format!("{} {unenforced}", end.text)),
-                    None if needs => out.bad("dns", format!("The pod cannot resolve names: {}", end.text), Self::REMEDY),
+                    None if needs => {
+                        out.bad("dns", format!("The pod cannot resolve names: {}", end.text), Self::REMEDY)
+                    }
                     None => out.warn("dns", format!("The pod cannot resolve names: {}", end.text)),
                 }
                 self.allowances.extend(end.missing.filter(|_| needs));
             }
             (None, Some(end)) if end.drops() => {
-                out.warn("dns", format!("The pod cannot receive DNS responses that are too large for UDP: {}", end.text));
+                out.warn(
+                    "dns",
+                    format!("The pod cannot receive DNS responses that are too large for UDP: {}", end.text),
+                );
             }
             _ => {}
         }
