@@ -3,8 +3,10 @@
 use std::sync::LazyLock;
 
 use ::claims::{COPY_OF, MADE, SNAPSHOTS, UsedClaim};
+use floating::{RECORDS, Record};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use objects::allocation::{POD_RANGES, POD_RANGES_IPV6, PodRanges};
 use objects::{Key, Resource};
 use serde::Deserialize;
@@ -18,8 +20,8 @@ pub(crate) const VOLUMES: &str = "persistentvolumes";
 pub(crate) const ATTACHMENTS: &str = "volumeattachments.storage.k8s.io";
 
 /// The resources whose objects have relations.
-pub(crate) static RESOURCES: LazyLock<[Resource; 9]> = LazyLock::new(|| {
-    ["pods", "nodes", "services", CLAIMS, VOLUMES, ATTACHMENTS, SNAPSHOTS, POD_RANGES, POD_RANGES_IPV6]
+pub(crate) static RESOURCES: LazyLock<[Resource; 10]> = LazyLock::new(|| {
+    ["pods", "nodes", "services", CLAIMS, VOLUMES, ATTACHMENTS, SNAPSHOTS, POD_RANGES, POD_RANGES_IPV6, RECORDS]
         .map(Resource::from)
 });
 
@@ -50,6 +52,18 @@ pub(crate) enum Relation {
     Attaches(String),
     /// A snapshot of this claim.
     SnapshotOf(Key),
+    /// A Service of type LoadBalancer without a class.
+    Balanced,
+    /// Such a Service that may be waiting for a floating address.
+    AwaitsAddress,
+    /// Such a Service of this namespace that shares its floating address by this key.
+    SharesAddress(String, String),
+    /// The record of a floating address of this Service.
+    AddressOf(Key),
+    /// The record of a floating address that this node holds.
+    HeldBy(String),
+    /// The record of a floating address that no node can serve.
+    Unserved,
     /// A Service whose load balancer is the nodes.
     LoadBalancer,
     /// Such a Service with this protocol and port.
@@ -65,10 +79,8 @@ pub(crate) fn of(stored: &Stored) -> Vec<Relation> {
     let relations = match stored.key.resource.as_str() {
         "pods" => Some(of_pod(stored)),
         "nodes" => Some(vec![Relation::RangeCount(range_count(stored))]),
-        "services" => stored.typed::<Service>().ok().filter(|service| is_balanced(service)).map(|service| {
-            let ports = ports(&service).map(|(protocol, port)| Relation::BalancesPort(protocol, port));
-            ports.chain([Relation::LoadBalancer]).collect()
-        }),
+        "services" => stored.typed::<Service>().ok().filter(|one| is_balanced(one)).map(|one| of_load_balancer(&one)),
+        RECORDS => stored.decode::<Record>().ok().map(of_floating_address),
         CLAIMS => stored.typed::<PersistentVolumeClaim>().ok().map(|claim| {
             vec![::claims::bound_volume(&claim).map_or(Relation::Unbound, |name| Relation::BoundTo(name.to_owned()))]
         }),
@@ -100,6 +112,24 @@ fn of_pod(pod: &Stored) -> Vec<Relation> {
     let terminated = (is_terminal(pod) && !pod.meta().deleting).then_some(Relation::Terminated);
     let each = claims.iter().map(|claim| Relation::UsesClaim(Key::new(CLAIMS, &pod.key.namespace, &claim.name)));
     each.chain(any).chain(terminated).collect()
+}
+
+fn of_load_balancer(service: &Service) -> Vec<Relation> {
+    let reason = floating_condition(service).map(|condition| condition.reason.as_str());
+    let mut relations = vec![Relation::Balanced];
+    relations.extend(reason.filter(|reason| *reason != floating::ASSIGNED).map(|_| Relation::AwaitsAddress));
+    relations.extend(sharing(service));
+    if reason.is_none_or(|reason| reason == floating::NODE_ADDRESSES) {
+        relations.push(Relation::LoadBalancer);
+        relations.extend(ports(service).map(|(protocol, port)| Relation::BalancesPort(protocol, port)));
+    }
+    relations
+}
+
+fn of_floating_address(Record { spec, status }: Record) -> Vec<Relation> {
+    let services = spec.services.iter().map(|one| Relation::AddressOf(Key::new("services", &one.namespace, &one.name)));
+    let unserved = (status.reason == floating::NO_ELIGIBLE_NODE).then_some(Relation::Unserved);
+    services.chain(status.holder.map(Relation::HeldBy)).chain(unserved).collect()
 }
 
 /// The claims that a pod uses.
@@ -148,6 +178,22 @@ pub(crate) fn is_balanced(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
         spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.as_deref().is_none_or(str::is_empty)
     })
+}
+
+/// Whether only nodes with ready endpoints take the traffic of a Service.
+pub(crate) fn is_local(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
+}
+
+/// The condition that says whether a Service has a floating address.
+pub(crate) fn floating_condition(service: &Service) -> Option<&Condition> {
+    service.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == floating::CONDITION)
+}
+
+/// The relation of the Services with which a Service may share a floating address.
+pub(crate) fn sharing(service: &Service) -> Option<Relation> {
+    let key = floating::sharing_key(service)?;
+    Some(Relation::SharesAddress(service.metadata.namespace.clone()?, key.to_owned()))
 }
 
 /// The protocols and ports of a Service.

@@ -7,6 +7,7 @@ mod backlog;
 mod certificates;
 mod cost;
 mod data_keys;
+mod floating_addresses;
 mod jobs;
 mod namespaces;
 mod node_costs;

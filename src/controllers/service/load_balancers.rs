@@ -1,7 +1,7 @@
-//! Services of type LoadBalancer without a class: their addresses are those of the nodes, which take traffic for them
-//! at the Service's own ports.
+//! Services of type LoadBalancer without a class. Unless they have floating addresses, their addresses are those of the
+//! nodes, which take traffic for them at the Service's own ports.
 //!
-//! All such Services share the addresses. So each port and protocol belongs to the oldest Service that names it.
+//! All such Services share the nodes. So each port and protocol belongs to the oldest Service that names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,11 +12,12 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use objects::{Key, Resource};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored, Term};
+use state::{Event, EventKind, State, Stored};
 
-use super::{SERVICE_NAME, endpoint_slices, services};
+use super::floating_addresses::Allocator;
+use super::{EXCLUDED, SERVICE_NAME, endpoint_slices, nodes_of, services};
 use crate::indexes::Indexes;
-use crate::relations::{self, Relation, is_balanced};
+use crate::relations::{self, Relation, is_balanced, is_local};
 use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::watches::Cursor;
 use crate::writes::map_at;
@@ -24,14 +25,15 @@ use crate::{Context, Error};
 use registry::{Draft, value_of};
 
 const COMPONENT: &str = "service-lb-controller";
-/// Label of nodes that take no traffic of load balancers.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// The controller.
 pub(crate) struct LoadBalancers {
     context: Context,
     indexes: Arc<Indexes>,
     addresses: Mutex<NodeAddresses>,
+    allocator: Allocator,
+    /// Held from reading the state until floating addresses are allocated by it.
+    allocating: tokio::sync::Mutex<()>,
 }
 
 /// What becomes of the addresses of a Service.
@@ -90,7 +92,8 @@ fn entrance(node: &Arc<Stored>) -> Entrance {
 
 impl LoadBalancers {
     pub fn new(context: Context, indexes: Arc<Indexes>) -> Self {
-        Self { context, indexes, addresses: Mutex::default() }
+        let allocator = Allocator::new(context.clone(), Arc::clone(&indexes));
+        Self { context, indexes, addresses: Mutex::default(), allocator, allocating: tokio::sync::Mutex::default() }
     }
 
     fn addresses(&self) -> MutexGuard<'_, NodeAddresses> {
@@ -98,7 +101,12 @@ impl LoadBalancers {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
+        let allocating = self.allocating.lock().await;
         let state = self.context.store.current();
+        if !self.allocator.reconcile(&state, key).await? {
+            return Ok(Requeue::Never);
+        }
+        drop(allocating);
         let Some(stored) = state.get(key) else { return Ok(Requeue::Never) };
         let service = stored.typed::<Service>()?;
         let (mut older, mut nodes, mut serving) = (Vec::<(Key, Arc<Service>)>::new(), Vec::new(), BTreeSet::new());
@@ -176,11 +184,6 @@ fn decide(
     Decision::Addresses(chosen.flat_map(|(_, addresses)| addresses).copied().filter(fits).collect())
 }
 
-/// Whether only nodes with ready endpoints take the traffic of a Service.
-fn is_local(service: &Service) -> bool {
-    service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
-}
-
 /// The addresses at which a node takes traffic; none while it is not Ready.
 struct Entrances(Vec<IpAddr>);
 
@@ -209,19 +212,6 @@ fn entrances(node: &Stored) -> Vec<IpAddr> {
     external.into_iter().chain(own).collect()
 }
 
-/// The nodes with ready endpoints of a Service.
-fn nodes_of(state: &State, service: &Key) -> Result<BTreeSet<String>, Error> {
-    let mut nodes = BTreeSet::new();
-    for slice in state.find(&endpoint_slices(), &service.namespace, Term::Label(SERVICE_NAME, &service.name)) {
-        let value = value_of(slice)?;
-        let endpoints = value["endpoints"].as_array().into_iter().flatten();
-        // An absent condition means that it is ready.
-        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
-        nodes.extend(ready.filter_map(|endpoint| endpoint["nodeName"].as_str()).map(str::to_owned));
-    }
-    Ok(nodes)
-}
-
 impl Controller for LoadBalancers {
     fn name(&self) -> &'static str {
         COMPONENT
@@ -232,12 +222,14 @@ impl Controller for LoadBalancers {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec![services(), "nodes".into(), endpoint_slices()]
+        vec![services(), "nodes".into(), endpoint_slices(), floating::POOLS.into(), floating::RECORDS.into()]
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
         *self.addresses() = NodeAddresses { cursor: Cursor::at(state), by_node: None };
-        keys_of(state.list(&services()))
+        let mut keys = keys_of(state.list(&services()));
+        keys.extend(Allocator::recorded_services(state).into_iter().filter(|key| state.get(key).is_none()));
+        keys
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
@@ -245,7 +237,14 @@ impl Controller for LoadBalancers {
         if key.resource == services() {
             let balanced = versions(event).filter_map(|one| one.typed::<Service>().ok()).filter(|one| is_balanced(one));
             let others = keys_of(balanced.flat_map(|service| self.sharing_a_port(state, &service)));
-            return others.into_iter().chain([key.clone()]).collect();
+            return others
+                .into_iter()
+                .chain([key.clone()])
+                .chain(self.allocator.keys_for_event(event, state))
+                .collect();
+        }
+        if matches!(key.resource.as_str(), floating::POOLS | floating::RECORDS) {
+            return self.allocator.keys_for_event(event, state);
         }
         if key.resource == endpoint_slices() {
             let name = event.current.meta().label(SERVICE_NAME);

@@ -5,6 +5,7 @@ mod cidrs;
 mod dns_service;
 mod endpoint_builder;
 mod endpoint_pod;
+mod floating_addresses;
 mod kubernetes_service;
 mod legacy_endpoints;
 mod load_balancers;
@@ -17,13 +18,14 @@ mod system_service;
 pub(crate) use allocation_repair::AllocationRepair;
 pub(crate) use cidrs::ServiceCidrs;
 pub(crate) use dns_service::DnsService;
+pub(crate) use floating_addresses::{AddressHolders, AddressPools, FloatingAddressKinds};
 pub(crate) use kubernetes_service::KubernetesService;
 pub(crate) use legacy_endpoints::LegacyEndpoints;
 pub(crate) use load_balancers::LoadBalancers;
 pub(crate) use mirroring::EndpointSliceMirroring;
 pub(crate) use slices::EndpointSlices;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use objects::{Key, Resource};
@@ -42,6 +44,8 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Label of the endpoints of a headless Service.
 const HEADLESS: &str = "service.kubernetes.io/headless";
+/// Label of nodes that take no traffic of load balancers.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 fn services() -> Resource {
     "services".into()
@@ -63,6 +67,19 @@ fn managed_slices<'a>(
 ) -> impl Iterator<Item = &'a Arc<Stored>> {
     let slices = state.find(&endpoint_slices(), &service.namespace, Term::Label(SERVICE_NAME, &service.name));
     slices.filter(move |slice| slice.meta().label(SLICE_MANAGED_BY) == Some(controller) && !slice.meta().deleting)
+}
+
+/// The nodes with ready endpoints of a Service.
+fn nodes_of(state: &State, service: &Key) -> Result<BTreeSet<String>, Error> {
+    let mut nodes = BTreeSet::new();
+    for slice in state.find(&endpoint_slices(), &service.namespace, Term::Label(SERVICE_NAME, &service.name)) {
+        let value = value_of(slice)?;
+        let endpoints = value["endpoints"].as_array().into_iter().flatten();
+        // An absent condition means that it is ready.
+        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
+        nodes.extend(ready.filter_map(|endpoint| endpoint["nodeName"].as_str()).map(str::to_owned));
+    }
+    Ok(nodes)
 }
 
 /// Writes the EndpointSlices of a Service.

@@ -127,9 +127,18 @@ impl Cluster {
 /// Makes the changes one after the other in a small and in a large cluster, and compares the objects visited for each.
 /// The test must run on a paused clock.
 pub(super) async fn assert_constant_cost(cases: &[Case]) {
+    assert_constant_cost_after(&[], cases).await;
+}
+
+/// The same after some steps whose cost does not count.
+async fn assert_constant_cost_after(steps: &[fn(&Cluster)], cases: &[Case]) {
     let mut costs = Vec::new();
     for size in SIZES {
         let cluster = Cluster::start(size).await;
+        for step in steps {
+            step(&cluster);
+            cluster.settle().await;
+        }
         let visits = || cluster.world.store.current().visits();
         let mut cost = Vec::new();
         for (_, change) in cases {
@@ -197,6 +206,43 @@ async fn a_change_of_a_workload_costs_the_same_in_a_larger_cluster() {
         ("daemon pod deletion", |cluster| cluster.world.delete(&cluster.pod_of("daemon"), Propagation::Background)),
     ])
     .await;
+}
+
+/// Only the validation of pools reads all nodes, and the choice of a holder for the policy Cluster.
+#[tokio::test(start_paused = true)]
+async fn floating_addresses_cost_the_same_in_a_larger_cluster() {
+    use floating_addresses::{annotate, apply_pool, create_service, holders, raise_level};
+    fn node(name: &str) -> Key {
+        Key::new("nodes", "", name)
+    }
+    let steps: [fn(&Cluster); 2] = [
+        |cluster| raise_level(&cluster.world),
+        |Cluster { world, .. }| {
+            for (host, value) in (1..).zip(world.list("nodes", "")) {
+                let name = value["metadata"]["name"].as_str().unwrap();
+                annotate(world, &node(name), floating::NETWORKS, &format!("10.0.0.{host}/24"));
+            }
+            apply_pool(world, "lan", &["10.0.0.200-10.0.0.209"]);
+            create_service(world, 1, 80, json!({}), "Cluster");
+        },
+    ];
+    let cases: [Case; 6] = [
+        ("new Service with the policy Local", |cluster| {
+            let service = create_service(&cluster.world, 2, 80, json!({}), "Local");
+            cluster.world.edit(&service, |value| value["spec"]["selector"] = json!({"app": "app-1"}));
+        }),
+        ("status update of the holder", |cluster| {
+            assert_eq!(holders(&cluster.world), "n0 n0");
+            cluster.overwrite(&node("n0"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
+        }),
+        ("stop of another node", |cluster| annotate(&cluster.world, &node("n1"), floating::STOPPING, "true")),
+        ("conflict", |cluster| {
+            annotate(&cluster.world, &node("n0"), floating::CONFLICTS, "10.0.0.200=02:00:00:00:00:01")
+        }),
+        ("endpoint change", |cluster| cluster.world.delete(&cluster.pod_of("app-1"), Propagation::Background)),
+        ("release", |cluster| cluster.world.delete(&Key::new("services", "default", "s1"), Propagation::Background)),
+    ];
+    assert_constant_cost_after(&steps, &cases).await;
 }
 
 #[tokio::test(start_paused = true)]
