@@ -14,7 +14,7 @@ use network::policy::Dropped;
 use network::rules::{Own, Reach, endpoints, ipv6_endpoints};
 use network::{Port, Protocol, Service, View};
 use runtime::Sandbox;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -101,18 +101,27 @@ pub async fn way(
         && way.pod == PodLink::Routed
         && (sandbox.host_network || sandbox.namespace.is_some())
     {
-        connect(&sandbox, query, &mut way).await;
+        connect(&sandbox, direct(query, &own), &mut way).await;
     }
     Some(way)
 }
 
-/// Connects from a pod to the TCP endpoints in `way` and to the ports of the query, and records the outcomes.
-async fn connect(sandbox: &Sandbox, query: &WayQuery, way: &mut WayFindings) {
+/// The addresses and ports of a query that may be tried. Only those of the cluster's pod ranges: the right to read
+/// `nodes/proxy`, which metrics scrapers have, must not allow port scans of machines and other networks.
+fn direct(query: &WayQuery, own: &Own) -> Vec<SocketAddr> {
+    let address = query.address.filter(|address| match address {
+        IpAddr::V4(address) => own.cluster_pods.contains(address),
+        IpAddr::V6(address) => own.ipv6.as_ref().is_some_and(|ipv6| ipv6.cluster_pods.contains(address)),
+    });
+    let ports = query.ports.split(',').filter_map(|port| port.parse::<u16>().ok()).take(ENDPOINTS_MAX);
+    ports.filter_map(|port| Some(SocketAddr::new(address?, port))).collect()
+}
+
+/// Connects from a pod to the TCP endpoints in `way` and to `direct`, and records the outcomes.
+async fn connect(sandbox: &Sandbox, direct: Vec<SocketAddr>, way: &mut WayFindings) {
     let tcp = way.ports.iter_mut().flatten().filter(|port| port.protocol == Protocol::Tcp.as_str());
     let untried: Vec<&mut EndpointFindings> =
         tcp.flat_map(|port| port.endpoints.iter_mut().take(ENDPOINTS_MAX)).collect();
-    let ports = query.ports.split(',').filter_map(|port| port.parse().ok()).take(ENDPOINTS_MAX);
-    let direct: Vec<SocketAddr> = ports.filter_map(|port| Some(SocketAddr::new(query.address?, port))).collect();
     let addresses: Vec<SocketAddr> = untried.iter().map(|one| one.address).chain(direct.iter().copied()).collect();
     let namespace = sandbox.namespace.clone();
     let attempts = stream::iter(addresses).map(move |address| probe::connect(namespace.clone(), address));
@@ -268,6 +277,22 @@ mod tests {
         assert_eq!(found("d/web"), (2, vec![("10.1.3.2:8080".into(), "b".into(), Some("d/w".into()))]));
         assert_eq!(found("d/api"), (0, vec![("10.2.0.1:80".into(), "a".into(), None)]));
         assert_eq!(routers(&view, "a"), [("b".to_owned(), Ipv4Addr::new(10, 1, 3, 1))]);
+    }
+
+    #[test]
+    fn only_pod_addresses_are_probed_directly() {
+        let ranges = json!({"network": {"pods": "10.1.0.0/16", "services": "10.2.0.0/16"}});
+        let ranges = ClusterRanges::read(&ranges).unwrap();
+        let own = Settings::new(ranges, "10.1.2.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 1), None).unwrap();
+        let count = |address: &str, ports: &str| {
+            let query = WayQuery { address: address.parse().ok(), ports: ports.to_owned(), ipv6: false };
+            direct(&query, &own.own("a", None)).len()
+        };
+        assert_eq!(count("10.1.3.2", "80,x,70000,443"), 2);
+        assert_eq!(count("10.1.3.2", &"80,".repeat(100)), ENDPOINTS_MAX);
+        for address in ["", "127.0.0.1", "192.0.2.1", "fd00::2"] {
+            assert_eq!(count(address, "80"), 0, "{address}");
+        }
     }
 
     #[test]

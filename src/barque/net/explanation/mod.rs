@@ -212,7 +212,7 @@ fn direct(target: &Direct, way: &WayFindings, review: &mut Review<'_>, out: &mut
             if_refused: "check the port, and make the application listen on all addresses rather than on 127.0.0.1.",
             if_silent: match target.pod {
                 Some(_) => CHECK_NODES,
-                None => "check that the address exists, and the routes and firewalls between the pod's node and it.",
+                None => "no running pod has this address: see `kubectl get pods -A -o wide`.",
             },
         };
         attempt.explain(&decision, out);
