@@ -64,6 +64,7 @@ with_each_client! {
     Own running::programs_and_nodes_are_looked_after
     Shared ruling::roles_decide_and_say_what_they_allow
     Shared ruling::custom_resources_are_like_any_other
+    Shared ruling::only_administrators_write_address_pools
     Shared ruling::quotas_hold_and_what_nothing_acts_upon_is_said
 }
 

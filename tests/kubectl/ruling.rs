@@ -100,3 +100,31 @@ pub fn quotas_hold_and_what_nothing_acts_upon_is_said(shell: &Shell) {
     // It fails where the server warns.
     shell.refuses("create --warnings-as-errors -f -", template, "does not act on them");
 }
+
+pub fn only_administrators_write_address_pools(shell: &Shell) {
+    let pool = |range: &str| {
+        let name = shell.namespace;
+        format!(
+            "apiVersion: network.barque/v1\nkind: AddressPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{range}]}}"
+        )
+    };
+    shell.until("get floatingaddresses", "No resources found");
+    shell.refuses("apply -f -", &pool("lan"), "is invalid|spec.addresses[0]");
+    shell.reads("apply -f -", &pool("192.0.2.9-192.0.2.1"), "created");
+    shell.until("describe addresspool NS", "InvalidRange|write 192.0.2.1-192.0.2.9");
+    shell.reads("apply -f -", &pool("192.0.2.1-192.0.2.9"), "configured");
+    shell.until("describe addresspool NS", "NoNodeOnNetwork");
+    shell.does(&[
+        ("get addresspool NS", "ADDRESSES|READY|192.0.2.1-192.0.2.9|true|False"),
+        ("create rolebinding tenants --clusterrole=admin --user=tenant", "created"),
+    ]);
+    shell.until("auth can-i create services --as=tenant", "yes");
+    for who in ["--as=tenant", "--as=system:node:node-1 --as-group=system:nodes"] {
+        shell.refuses(&format!("delete addresspool NS {who}"), "", "Forbidden");
+        shell.refuses(&format!("patch addresspool NS --type=merge -p {{}} {who}"), "", "Forbidden");
+        let record = r#"{"apiVersion": "network.barque/v1", "kind": "FloatingAddress", "metadata": {"name": "192.0.2.1"},
+            "spec": {"address": "192.0.2.1"}, "status": {"holder": "node-1"}}"#;
+        shell.refuses(&format!("create --validate=false -f - {who}"), record, "Forbidden|floatingaddresses");
+    }
+    shell.does(&[("delete addresspool NS", "deleted")]);
+}

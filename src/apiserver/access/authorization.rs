@@ -267,6 +267,7 @@ mod tests {
             "tokenreviews" => "authentication.k8s.io",
             "subjectaccessreviews" => "authorization.k8s.io",
             "csidrivers" | "csinodes" | "volumeattachments" => "storage.k8s.io",
+            "floatingaddresses" | "addresspools" => "network.barque",
             "volumesnapshotcontents" | "volumesnapshots" => "snapshot.storage.k8s.io",
             _ => "",
         };
@@ -298,6 +299,9 @@ mod tests {
             ("create", "endpointslices", "d", "", "none"),
             ("deletecollection", "endpointslices", "d", "", "none"),
             ("list", "endpoints", "", "", "none"),
+            ("watch", "floatingaddresses", "", "", "allow"),
+            ("patch", "floatingaddresses", "", "10.0.0.1", "none"),
+            ("create", "addresspools", "", "", "none"),
             ("create", "leases", "kube-node-lease", "", "allow"),
             ("update", "leases", "kube-node-lease", "n1", "allow"),
             ("update", "leases", "kube-node-lease", "n2", "none"),
