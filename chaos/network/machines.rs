@@ -175,6 +175,19 @@ impl Machines {
         self.processes.extract_if(.., of).try_for_each(|(_, _, mut process)| process.kill())
     }
 
+    /// Stops a machine's master or agent with SIGTERM, and waits until it has ended.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when it does not end.
+    pub fn stop(&mut self, machine: u8, role: Role) -> Result<(), Error> {
+        let of = |(place, what, _): &mut (u8, Role, Process)| *place == machine && *what == role;
+        self.processes.extract_if(.., of).try_for_each(|(_, _, mut process)| {
+            process.signal(Signal::SIGTERM)?;
+            let ended = testkit::Wait::new("the end of a stopped process").within(PATIENCE);
+            Ok(ended.poll(|| matches!(process.ended(), Ok(Some(_))))?)
+        })
+    }
+
     /// Sends a signal to a machine's master or agent.
     ///
     /// # Errors

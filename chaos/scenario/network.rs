@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chaos::network::{self, Planted, PolicyPlan};
+use chaos::network::{self, HolderFault, Planted, PolicyPlan};
 use chaos::{Cluster, Error};
 use clap::Subcommand;
 
@@ -10,6 +10,9 @@ use crate::{drawn, minutes_long};
 
 /// Requests a second that two cores carry beside everything else; see docs/numbers.md.
 const RATE: f64 = 200.0;
+/// The faults of the short form of `floating`.
+const SHORT_FLOATING: [HolderFault; 4] =
+    [HolderFault::Planned, HolderFault::Kill, HolderFault::KillLeader, HolderFault::Partition];
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Network {
@@ -55,6 +58,14 @@ enum What {
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// The holder of a floating address is stopped, killed, frozen and cut off
+    Floating {
+        /// These faults; all when absent
+        faults: Vec<HolderFault>,
+        /// How often each; IPv4 and IPv6 take turns
+        #[arg(long, default_value_t = 2)]
+        rounds: u16,
+    },
     /// Faults are planted into a node's network: the checks have to find them
     Planted {
         /// One of them; all when absent
@@ -79,12 +90,14 @@ impl Network {
             Some(What::Policies { rounds, outages, seed }) => {
                 network::policies(&barque, PolicyPlan { seed: drawn(*seed), rounds: *rounds, outages: *outages })
             }
+            Some(What::Floating { faults, rounds }) => network::floating(&barque, faults, *rounds),
             Some(What::Planted { fault }) => network::planted(&barque, *fault),
             None => Ok(network::planted(&barque, None)?
                 & network::policies(&barque, PolicyPlan { seed: drawn(None), rounds: 10, outages: 1 })?
                 & network::chart(&barque)?
                 & network::rollouts(&barque, 3, RATE)?
                 & network::firewall(&barque, 1)?
+                & network::floating(&barque, &SHORT_FLOATING, 1)?
                 & network::absence(&barque, Duration::from_secs(30))?),
         }
     }

@@ -88,7 +88,8 @@ pub async fn run(
     floor.restore(seen);
     // Before the first container is created.
     let is_enforced = Box::pin(reservation::enforce(&context, &budget)).await;
-    let ending = stopping.child();
+    let (ending, requested) = (Shutdown::new(), stopping);
+    let _ends_on_drop = ending.clone().trigger_on_drop();
     context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
     volumes::report_attached(&context.volumes).await;
     let monitor = Monitor::new(context.clone(), context.runtime.data_dir().as_deref(), facts.info.engine == "sim");
@@ -97,6 +98,12 @@ pub async fn run(
         if !is_enforced {
             tasks.spawn("reservation", reservation::retry(context.clone(), budget, stopping.clone()));
         }
+        let (network, handed_over) = (context.network.clone(), ending.clone());
+        tasks.spawn("handover", async move {
+            requested.stopped().await;
+            network.announcements.hand_over().await;
+            handed_over.trigger();
+        });
         let (going_down, ending) = (context.clone(), ending.clone());
         tasks.spawn("shutdown", async move {
             Box::pin(shutdown::run(&going_down)).await;
@@ -114,6 +121,8 @@ pub async fn run(
         volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
         let network = Arc::new(network_context(&context));
         tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));
+        let announcing = pod_network::announce_addresses(network.clone(), floor.clone(), stopping.clone());
+        tasks.spawn("floating addresses", Box::pin(announcing));
         tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
         tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
         if let Some((listener, tls)) = gateway {

@@ -78,6 +78,9 @@ pub struct Service {
     pub health_port: Option<u16>,
     /// Whether labels say that somebody else handles its traffic.
     pub foreign: bool,
+    /// Whether its status says that it has a floating address.
+    #[serde(default)]
+    pub floating: bool,
 }
 
 /// A port of a Service.
@@ -189,6 +192,7 @@ impl Service {
             sources: list(&spec["loadBalancerSourceRanges"]).iter().filter_map(parsed).collect(),
             health_port: number(&spec["healthCheckNodePort"]),
             foreign: FOREIGN.iter().any(|label| metadata["labels"].get(label).is_some()),
+            floating: floating::has_floating_address(object),
         }
     }
 

@@ -8,6 +8,7 @@
 //! [`Context`] is all that this crate knows of the agent.
 
 mod addresses;
+mod announcements;
 mod check;
 mod collisions;
 mod context;
@@ -32,6 +33,7 @@ mod settings;
 mod taken;
 mod withdrawals;
 
+pub use announcements::{Annotations, Announcements, announce_addresses};
 pub use check::{check, recent_drops, way};
 pub use context::{Context, NetworkOptions, NodePods};
 pub use findings::{
@@ -130,6 +132,8 @@ pub struct PodNetwork {
     addresses: Mutex<Addresses>,
     drains: Drains,
     numbers: Numbers,
+    /// The floating addresses of this node.
+    pub announcements: Announcements,
     /// Ports of Services that programs of this machine have.
     taken: watch::Sender<BTreeSet<Taken>>,
 }
@@ -152,6 +156,7 @@ impl PodNetwork {
             addresses: Mutex::default(),
             drains: Drains::default(),
             numbers: Numbers::default(),
+            announcements: Announcements::default(),
             taken: watch::Sender::default(),
         }
     }

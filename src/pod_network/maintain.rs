@@ -281,6 +281,7 @@ impl Upkeep {
         }
 
         let (mut links, mut relays, mut planner) = (BTreeMap::new(), Relays::default(), Planner::default());
+        let mut floating = context.network.announcements.rules.subscribe();
         let mut to_loopback = LoopbackRelays::new(&routed);
         self.attach(&routed, &mut links).await;
         let mut snapshots = context.snapshots.clone();
@@ -317,6 +318,7 @@ impl Upkeep {
             let own = Own { gone: gone.borrow_and_update().clone(), ..self.own(&routed, &view, &busy) };
             relays.set(&self.relayed(&routed, &view), &self.stopping);
             to_loopback.set(&routed, context.agent, &context.client.endpoints().addresses(), &self.stopping);
+            planner.set_floating(floating.borrow_and_update().clone());
             let began = Instant::now();
             let reached = masters::left_out(view.clone(), context.client.endpoints());
             let applied = apply(&routed.router, &mut planner, &reached, &own).await;
@@ -354,6 +356,7 @@ impl Upkeep {
                 () = self.mirror.changed() => {}
                 _ = snapshots.changed() => {}
                 Ok(()) = gone.changed() => {}
+                Ok(()) = floating.changed() => {}
                 () = tokio::time::sleep_until(checked + CHECK_INTERVAL) => {
                     checked = Instant::now();
                     busy = listeners::busy(&own.hosts, context.network.host_ipv6());

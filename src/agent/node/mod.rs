@@ -1,5 +1,6 @@
 //! This node in the cluster: its Node object, heartbeats and Lease.
 
+mod annotations;
 mod announcement;
 mod authorities;
 mod epoch;

@@ -1,6 +1,7 @@
 //! The registration of the Node object: it is created when it is missing, and its status is written when it changes,
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
+use super::annotations;
 use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unreachable, rollback_message};
 use crate::context::Context;
 use crate::data_folder::STOP;
@@ -37,6 +38,7 @@ pub(crate) async fn keep_registered(
     let (mut network, mut attached) = (context.network.changes(), context.volumes.in_use());
     let (mut unknown, mut policies) = (context.unknown_pods.subscribe(), context.network.policy_problem());
     let (mut reservation, mut shutdown) = (context.reservation_problem.subscribe(), context.shutdown.0.subscribe());
+    let mut annotated = context.network.announcements.annotations();
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
@@ -116,7 +118,16 @@ pub(crate) async fn keep_registered(
                 }
             }
         }
+        let (wanted, mut is_annotated) = (annotated.borrow_and_update().clone(), true);
+        if let Some(node) = seen.as_deref()
+            && let Err(error) = Box::pin(annotations::update(&context.client, &facts.options.node, node, &wanted)).await
+        {
+            tracing::warn!(%error, "failed to annotate node, retrying");
+            is_annotated = false;
+        }
         tokio::select! {
+            () = pause.wait(), if !is_annotated => {}
+            changed = annotated.changed() => if changed.is_err() { return },
             () = stopping.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },
             changed = snapshots.changed() => if changed.is_err() { return },

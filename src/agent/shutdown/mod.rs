@@ -28,6 +28,7 @@ pub(crate) async fn run(context: &Context) {
     if !until(context, SHUTDOWN_NODE_DEADLINE, |shutdown| shutdown.announced.is_some()).await {
         tracing::warn!("timed out announcing the shutdown; stopping pods nevertheless");
     }
+    context.network.announcements.hand_over().await;
     if let Ok(Err(error)) = timeout(SHUTDOWN_NODE_DEADLINE, context.runtime.ping()).await {
         return tracing::warn!(%error, "cannot stop pods for the shutdown");
     }

@@ -1,6 +1,6 @@
 //! Runs the state machines of all links against their sockets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
@@ -17,6 +17,8 @@ use super::sockets::{Sockets, explain};
 
 /// How often the links are listed, and failures retried, while there are addresses.
 const LINK_INTERVAL: Duration = Duration::from_secs(1);
+/// A probe stops listening after answers from this many hosts.
+const ANSWERS_MAX: usize = 16;
 
 type Terms = BTreeMap<IpAddr, u64>;
 type States = BTreeMap<IpAddr, State>;
@@ -165,33 +167,39 @@ impl Announcer {
     }
 }
 
-/// Asks once whether a host answers for an address, without taking it. This machine's announcers are not heard.
+/// Asks whether a host answers for an address, without taking it. This machine's announcers are not heard.
 ///
 /// # Errors
 /// When no link has a subnet that contains the address, or the process may not open packet sockets.
 pub async fn probe(address: IpAddr) -> io::Result<Option<Mac>> {
+    Ok(probe_all(address).await?.pop_first())
+}
+
+/// As [`probe`], with all hosts that answer.
+///
+/// # Errors
+/// As [`probe`].
+pub async fn probe_all(address: IpAddr) -> io::Result<BTreeSet<Mac>> {
     let link = tokio::task::spawn_blocking(move || links::link_for(address)).await??;
     let link = link.ok_or_else(|| io::Error::other(format!("no subnet of this machine contains {address}")))?;
     if link.networks.iter().any(|own| own.addr() == address) {
-        return Ok(Some(link.mac()));
+        return Ok(BTreeSet::from([link.mac()]));
     }
     let sockets = Sockets::open(&link, address.is_ipv6()).await.map_err(|error| io::Error::other(explain(&error)))?;
+    let mut answers = BTreeSet::new();
     for _ in 0..PROBES {
         sockets.send(&Frame::probe(link.mac(), address));
-        let answer = async {
-            loop {
+        let collecting = async {
+            while answers.len() < ANSWERS_MAX {
                 let frames = poll_fn(|context| sockets.poll_receive(context)).await;
-                if let Some(frame) = frames.iter().find(|frame| frame.asserted() == Some(address)) {
-                    break frame.source;
-                }
+                answers.extend(frames.iter().filter(|it| it.asserted() == Some(address)).map(|it| it.source));
                 tokio::task::yield_now().await;
             }
         };
-        if let Ok(mac) = tokio::time::timeout(PROBE_INTERVAL, answer).await {
-            return Ok(Some(mac));
-        }
+        // The timeout is the usual end.
+        let _ = tokio::time::timeout(PROBE_INTERVAL, collecting).await;
     }
-    Ok(None)
+    Ok(answers)
 }
 
 /// Waits for frames, and gives them to their state machines.

@@ -12,7 +12,7 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 
-pub use announcer::{Announcer, probe};
+pub use announcer::{Announcer, probe, probe_all};
 pub use frames::Mac;
 pub use links::{Link, link_for, networks};
 pub use machine::State;

@@ -3,6 +3,7 @@
 
 mod changes;
 mod deaths;
+mod floating;
 mod ipv6;
 mod listing;
 

@@ -10,6 +10,7 @@ mod away;
 mod destinations;
 mod elements;
 mod endpoints;
+mod floating;
 mod flows;
 mod host;
 mod outside;
@@ -31,6 +32,7 @@ use crate::{Ipv6, Protocol};
 
 pub(crate) use elements::{ElementGroup, Key, Value};
 pub use endpoints::{Reach, endpoints, ipv6_endpoints, pods_of};
+pub use floating::Floating;
 pub use flows::{Flow, stale_flows, withdrawn};
 pub use planner::Planner;
 pub use table::Rules;

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::elements::Key;
+use super::floating::{self, Floating};
 use super::outside::{SparePorts, spare_ports};
 use super::side::Side;
 use super::table::Rules;
@@ -26,6 +27,7 @@ const HOST_PORTS: usize = SECTIONS;
 pub struct Planner {
     ipv4: SidePlanner,
     ipv6: SidePlanner,
+    floating: Floating,
 }
 
 /// Decides the content of the two tables of one address family.
@@ -64,15 +66,20 @@ struct Section {
 }
 
 impl Planner {
+    /// Sets the floating addresses for the following plans.
+    pub fn set_floating(&mut self, floating: Floating) {
+        self.floating = floating;
+    }
+
     /// The wanted content of the table `ip barque` in the node's router, and that of the node's own table (`ip TABLE`) in
     /// the host's network namespace.
     pub fn plan(&mut self, view: &View, own: &Own, table: &str) -> (Rules, Rules) {
-        self.ipv4.plan(view, &Side::ipv4(own), table)
+        self.ipv4.plan(view, &Side::ipv4(own), table, &self.floating)
     }
 
     /// The same for the tables `ip6`, if the node has IPv6.
     pub fn plan_ipv6(&mut self, view: &View, own: &Own, table: &str) -> Option<(Rules, Rules)> {
-        Some(self.ipv6.plan(view, &Side::ipv6(own, view)?, table))
+        Some(self.ipv6.plan(view, &Side::ipv6(own, view)?, table, &self.floating))
     }
 
     /// Whether Services of different sections claim the same address and port.
@@ -83,7 +90,7 @@ impl Planner {
 }
 
 impl SidePlanner {
-    fn plan(&mut self, view: &View, own: &Side, table: &str) -> (Rules, Rules) {
+    fn plan(&mut self, view: &View, own: &Side, table: &str, addresses: &Floating) -> (Rules, Rules) {
         let nodes = view.nodes.iter().map(|(name, node)| (name.clone(), node.addresses.clone()));
         let basis = Basis {
             own: Side { host_ports: Vec::new(), busy_ports: contested(view, &own.busy_ports), ..own.clone() },
@@ -104,6 +111,7 @@ impl SidePlanner {
         }
 
         let (mut inside, mut outside) = (router::frame(view, own), host::frame(own, table));
+        floating::chains(&mut outside, own, addresses);
         if self.is_disputed() {
             let (rules, _) = router::section(view, own, &basis.spare_ports);
             inside.merge(&rules);

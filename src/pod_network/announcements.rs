@@ -1,0 +1,286 @@
+//! The node's part in floating addresses: it announces those that the leader assigns to it, and tells the leader what it
+//! can announce.
+//!
+//! Assignments are saved, so that an agent that starts without masters announces them again. If they are outdated, it
+//! yields to the current holder.
+
+use crate::Mode;
+use crate::context::Context;
+use base::{Stopping, blocking};
+use client::{ListWatch, Reflector, RevisionFloor};
+use floating::Record;
+use ipnet::IpNet;
+use network::announce::{self, Announcer, State};
+use network::rules::Floating;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a stopping agent waits for other nodes to take its addresses.
+const HANDOVER_DEADLINE: Duration = Duration::from_secs(3);
+/// How often the machine's subnets are read.
+const NETWORKS_INTERVAL: Duration = Duration::from_secs(5);
+/// The file of the assignments, beside that of the other network state.
+const FILE: &str = "floating-addresses.json";
+
+/// Annotations of the Node; `None` for one that must be absent.
+pub type Annotations = BTreeMap<&'static str, Option<String>>;
+
+type Assignments = BTreeMap<IpAddr, Assignment>;
+type States = BTreeMap<IpAddr, State>;
+
+/// What a node keeps of a FloatingAddress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Assignment {
+    /// The epoch, if this node is the holder.
+    term: Option<u64>,
+    /// Whether this node is the holder and no other can take over.
+    is_last_resort: bool,
+}
+
+/// What the rest of the agent knows of floating addresses.
+#[derive(Default)]
+pub struct Announcements {
+    /// The input of the machine's rules.
+    pub(crate) rules: watch::Sender<Floating>,
+    annotations: watch::Sender<Annotations>,
+    is_stopping: watch::Sender<bool>,
+    /// Whether the node answers for an address that another node could take.
+    can_hand_over: watch::Sender<bool>,
+}
+
+impl Announcements {
+    /// The annotations that the Node should have. Empty while the node's network starts.
+    pub fn annotations(&self) -> watch::Receiver<Annotations> {
+        self.annotations.subscribe()
+    }
+
+    /// Asks the leader to move this node's addresses, and waits until their new holders announce them. Returns at once
+    /// if there are none, and after three seconds at most.
+    pub async fn hand_over(&self) {
+        let mut pending = self.can_hand_over.subscribe();
+        if !*pending.borrow() {
+            return;
+        }
+        self.is_stopping.send_replace(true);
+        let moved = async { pending.wait_for(|is_pending| !is_pending).await.is_ok() };
+        if tokio::time::timeout(HANDOVER_DEADLINE, moved).await.is_err() {
+            tracing::warn!("timed out handing over floating addresses; they move when the leader notices the stop");
+        }
+    }
+}
+
+/// Announces the node's floating addresses until `stopping`.
+pub async fn announce_addresses(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) {
+    // A local cluster is not exposed to the machine's network.
+    let mut can_announce = context.router.is_some() && !context.address.is_loopback();
+    if can_announce && let Ok(Some(reason)) = tokio::task::spawn_blocking(announce::missing).await {
+        tracing::warn!(reason, "this node cannot hold floating addresses");
+        can_announce = false;
+    }
+    if !can_announce {
+        context.network.announcements.annotations.send_replace(annotations(&[], &States::new(), false));
+        return;
+    }
+    let (announcer, assignments) = (Announcer::new(&context.cluster), watch::Sender::new(Assignments::new()));
+    let work = async {
+        tokio::join!(
+            announcer.run(),
+            Box::pin(follow_records(&context, floor, &stopping, &assignments)),
+            Box::pin(reconcile(&context, &announcer, assignments.subscribe())),
+        )
+    };
+    stopping.unless(work).await;
+}
+
+/// Keeps the assignments up to date. In a cluster without floating addresses it starts no watch.
+async fn follow_records(
+    context: &Context,
+    floor: RevisionFloor,
+    stopping: &Stopping,
+    assignments: &watch::Sender<Assignments>,
+) {
+    let path = context.state_file.with_file_name(FILE);
+    let mut saved = load(path.clone()).await;
+    assignments.send_replace(saved.clone());
+    if saved.is_empty() {
+        let mut views = context.network.view.subscribe();
+        let is_used = views.wait_for(|view| view.iter().any(|view| view.services.values().any(|one| one.floating)));
+        if is_used.await.is_err() {
+            return;
+        }
+    }
+    let (source, node) = (ListWatch { path: floating::RECORDS_PATH.to_owned(), floor }, context.node.clone());
+    let records = Reflector::start((*context.client).clone(), source, stopping, move |object| {
+        serde_json::from_value::<Record>(object).map(|record| (record.spec.address, assignment(&record, &node)))
+    });
+    let mut changes = records.subscribe();
+    loop {
+        let snapshot = records.snapshot();
+        let current: Assignments = snapshot.objects.values().map(|entry| **entry).collect();
+        if snapshot.synced && current != saved {
+            assignments.send_replace(current.clone());
+            save(path.clone(), &current).await;
+            saved = current;
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn assignment(record: &Record, node: &str) -> Assignment {
+    let term = (record.status.holder.as_deref() == Some(node)).then_some(record.status.epoch);
+    Assignment { term, is_last_resort: term.is_some() && record.status.reason == floating::NO_ELIGIBLE_NODE }
+}
+
+async fn load(path: PathBuf) -> Assignments {
+    let bytes = blocking(move || std::fs::read(path)).await.unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+async fn save(path: PathBuf, assignments: &Assignments) {
+    let Ok(bytes) = serde_json::to_vec(assignments) else { return };
+    if let Err(error) = blocking(move || base::files::replace_file(&path, &bytes)).await {
+        tracing::warn!(error, "failed to save floating addresses; a restart without masters would not restore them");
+    }
+}
+
+/// Passes assignments to the announcer, and its states to the rules, the Node and the log.
+async fn reconcile(context: &Context, announcer: &Announcer, mut assignments: watch::Receiver<Assignments>) {
+    let shared = &context.network.announcements;
+    let (mut modes, mut stopping) = (context.network.changes(), shared.is_stopping.subscribe());
+    let (mut changes, mut logged, mut networks) = (announcer.states(), States::new(), Vec::new());
+    let mut refresh = tokio::time::interval(NETWORKS_INTERVAL);
+    refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            _ = refresh.tick() => match blocking(announce::networks).await {
+                Ok(found) => networks = found,
+                Err(error) => tracing::warn!(error, "failed to list the machine's subnets, retrying"),
+            },
+            _ = assignments.changed() => {}
+            _ = changes.changed() => {}
+            _ = modes.changed() => {}
+            _ = stopping.changed() => {}
+        }
+        let (assigned, states) = (assignments.borrow_and_update().clone(), changes.borrow_and_update().clone());
+        let (is_routed, is_pending) = match &*modes.borrow_and_update() {
+            Mode::Routed(_) => (true, false),
+            Mode::Pending(_) => (false, true),
+            Mode::NoRange(_) | Mode::Bridge(_) => (false, false),
+        };
+        let own = assigned.iter().filter_map(|(address, one)| Some((*address, one.term.filter(|_| is_routed)?)));
+        announcer.set(own.collect());
+
+        let held = || states.iter().filter(|(_, state)| **state == State::Holding).map(|(address, _)| *address);
+        publish(&shared.rules, Floating { all: assigned.keys().copied().collect(), held: held().collect() });
+        let can_move = |address: IpAddr| assigned.get(&address).is_none_or(|one| !one.is_last_resort);
+        publish(&shared.can_hand_over, held().any(can_move));
+        // Until its router is ready, a restarted agent leaves the Node as its predecessor did.
+        if !is_pending {
+            let networks = if is_routed { networks.as_slice() } else { &[] };
+            publish(&shared.annotations, annotations(networks, &states, *stopping.borrow_and_update()));
+        }
+        if log_changes(&logged, &states) {
+            // The leader moves an address once the Node lacks its subnet.
+            refresh.reset_immediately();
+        }
+        logged = states;
+    }
+}
+
+fn annotations(networks: &[IpNet], states: &States, is_stopping: bool) -> Annotations {
+    let conflicts = states.iter().filter_map(|(address, state)| match state {
+        State::Conflict(mac) => Some((*address, mac.to_string())),
+        _ => None,
+    });
+    let present = |text: String| Some(text).filter(|text| !text.is_empty());
+    Annotations::from([
+        (floating::NETWORKS, present(floating::format_networks(networks))),
+        (floating::CONFLICTS, present(floating::format_conflicts(&conflicts.collect()))),
+        (floating::STOPPING, is_stopping.then(|| "true".to_owned())),
+    ])
+}
+
+/// Returns whether an address has newly failed.
+fn log_changes(old: &States, new: &States) -> bool {
+    for address in old.keys().filter(|address| !new.contains_key(address)) {
+        tracing::info!(%address, "released floating address");
+    }
+    let mut has_failed = false;
+    for (&address, state) in new.iter().filter(|(address, state)| old.get(address) != Some(state)) {
+        has_failed |= matches!(state, State::Failed(_));
+        match (state, state.problem(address)) {
+            (_, Some(problem)) => tracing::warn!(%address, problem, "cannot hold floating address, retrying"),
+            (State::Holding, _) => tracing::info!(%address, "holding floating address"),
+            (State::Superseded(mac), _) => tracing::info!(%address, %mac, "another node took over floating address"),
+            _ => {}
+        }
+    }
+    has_failed
+}
+
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| {
+        let is_new = *known != value;
+        *known = value;
+        is_new
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use network::announce::Mac;
+    use serde_json::json;
+
+    #[test]
+    fn a_node_announces_only_what_a_record_gives_it() {
+        for (status, term, is_last_resort) in [
+            (json!({"holder": "a", "epoch": 7}), Some(7), false),
+            (json!({"holder": "a", "epoch": 7, "reason": floating::NO_ELIGIBLE_NODE}), Some(7), true),
+            (json!({"holder": "b", "epoch": 7, "reason": floating::NO_ELIGIBLE_NODE}), None, false),
+            (json!({}), None, false),
+        ] {
+            let record = serde_json::from_value(json!({"spec": {"address": "192.0.2.50"}, "status": status})).unwrap();
+            assert_eq!(assignment(&record, "a"), Assignment { term, is_last_resort }, "{record:?}");
+        }
+    }
+
+    #[test]
+    fn annotations_name_subnets_and_foreign_hosts() {
+        let mac = Mac([2, 0, 0, 0, 0, 9]);
+        let states = [(50, State::Conflict(mac)), (51, State::Superseded(mac)), (52, State::Holding)];
+        let states = states.map(|(last, state)| (IpAddr::from([192, 0, 2, last]), state)).into();
+        assert_eq!(
+            json!(annotations(&["192.0.2.11/24".parse().unwrap()], &states, true)),
+            json!({
+                floating::NETWORKS: "192.0.2.11/24", floating::CONFLICTS: "192.0.2.50=02:00:00:00:00:09",
+                floating::STOPPING: "true",
+            })
+        );
+        assert!(annotations(&[], &States::new(), false).values().all(Option::is_none));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handover_ends_with_the_last_address_or_at_its_deadline() {
+        let shared = Announcements::default();
+        assert!(shared.hand_over().now_or_never().is_some() && !*shared.is_stopping.borrow());
+        shared.can_hand_over.send_replace(true);
+        let began = tokio::time::Instant::now();
+        shared.hand_over().await;
+        assert_eq!((began.elapsed(), *shared.is_stopping.borrow()), (HANDOVER_DEADLINE, true));
+
+        let mut waiting = Box::pin(shared.hand_over());
+        assert!((&mut waiting).now_or_never().is_none());
+        shared.can_hand_over.send_replace(false);
+        assert!(waiting.now_or_never().is_some());
+    }
+}
