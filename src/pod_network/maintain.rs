@@ -436,7 +436,7 @@ impl Upkeep {
         let ports = self.host_ports(routed).into_iter();
         let (address, local) = (routed.settings.address, routed.settings.local_address());
         let host_ports = ports.filter_map(|port| loopback::forwarded(port, address, local)).collect();
-        let own = routed.settings.own(node, zone);
+        let own = Own { vxlan_port: Some(self.options.vxlan_port), ..routed.settings.own(node, zone) };
         let ipv6_hosts = match &own.ipv6 {
             // As for IPv4: others do not reach loopback addresses.
             Some(ipv6) if routed.settings.address.is_loopback() => vec![ipv6.uplink],

@@ -131,6 +131,7 @@ impl Settings {
             busy_ports: BTreeSet::new(),
             gone: BTreeSet::new(),
             sees_sockets: false,
+            vxlan_port: None,
             ipv6: self.ipv6(),
             ipv6_hosts: Vec::new(),
         }

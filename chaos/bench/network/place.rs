@@ -73,6 +73,7 @@ pub fn setup(host: u8) -> Result<Setup, Error> {
         busy_ports: BTreeSet::new(),
         gone: BTreeSet::new(),
         sees_sockets: true,
+        vxlan_port: Some(4789),
         ipv6: None,
         ipv6_hosts: Vec::new(),
     };

@@ -90,6 +90,15 @@ pub(super) async fn forget_unanswered(namespace: &Path, flows: Vec<Flow>) -> Res
     Ok(())
 }
 
+/// Forgets connections of one address family by protocol, source before SNAT and destination after DNAT.
+pub(super) async fn forget_between<F>(namespace: &Path, is_ipv6: bool, stale: F) -> Result<(), Error>
+where
+    F: Fn(Protocol, IpAddr, SocketAddr) -> bool + Send + 'static,
+{
+    forget_if(namespace, family(is_ipv6), move |sent, answered| stale(sent.protocol, sent.from.ip(), answered.from))
+        .await
+}
+
 /// Asks for connections without an answer only. Older kernels list all.
 fn unanswered() -> Vec<ConntrackAttribute> {
     let number = |kind: u16, value: u32| ConntrackAttribute::Other(DefaultNla::new(kind, value.to_be_bytes().to_vec()));

@@ -2,9 +2,11 @@
 //! declarations first, and waits at its end until the kernel has forgotten what was deleted.
 
 use super::Error;
+use super::names::pod_link;
 use super::netlink::{HEADER, kind_of, open};
 use super::programs::inside;
 use crate::Protocol;
+use crate::policy::Element;
 use crate::rules::{ElementGroup, Key, Value};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -47,6 +49,36 @@ const NESTED: u16 = 0x8000;
 const DROP: i32 = 0;
 const GOTO: i32 = -4;
 
+/// The length of an interface name in a key.
+const NAME_BYTES: usize = 16;
+
+/// The key of an element.
+pub(super) trait KeyBytes {
+    /// The key as the kernel stores it.
+    fn bytes(&self) -> Vec<u8>;
+}
+
+impl KeyBytes for Key {
+    fn bytes(&self) -> Vec<u8> {
+        key_bytes(self)
+    }
+}
+
+impl KeyBytes for Element {
+    fn bytes(&self) -> Vec<u8> {
+        let link = |pod| {
+            let mut name = pod_link(pod).into_bytes();
+            name.resize(NAME_BYTES, 0);
+            name
+        };
+        match self {
+            Self::Plain(key) => key_bytes(key),
+            Self::Link(pod) => link(*pod),
+            Self::Hairpin(pod) => link(*pod).repeat(2),
+        }
+    }
+}
+
 /// A connection to nftables in one network namespace.
 #[derive(Clone)]
 pub(super) struct Connection {
@@ -55,18 +87,22 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects in a network namespace, or in the host's, for tables of a family: `ip` or `ip6`.
+    /// Connects in a network namespace, or in the host's, for tables of a family: `ip`, `ip6` or `inet`.
     pub async fn open(namespace: Option<&Path>, family: &str) -> Result<Self, Error> {
         let socket = match namespace {
             Some(path) => inside(path, || open(NETLINK_NETFILTER)).await?,
             None => open(NETLINK_NETFILTER),
         };
-        let family = if family == "ip6" { 10 } else { 2 };
+        let family = match family {
+            "inet" => 1,
+            "ip6" => 10,
+            _ => 2,
+        };
         Ok(Self { socket: Arc::new(socket.map_err(Error::Elements)?), family })
     }
 
     /// Changes elements of a table, all of them or none.
-    pub async fn change(&self, table: &str, groups: &[ElementGroup<'_>]) -> Result<(), Error> {
+    pub async fn change<K: KeyBytes>(&self, table: &str, groups: &[ElementGroup<'_, K>]) -> Result<(), Error> {
         let message = transaction(self.family, table, groups);
         let socket = Arc::clone(&self.socket);
         let sending = tokio::task::spawn_blocking(move || send(&socket, &message));
@@ -98,14 +134,14 @@ fn send(socket: &Socket, message: &[u8]) -> io::Result<()> {
 const OTHERS: i32 = 1;
 const LAST: i32 = 2;
 
-fn transaction(family: u8, table: &str, groups: &[ElementGroup<'_>]) -> Vec<u8> {
+fn transaction<K: KeyBytes>(family: u8, table: &str, groups: &[ElementGroup<'_, K>]) -> Vec<u8> {
     let mut messages = Vec::new();
     for group in groups {
         for elements in group.elements.chunks(ELEMENTS_PER_MESSAGE) {
             let mut list = Vec::new();
             for (key, value) in elements {
                 nested(&mut list, ELEMENT, |element| {
-                    nested(element, KEY, |data| attribute(data, VALUE, &key_bytes(key)));
+                    nested(element, KEY, |data| attribute(data, VALUE, &key.bytes()));
                     write_data(element, value);
                 });
             }

@@ -57,7 +57,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel's list of connections cannot be read or changed.
-    #[error("failed to delete conntrack entries of removed endpoints: {0}")]
+    #[error("failed to delete conntrack entries of removed endpoints or peers: {0}")]
     Connections(io::Error),
     /// The connections with pods that are gone cannot be found or ended.
     #[error("failed to close connections to pods of dead machines: {0}")]
@@ -77,6 +77,18 @@ pub enum Error {
     /// A master cannot renew the forwarding of the API address.
     #[error("failed to activate the forwarding of the API address: {0}")]
     ApiForwarding(io::Error),
+    /// The rules for NetworkPolicies were not loaded.
+    #[error("failed to load the nftables rules for NetworkPolicies: {0}")]
+    Policies(String),
+    /// The kernel lacks a feature that they need.
+    #[error(
+        "failed to load the nftables rules for NetworkPolicies ({0}): this requires nftables 1.0 and Linux 5.9, or newer, \
+         with CONFIG_NF_TABLES_INET and the module nft_ct"
+    )]
+    PoliciesUnsupported(String),
+    /// The list of recent drops is malformed.
+    #[error("failed to parse the packets that NetworkPolicies have dropped: {0}")]
+    Drops(serde_json::Error),
     /// A socket in the router cannot be opened.
     #[error("failed to listen on {address} in the node's router: {source}")]
     Socket {

@@ -34,15 +34,18 @@ pub(super) fn ipv6_missing() -> Option<String> {
     if let Some(reason) = settings::ipv6_missing() {
         return Some(reason.to_owned());
     }
-    let trial = || {
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        tried("nft", &["-f", "-"], IPV6)
-    };
-    let thread = std::thread::Builder::new().name("network".to_owned()).spawn(trial);
-    let outcome =
-        thread.map(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("the probe thread exited early"))));
-    let error = outcome.and_then(|outcome| outcome).err()?;
+    let error = try_rules(IPV6.to_owned()).err()?;
     Some(format!("failed to load IPv6 nftables rules ({error})"))
+}
+
+/// Loads rules in a network namespace that ends with the trial.
+pub(super) fn try_rules(rules: String) -> io::Result<()> {
+    let trial = move || {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+        tried("nft", &["-f", "-"], &rules)
+    };
+    let thread = std::thread::Builder::new().name("network".to_owned()).spawn(trial)?;
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("the probe thread exited early")))
 }
 
 /// What this machine lacks, each with what to do about it.

@@ -19,6 +19,7 @@ mod netlink;
 mod peers;
 mod plan;
 mod pods;
+mod policies;
 mod programs;
 mod repair;
 mod rtnetlink;
@@ -31,11 +32,13 @@ mod tables;
 mod tests;
 
 use crate::Ipv6;
+use crate::policy::LocalNode;
 use crate::rules::{Flow, Own, Rules, stale_flows, withdrawn};
 use changes::Changes;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use names::{Names, TABLE, UPLINK, VXLAN, pod_address};
+use names::{Names, TABLE, VXLAN, pod_address};
 use peers::Ways;
+use policies::Policies;
 use programs::{inside, ip, nft, try_ip};
 use state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +51,7 @@ use tokio::sync::Mutex;
 
 pub use api_forwarding::ApiForwarding;
 pub use error::Error;
+pub(crate) use names::{UPLINK, hex, pod_link};
 pub use neighbours::Neighbours;
 pub use peers::Peer;
 pub use sockets::connect_from;
@@ -87,6 +91,8 @@ struct Inner {
     withdrawn: std::sync::Mutex<Withdrawn>,
     /// The pods that this process has attached.
     pods: Mutex<BTreeMap<Ipv4Addr, Arc<Pod>>>,
+    /// Locked apart from what is known, so that a change of policies waits for no change of Services.
+    policies: Mutex<Policies>,
 }
 
 /// The network namespace of an attached pod. It is locked while the pod is attached: two at once would undo each other.
@@ -183,8 +189,9 @@ impl Router {
             in_nftables: None,
         };
         let pods = Mutex::new(BTreeMap::new());
-        let router =
-            Self(Arc::new(Inner { setup, names, path, known: Mutex::new(known), withdrawn: Default::default(), pods }));
+        let policies = Mutex::new(Policies::new(&names, LocalNode::new(&setup.own, None, None)));
+        let (known, withdrawn) = (Mutex::new(known), Default::default());
+        let router = Self(Arc::new(Inner { setup, names, path, known, withdrawn, pods, policies }));
         {
             let mut known = router.0.known.lock().await;
             router.settle(&mut known).await?;
@@ -235,7 +242,8 @@ impl Router {
     pub async fn attach(&self, pod_namespace: &Path, address: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<(), Error> {
         let pod = self.0.pods.lock().await.entry(address).or_default().clone();
         let mut attached = pod.lock().await;
-        pods::attach(&self.0.setup, &self.0.path, pod_namespace, address, ipv6).await?;
+        let has_policies = self.0.policies.lock().await.is_active();
+        pods::attach(&self.0.setup, &self.0.path, pod_namespace, address, ipv6, has_policies).await?;
         *attached = Some(pod_namespace.to_owned());
         Ok(())
     }
@@ -357,6 +365,10 @@ impl Router {
             Err(Error::Missing { .. }) => {}
             other => other?,
         }
+        match policies::delete(None, &names.policy_table()).await {
+            Err(Error::Missing { .. }) => {}
+            other => other?,
+        }
         // A kernel without IPv6 does not know such tables.
         if let Err(error) = nft(None, &tables::removal(IPV6, &names.namespace)).await {
             tracing::debug!(%error, "failed to remove the IPv6 table");
@@ -383,6 +395,8 @@ impl Router {
         let Inner { setup, names, path, .. } = &*self.0;
         let (mut host, mut router) = (State::read(None).await?, State::read(Some(path)).await?);
         known.host_ipv6 = host.ipv6_beside(setup.address);
+        let node = LocalNode::new(&setup.own, known.ipv6.as_ref(), known.host_ipv6);
+        self.0.policies.lock().await.set_node(node);
         let (inner, outer) = plan::links(setup, names, &host, &router);
         let mut changed = !outer.is_empty();
         if changed {

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 /// The router's end of the uplink.
-pub(super) const UPLINK: &str = "up0";
+pub(crate) const UPLINK: &str = "up0";
 /// The VXLAN device in the router.
 pub(super) const VXLAN: &str = "bqvx";
 /// The table in the router.
@@ -46,6 +46,11 @@ impl Names {
         }
     }
 
+    /// The table for NetworkPolicies in the host's namespace.
+    pub fn policy_table(&self) -> String {
+        format!("{}-policy", self.namespace)
+    }
+
     /// The file of the network namespace.
     pub fn path(&self) -> PathBuf {
         PathBuf::from("/run/netns").join(&self.namespace)
@@ -53,7 +58,7 @@ impl Names {
 }
 
 /// The router's link to the pod at an address.
-pub(super) fn pod_link(address: Ipv4Addr) -> String {
+pub(crate) fn pod_link(address: Ipv4Addr) -> String {
     let [_, _, third, fourth] = address.octets();
     format!("p{third:02x}{fourth:02x}")
 }
@@ -67,7 +72,7 @@ pub(super) fn pod_address(link: &str, range: Ipv4Addr) -> Option<Ipv4Addr> {
 }
 
 /// Bytes as hexadecimal digits.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text

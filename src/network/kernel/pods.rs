@@ -4,7 +4,7 @@ use super::names::pod_link;
 use super::plan::{self, NEIGHBOUR, ROUTER};
 use super::programs::{ip, try_ip};
 use super::state::{Plan, Route, State};
-use super::{Error, HOST, Setup, settings};
+use super::{Error, HOST, Setup, conntrack, settings};
 use ipnet::{Ipv4Net, Ipv6Net};
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,13 +15,15 @@ use std::path::Path;
 /// The pod's end.
 pub(super) const INTERFACE: &str = "eth0";
 
-/// Gives a pod its link and addresses. Nothing is touched that is right.
+/// Gives a pod its link and addresses. Nothing is touched that is right. With `has_policies`, a new pod does not
+/// inherit the tracked connections of its addresses, which would pass unchecked.
 pub(super) async fn attach(
     setup: &Setup,
     router: &Path,
     pod: &Path,
     address: Ipv4Addr,
     ipv6: Option<Ipv6Addr>,
+    has_policies: bool,
 ) -> Result<(), Error> {
     let own = &setup.own;
     let reserved = [own.router, own.uplink, own.pods.network(), own.pods.broadcast()];
@@ -44,6 +46,12 @@ pub(super) async fn attach(
         for (namespace, state, name) in [(router, &outside, link.as_str()), (pod, &within, INTERFACE)] {
             if state.link(name).is_some() {
                 try_ip(Some(namespace), &format!("link delete dev {name}\n")).await?;
+            }
+        }
+        if has_policies {
+            for own in [IpAddr::V4(address)].into_iter().chain(ipv6.map(IpAddr::V6)) {
+                conntrack::forget_between(router, own.is_ipv6(), move |_, from, to| from == own || to.ip() == own)
+                    .await?;
             }
         }
         let pair = format!(

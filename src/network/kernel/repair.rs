@@ -15,11 +15,10 @@ impl Router {
         let known = &mut *self.0.known.lock().await;
         // What changes from now on is seen by the next call.
         let has_changed = self.has_changed(known).await;
-        let repaired = if std::mem::replace(&mut known.is_right, false) && !has_changed {
-            self.settle_untold(known).await?
-        } else {
-            self.settle_all(known).await?
-        };
+        let is_unchanged = std::mem::replace(&mut known.is_right, false) && !has_changed;
+        let repaired = if is_unchanged { self.settle_untold(known).await } else { self.settle_all(known).await };
+        // Policies are restored even if something else cannot be.
+        let repaired = self.0.policies.lock().await.repair(!is_unchanged).await? | repaired?;
         known.is_right = true;
         Ok(repaired)
     }

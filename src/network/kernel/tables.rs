@@ -11,7 +11,7 @@ use super::programs::{nft, run};
 use crate::rules::{ElementGroup, Key, Rules, Value};
 use sha2::{Digest, Sha256};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The mark while changes are made: after a crash the table counts as unknown.
 const CHANGING: &str = "changing";
@@ -164,13 +164,10 @@ impl Table {
         Ok((mark.clone(), mark))
     }
 
-    /// Whether the table has a mark, and its rules. Only a check: a chain in use cannot be deleted.
+    /// Whether the table has a mark, and its rules.
     async fn has(&self, mark: &str) -> Result<bool, Error> {
-        let chains = [mark, RULES].map(|chain| format!("delete chain {} {} applied-{chain}\n", self.family, self.name));
-        let text = chains.concat();
-        let output = run("nft", &["-c", "-f", "-"], self.namespace.as_deref(), &text).await?;
-        Ok(!output.status.success()
-            && String::from_utf8_lossy(&output.stderr).matches("resource busy").count() == chains.len())
+        let [mark, rules] = [mark, RULES].map(|chain| format!("applied-{chain}"));
+        in_use(self.namespace.as_deref(), self.family, &self.name, &[mark.as_str(), rules.as_str()]).await
     }
 
     fn add_chain(&self, mark: &str) -> String {
@@ -185,6 +182,19 @@ impl Table {
     fn exchange(&self, old: &str, new: &str) -> String {
         self.element("add", old) + &self.element("delete", old) + &self.element("add", new)
     }
+}
+
+/// Whether all these chains exist and are in use. Only a dry run: a chain in use cannot be deleted.
+pub(super) async fn in_use(
+    namespace: Option<&Path>,
+    family: &str,
+    table: &str,
+    chains: &[&str],
+) -> Result<bool, Error> {
+    let text: String = chains.iter().map(|chain| format!("delete chain {family} {table} {chain}\n")).collect();
+    let output = run("nft", &["-c", "-f", "-"], namespace, &text).await?;
+    Ok(!output.status.success()
+        && String::from_utf8_lossy(&output.stderr).matches("resource busy").count() == chains.len())
 }
 
 /// The text that removes a table, whether it is there or not.

@@ -6,6 +6,7 @@ mod deaths;
 mod floating;
 mod ipv6;
 mod listing;
+mod policies;
 
 use super::names::{Names, UPLINK};
 use super::programs::{ip, order};
@@ -64,6 +65,7 @@ pub(super) fn setup(node: &str, third: u8, address: Ipv4Addr) -> Setup {
         busy_ports: BTreeSet::new(),
         gone: BTreeSet::new(),
         sees_sockets: true,
+        vxlan_port: Some(4789),
         ipv6: Some(ipv6(third)),
         ipv6_hosts: Vec::new(),
     };

@@ -1,5 +1,31 @@
 //! NetworkPolicies as one node enforces them.
+//!
+//! An [`Enforcement`] says what is allowed. The planner turns it into a table for the node's router, and the difference
+//! between two tables into one transaction. Everything here is pure; [`Router::enforce`] loads the result.
+//!
+//! A new connection is looked up by its pod's link in a verdict map, which leads to the chain of the pod's set of policies,
+//! and from there to a chain for each policy. Peers are elements of sets.
+//!
+//! [`Router::enforce`]: crate::kernel::Router::enforce
 
+mod compile;
+mod drops;
+mod frame;
 mod model;
+mod planner;
+mod ranges;
+mod revoke;
+mod table;
+#[cfg(test)]
+mod tests;
 
+pub(crate) use drops::{drop_sets, parse_drops};
+pub(crate) use frame::{DROP_CHAINS, FORWARDED_CHAIN, LocalNode, machine_table};
 pub use model::{Builtin, Direction, Dropped, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
+pub(crate) use planner::{Planner, sample};
+#[cfg(test)]
+pub(crate) use revoke::allows;
+pub(crate) use revoke::{departed, is_revoked};
+pub(crate) use table::{Element, Table};
+#[cfg(test)]
+pub(crate) use tests::builders;

@@ -122,6 +122,19 @@ pub struct Dropped {
     pub age_seconds: u64,
 }
 
+impl Direction {
+    /// Both directions.
+    pub const ALL: [Self; 2] = [Self::Ingress, Self::Egress];
+
+    /// `ingress` or `egress`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ingress => "ingress",
+            Self::Egress => "egress",
+        }
+    }
+}
+
 impl Isolation {
     /// The policies of one direction.
     pub fn policies(&self, direction: Direction) -> &BTreeSet<String> {

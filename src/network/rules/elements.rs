@@ -39,10 +39,10 @@ pub(super) type Changes<'a> = BTreeMap<Key, (Option<&'a Value>, Option<&'a Value
 
 /// Elements of one set or map that are added, or deleted.
 #[derive(Debug)]
-pub(crate) struct ElementGroup<'a> {
+pub(crate) struct ElementGroup<'a, K = Key> {
     pub set: &'a str,
     pub adds: bool,
-    pub elements: Vec<(Key, &'a Value)>,
+    pub elements: Vec<(K, &'a Value)>,
 }
 
 impl Elements {

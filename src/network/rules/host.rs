@@ -45,6 +45,13 @@ pub(super) fn frame(own: &Side, table: &str) -> Rules {
     let Side { pods, cluster_pods, services, .. } = own;
     let world = format!("{ip} saddr {pods} {ip} daddr != {cluster_pods} {ip} daddr != {services} masquerade");
     rules.chain("snat-out", "nat hook postrouting priority 100", vec![world]);
+    if let Some(port) = own.vxlan_port {
+        // A pod that could send VXLAN packets to a machine could claim any source address inside them.
+        let tunnel = format!("udp dport {port} {ip} saddr {cluster_pods} ct direction original");
+        rules.chain("vxlan-in", "filter hook input priority -5", vec![format!("{tunnel} drop")]);
+        let outside = format!("{tunnel} {ip} daddr != {cluster_pods} drop");
+        rules.chain("vxlan-out", "filter hook forward priority -5", vec![outside]);
+    }
     if own.family == Family::Ipv6 {
         // Many machines have no way to the world by IPv6. Told at once, clients turn to IPv4 without a wait.
         let lost = format!("ct state new ip6 saddr {pods} fib daddr type unreachable goto refusal");

@@ -70,6 +70,8 @@ pub struct Own {
     ///
     /// [`Router::sees_sockets`]: crate::kernel::Router::sees_sockets
     pub sees_sockets: bool,
+    /// The UDP port of VXLAN, to which pods must not send; `None` leaves it open.
+    pub vxlan_port: Option<u16>,
     /// The node's IPv6 part, if it has one.
     pub ipv6: Option<Ipv6>,
     /// The node's own IPv6 addresses, at which node ports and host ports are reached.

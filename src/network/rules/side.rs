@@ -34,6 +34,7 @@ pub(super) struct Side {
     pub busy_ports: BTreeSet<(Protocol, u16)>,
     pub gone: BTreeSet<IpAddr>,
     pub sees_sockets: bool,
+    pub vxlan_port: Option<u16>,
 }
 
 impl Family {
@@ -74,6 +75,7 @@ impl Side {
             busy_ports: own.busy_ports.clone(),
             gone: own.gone.iter().copied().map(IpAddr::V4).collect(),
             sees_sockets: own.sees_sockets,
+            vxlan_port: own.vxlan_port,
         };
         side.host_ports = side.open_host_ports(&own.host_ports, |port| Some(port.pod.into()));
         side
@@ -93,6 +95,7 @@ impl Side {
             answered: Vec::new(),
             host_ports: Vec::new(),
             gone: gone(view, &own.gone),
+            vxlan_port: None,
             ..Self::ipv4(own)
         };
         side.host_ports = side.open_host_ports(&own.host_ports, |port| port.ipv6_pod.map(IpAddr::V6));

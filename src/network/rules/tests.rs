@@ -48,6 +48,7 @@ pub(super) fn own() -> Own {
         busy_ports: BTreeSet::new(),
         gone: BTreeSet::new(),
         sees_sockets: false,
+        vxlan_port: None,
         ipv6: None,
         ipv6_hosts: Vec::new(),
     }

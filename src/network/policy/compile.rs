@@ -1,0 +1,153 @@
+//! Compiles one direction of one policy into chains, whose size is linear in the policy's.
+//!
+//! The policy's chain matches peers and jumps to a chain that matches ports, so peers and ports are never multiplied.
+//! Either chain accepts a connection or returns.
+
+use super::model::{Direction, Peer, Ports, Rule};
+use super::ranges::{self, Range};
+use super::table::{Chain, Family};
+use crate::Protocol;
+use crate::kernel::hex;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+/// Up to this many ranges get a rule each; more share a set. The kernel keeps a table's sets in a list, so many small
+/// sets would load in quadratic time.
+const INLINE_RANGES_MAX: usize = 8;
+/// Up to this many groups or named ports of a rule keep their own sets; more are united in one, for the same reason.
+const SEPARATE_SETS_MAX: usize = 16;
+
+/// The keys whose union is a set's content, by the set's name without the family.
+pub(super) type Sources = BTreeMap<String, Vec<String>>;
+
+/// One direction of a policy.
+#[derive(Debug, Default)]
+pub(super) struct Compiled {
+    /// The name of the chain to jump to.
+    pub entry: String,
+    pub chains: BTreeMap<String, Chain>,
+    pub groups: Sources,
+    pub named_ports: Sources,
+}
+
+/// A name for a chain or set. Users' text reaches nftables only as this hash.
+pub(super) fn hashed_name(prefix: &str, parts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update(format!("{}:{}", part.as_ref().len(), part.as_ref()));
+    }
+    format!("{prefix}-{}", hex(&hash.finalize()[..12]))
+}
+
+/// Compiles the rules of the policy `key` for a node with these families.
+pub(super) fn compile(key: &str, direction: Direction, rules: &[Rule], families: &[Family]) -> Compiled {
+    // Rules with the same ports are combined. `None` stands for all peers.
+    let mut by_ports: BTreeMap<Option<&[Ports]>, Option<Vec<&Peer>>> = BTreeMap::new();
+    for rule in rules {
+        let combined = by_ports.entry(rule.ports.as_deref()).or_insert_with(|| Some(Vec::new()));
+        match (combined.as_mut(), &rule.peers) {
+            (Some(all), Some(peers)) => all.extend(peers),
+            _ => *combined = None,
+        }
+    }
+    let entry = hashed_name(&format!("{}-policy", direction.as_str()), [key]);
+    let mut compiled = Compiled { entry, ..Compiled::default() };
+    let mut lines = Vec::new();
+    for (ports, peers) in by_ports {
+        let ports = ports.map(|ports| port_rules(ports, families, &mut compiled.named_ports));
+        let Some(peers) = peers else {
+            lines.extend(ports.unwrap_or_else(|| vec!["accept".to_owned()]));
+            continue;
+        };
+        let verdict = match ports {
+            None => "accept".to_owned(),
+            Some(rules) => {
+                // Named by content, so policies share it.
+                let name = hashed_name("ports", &rules);
+                compiled.chains.insert(name.clone(), Chain::new(rules));
+                format!("jump {name}")
+            }
+        };
+        let matches = peer_matches(&peers, direction, families, &mut compiled.groups);
+        lines.extend(matches.iter().map(|peer| format!("{peer} {verdict}")));
+    }
+    compiled.chains.insert(compiled.entry.clone(), Chain::new(lines));
+    compiled
+}
+
+fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sources: &mut Sources) -> Vec<String> {
+    let field = match direction {
+        Direction::Ingress => "saddr",
+        Direction::Egress => "daddr",
+    };
+    let (mut groups, mut ipv4, mut ipv6) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for peer in peers {
+        match peer {
+            Peer::Group(key) => groups.extend([key]),
+            Peer::Block { cidr, except } if cidr.addr().is_ipv6() => ipv6.extend(ranges::block(cidr, except)),
+            Peer::Block { cidr, except } => ipv4.extend(ranges::block(cidr, except)),
+        }
+    }
+    let sets = register("peers", groups, sources);
+    let mut matches = Vec::new();
+    for family in families {
+        let ip = family.keyword();
+        let blocks = match family {
+            // The ranges of IPv4 blocks fit into 32 bits.
+            Family::Ipv4 => operands(std::mem::take(&mut ipv4), |bits| Ipv4Addr::from_bits(bits as u32).to_string()),
+            Family::Ipv6 => operands(std::mem::take(&mut ipv6), ipv6_text),
+        };
+        let all = sets.iter().map(|set| format!("@{set}-{ip}")).chain(blocks);
+        matches.extend(all.map(|operand| format!("{ip} {field} {operand}")));
+    }
+    matches
+}
+
+fn port_rules(ports: &[Ports], families: &[Family], sources: &mut Sources) -> Vec<String> {
+    let (mut names, mut numbers) = (BTreeSet::new(), BTreeMap::<Protocol, Vec<Range>>::new());
+    for port in ports {
+        match port {
+            Ports::Named(key) => names.extend([key]),
+            Ports::Range { protocol, first, last } => {
+                numbers.entry(*protocol).or_default().push((u128::from(*first), u128::from(*last)));
+            }
+        }
+    }
+    let mut rules = Vec::new();
+    for (protocol, ranges) in numbers {
+        let all = operands(ranges, |port| port.to_string());
+        rules.extend(all.iter().map(|ports| format!("meta l4proto {protocol} th dport {ports} accept")));
+    }
+    for set in register("named", names, sources) {
+        let keywords = families.iter().map(|family| family.keyword());
+        rules.extend(keywords.map(|ip| format!("{ip} daddr . meta l4proto . th dport @{set}-{ip} accept")));
+    }
+    rules
+}
+
+/// Adds the sets for some groups or named ports to `sources`, and returns their names.
+fn register(prefix: &str, keys: BTreeSet<&String>, sources: &mut Sources) -> Vec<String> {
+    let keys: Vec<String> = keys.into_iter().cloned().collect();
+    let per_set = if keys.len() > SEPARATE_SETS_MAX { keys.len() } else { 1 };
+    let mut names = Vec::new();
+    for keys in keys.chunks(per_set) {
+        let name = hashed_name(prefix, keys);
+        sources.insert(name.clone(), keys.to_vec());
+        names.push(name);
+    }
+    names
+}
+
+/// The right-hand sides of the matches that together cover some ranges.
+fn operands(ranges: Vec<Range>, show: impl Fn(u128) -> String) -> Vec<String> {
+    let text =
+        |(first, last): Range| if first == last { show(first) } else { format!("{}-{}", show(first), show(last)) };
+    let all: Vec<String> = ranges::merge(ranges).into_iter().map(text).collect();
+    if all.len() > INLINE_RANGES_MAX { vec![format!("{{ {} }}", all.join(", "))] } else { all }
+}
+
+/// All eight groups in hexadecimal: not every release of `nft` reads the dotted form of IPv4-mapped addresses.
+fn ipv6_text(bits: u128) -> String {
+    Ipv6Addr::from_bits(bits).segments().map(|group| format!("{group:x}")).join(":")
+}
