@@ -96,6 +96,7 @@ fn crates_use_only_lower_levels() {
         ("admission", 2),
         ("audit", 2),
         ("events", 3),
+        ("policy_feed", 3),
         ("registry", 3),
         ("consensus", 3),
         ("pods", 3),

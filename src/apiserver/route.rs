@@ -71,6 +71,8 @@ pub enum BarqueApi {
     MasterRemoval,
     /// The floating address of the API.
     ApiAddress,
+    /// The NetworkPolicies of a node.
+    Policies,
     /// The backups on a master.
     Backups,
 }
@@ -94,6 +96,7 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         "/barque/v1/join" => return Ok(Route::Barque(BarqueApi::Join)),
         "/barque/v1/heartbeat" => return Ok(Route::Barque(BarqueApi::Heartbeat)),
         "/barque/v1/usage" => return Ok(Route::Barque(BarqueApi::Usage)),
+        policies::feed::PATH => return Ok(Route::Barque(BarqueApi::Policies)),
         "/barque/v1/keys" => return Ok(Route::Barque(BarqueApi::EncryptionKeys)),
         "/barque/v1/keys/replace" => return Ok(Route::Barque(BarqueApi::KeyReplacement)),
         "/barque/v1/level" => return Ok(Route::Barque(BarqueApi::Level)),

@@ -224,6 +224,11 @@ async fn dispatch(
             require_read(&context.method)?;
             Ok(barque_api::metrics(&context))
         }
+        Route::Barque(BarqueApi::Policies) => {
+            require_read(&context.method)?;
+            summary.verb = Verb::Watch.as_str();
+            within(deadline, Box::pin(barque_api::policies::answer(&context))).await
+        }
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
             let _permit = api.acquire(class, &context.caller).await?;

@@ -1,8 +1,9 @@
 //! The meaning of NetworkPolicies. Pure.
 //!
 //! [`Policy`] is a parsed NetworkPolicy. [`judge`] decides on one connection, as simply as possible: it is the reference
-//! that tests compare the kernel's rules with, and it explains drops.
+//! that tests compare the kernel's rules with, and it explains drops. [`feed`] is what masters tell nodes.
 
+pub mod feed;
 mod judge;
 mod pod;
 mod policy;

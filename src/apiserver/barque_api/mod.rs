@@ -4,6 +4,7 @@
 mod backups;
 mod encryption_keys;
 pub mod openid;
+pub mod policies;
 mod usage;
 
 use std::net::{IpAddr, SocketAddr};
@@ -243,8 +244,8 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
                 Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}"))
             })?;
     }
-    // Older masters would log every usage report as a denied request, so agents wait for this invitation.
-    let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true});
+    // Older masters would log every usage report as a denied request, so agents wait for these invitations.
+    let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true, "servesPolicies": true});
     if !to_probe.is_empty() {
         answer["probe"] = json!(to_probe);
     }

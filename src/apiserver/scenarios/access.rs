@@ -128,7 +128,8 @@ async fn heartbeats_and_joining() {
     let world = World::new().await;
     let beat = |caller, body: &'static [u8]| world.send(caller, "POST", "/barque/v1/heartbeat", &[], body);
     let own = br#"{"node":"n1","uid":"u"}"#;
-    assert_eq!(beat(node("n1"), own).await.expect(200), json!({"masters": ["https://m1:6443"], "acceptsUsage": true}));
+    let expected = json!({"masters": ["https://m1:6443"], "acceptsUsage": true, "servesPolicies": true});
+    assert_eq!(beat(node("n1"), own).await.expect(200), expected);
     assert!(world.direct.liveness.has_heartbeat("n1", "u"));
     world.found("10.130.0.0/16");
     let network = json!({"pods": "10.130.0.0/16", "services": "10.96.0.0/16"});

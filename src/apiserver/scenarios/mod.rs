@@ -21,6 +21,7 @@ mod impersonating;
 mod malformed_bodies;
 mod manifests;
 mod network;
+mod network_policies;
 mod nodes;
 mod openapi_documents;
 mod outbound;
