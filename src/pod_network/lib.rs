@@ -25,6 +25,7 @@ mod masters;
 mod mirror;
 mod notices;
 mod numbers;
+mod policy;
 mod probe;
 mod relays;
 mod resets;
@@ -54,6 +55,7 @@ use network::{Protocol, View};
 use numbers::Numbers;
 use pods::dns;
 use pods::observed::RuntimeSnapshot;
+use policy::Gate;
 use runtime::{PortMapping, SandboxSpec};
 use settings::Settings;
 use std::collections::BTreeSet;
@@ -132,6 +134,7 @@ pub struct PodNetwork {
     addresses: Mutex<Addresses>,
     drains: Drains,
     numbers: Numbers,
+    policies: Gate,
     /// The floating addresses of this node.
     pub announcements: Announcements,
     /// Ports of Services that programs of this machine have.
@@ -156,6 +159,7 @@ impl PodNetwork {
             addresses: Mutex::default(),
             drains: Drains::default(),
             numbers: Numbers::default(),
+            policies: Gate::default(),
             announcements: Announcements::default(),
             taken: watch::Sender::default(),
         }
@@ -291,8 +295,42 @@ impl PodNetwork {
         Ok(Some(routed))
     }
 
+    /// Notes from the response to a heartbeat whether its master serves NetworkPolicies.
+    pub fn set_policies_served(&self, is_served: bool) {
+        self.policies.set_served(is_served);
+    }
+
+    /// Waits until the NetworkPolicies of a pod are known, for a while. `attempt` is that of its new sandbox.
+    pub async fn policies_known(&self, uid: &str, attempt: u32) {
+        let is_routed = matches!(&*self.mode.borrow(), Mode::Routed(_));
+        if is_routed {
+            self.policies.wait_until_known(uid, attempt > 0).await;
+        }
+    }
+
+    /// Puts the NetworkPolicies of a new sandbox into the kernel. To be called after [`PodNetwork::policies_known`] and
+    /// [`PodNetwork::prepare`], and before the sandbox is created.
+    ///
+    /// # Errors
+    /// Why the pod must not have a network yet.
+    pub async fn isolate(&self, spec: &SandboxSpec) -> Result<(), String> {
+        let Some(address) = spec.address else { return Ok(()) };
+        self.policies.admit(&spec.pod.uid, spec.attempt > 0, address, spec.ipv6).await
+    }
+
+    /// Whether the cluster has NetworkPolicies. Other nodes may then drop a pod's packets until they know its address.
+    pub fn has_policies(&self) -> bool {
+        self.policies.is_in_use()
+    }
+
+    /// Why a node with a router does not enforce NetworkPolicies, or not all of them: now and after each change.
+    pub fn policy_problem(&self) -> watch::Receiver<Option<String>> {
+        self.policies.problem()
+    }
+
     /// Gives back the address of a pod that is gone.
     pub fn release(&self, uid: &str) {
+        self.policies.release(uid);
         self.drains.forget(uid);
         self.addresses().release(uid);
     }

@@ -266,6 +266,8 @@ impl Upkeep {
             }
         }
         tasks.spawn("echo", echo::serve(routed.clone(), own.router, context.network.applied.subscribe()));
+        crate::policy::spawn(&tasks, &context, &routed);
+        let mut policies = context.network.policies.subscribe();
         let followed = watch::Sender::new(0);
         let following = withdrawals::follow(context.clone(), routed.clone(), followed.subscribe());
         tasks.spawn("withdrawn endpoints", following);
@@ -311,7 +313,8 @@ impl Upkeep {
             let host_ipv6 = routed.router.host_ipv6().await.filter(|_| routed.settings.ipv6_pods.is_some());
             context.network.host_ipv6.send_if_modified(|known| std::mem::replace(known, host_ipv6) != host_ipv6);
             snapshots.borrow_and_update();
-            self.attach(&routed, &mut links).await;
+            policies.mark_unchanged();
+            let waits_for_policies = self.attach(&routed, &mut links).await;
             if let Some(resolver) = &resolver {
                 resolver.set_pods(self.pods());
             }
@@ -355,6 +358,7 @@ impl Upkeep {
             tokio::select! {
                 () = self.mirror.changed() => {}
                 _ = snapshots.changed() => {}
+                Ok(()) = policies.changed(), if waits_for_policies => {}
                 Ok(()) = gone.changed() => {}
                 Ok(()) = floating.changed() => {}
                 () = tokio::time::sleep_until(checked + CHECK_INTERVAL) => {
@@ -397,17 +401,23 @@ impl Upkeep {
     }
 
     /// Attaches sandboxes whose network namespace is new to this agent: those from before its start, and those that the
-    /// engine has started again. Those of new pods are attached before their containers start.
-    async fn attach(&self, routed: &Routed, links: &mut BTreeMap<Ipv4Addr, PathBuf>) {
+    /// engine has started again. Those of new pods are attached before their containers start. Returns whether one
+    /// has to wait for the rules of its NetworkPolicies.
+    async fn attach(&self, routed: &Routed, links: &mut BTreeMap<Ipv4Addr, PathBuf>) -> bool {
         let snapshot = self.context.snapshot();
         let sandboxes = snapshot.pods.values().filter_map(|(_, observed)| observed.sandbox());
         let own = sandboxes.filter_map(|sandbox| {
             let address = v4(sandbox.address?).filter(|address| routed.settings.pods.contains(address))?;
-            Some((address, (sandbox.namespace.clone()?, sandbox.ipv6)))
+            Some((address, (sandbox.namespace.clone()?, sandbox.ipv6, sandbox.pod.uid.as_str())))
         });
-        let own: BTreeMap<Ipv4Addr, (PathBuf, Option<Ipv6Addr>)> = own.collect();
-        for (address, (namespace, ipv6)) in &own {
+        let own: BTreeMap<Ipv4Addr, (PathBuf, Option<Ipv6Addr>, &str)> = own.collect();
+        let (policies, mut waits) = (self.context.network.policies.subscribe(), false);
+        for (address, (namespace, ipv6, uid)) in &own {
             if links.get(address) == Some(namespace) {
+                continue;
+            }
+            if !policies.borrow().is_cleared(uid, *address) {
+                waits = true;
                 continue;
             }
             if let Err(error) = routed.router.attach(namespace, *address, *ipv6).await {
@@ -417,6 +427,7 @@ impl Upkeep {
             links.insert(*address, namespace.clone());
         }
         links.retain(|address, _| own.contains_key(address));
+        waits
     }
 
     /// The addresses of this node's pods, with their namespaces.

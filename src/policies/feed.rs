@@ -161,7 +161,10 @@ impl Member {
             return Some(Self { address: text.parse().ok()?, port: None });
         };
         let (protocol, port) = rest.split_once('/')?;
-        Some(Self { address: address.parse().ok()?, port: Some((Protocol::parse(Some(protocol))?, port.parse().ok()?)) })
+        Some(Self {
+            address: address.parse().ok()?,
+            port: Some((Protocol::parse(Some(protocol))?, port.parse().ok()?)),
+        })
     }
 }
 

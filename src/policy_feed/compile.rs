@@ -61,7 +61,8 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn rule(&mut self, rule: &Rule, direction: Direction) -> NodeRule {
-        let mut compiled = NodeRule { all_peers: rule.peers.is_none(), ports: rule.ports.clone(), ..NodeRule::default() };
+        let mut compiled =
+            NodeRule { all_peers: rule.peers.is_none(), ports: rule.ports.clone(), ..NodeRule::default() };
         // The names of an ingress rule are those of the node's own pods.
         let names = compiled.ports.as_mut().filter(|_| direction == Direction::Egress).and_then(take_names);
         let has_ports = compiled.ports.as_ref().is_none_or(|ports| !ports.is_empty());

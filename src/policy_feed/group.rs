@@ -2,8 +2,8 @@
 
 use objects::selector::Labels;
 use objects::{Key, Resource};
-use policies::feed::{Group, Member};
 use policies::Pod;
+use policies::feed::{Group, Member};
 use state::{Event, EventKind, State, Stored};
 use std::collections::BTreeSet;
 use std::sync::Arc;

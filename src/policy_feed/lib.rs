@@ -122,7 +122,8 @@ impl Feed {
                 self.receive(delivery, &mut pending)?;
             }
             let state = self.store.shared();
-            let is_outdated = |one: &Followed| pending.namespaces.iter().any(|key| one.selection.is_outdated_by(key, &state));
+            let is_outdated =
+                |one: &Followed| pending.namespaces.iter().any(|key| one.selection.is_outdated_by(key, &state));
             if !pending.namespaces.is_empty() {
                 let outdated = self.groups.iter().filter(|(_, followed)| is_outdated(followed));
                 let outdated: Vec<GroupId> = outdated.map(|(id, _)| *id).collect();
@@ -244,7 +245,8 @@ impl Feed {
         let mut policies: Vec<Arc<Compiled>> = self.policies.values().cloned().collect();
         policies.sort_by_key(|policy| policy.groups.len());
         let mut seen = BTreeSet::new();
-        let wanted: Vec<_> = policies.iter().flat_map(|policy| &policy.groups).filter(|(id, _)| seen.insert(**id)).collect();
+        let wanted: Vec<_> =
+            policies.iter().flat_map(|policy| &policy.groups).filter(|(id, _)| seen.insert(**id)).collect();
         let allowed: BTreeSet<GroupId> = wanted.iter().take(self.limits.groups).map(|(id, _)| **id).collect();
         let unwanted: Vec<GroupId> = self.groups.keys().filter(|id| !allowed.contains(id)).copied().collect();
         unwanted.into_iter().for_each(|id| self.unfollow(id));
@@ -267,7 +269,8 @@ impl Feed {
     fn follow(&mut self, id: GroupId, definition: &Arc<Definition>, state: &State) -> Option<Change> {
         let selection = Selection::new(Arc::clone(definition), state);
         let members = selection.members(state, &self.node, self.limits.members.saturating_sub(self.members))?;
-        let watch = |filter| self.watches.add(Topic::Group(id), self.store.watch_filtered(PODS, filter, state.revision()));
+        let watch =
+            |filter| self.watches.add(Topic::Group(id), self.store.watch_filtered(PODS, filter, state.revision()));
         let subscriptions = selection.filters().into_iter().map(watch).collect();
         let group = selection.group.clone();
         self.members += members.len();

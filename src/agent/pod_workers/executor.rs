@@ -191,6 +191,7 @@ impl Executor {
         // Before the permit: others could not start meanwhile.
         if view::spec(pod).host_network != Some(true) {
             self.context.network.settled().await;
+            self.context.network.policies_known(&self.pod_ref.uid, attempt).await;
         }
         let Ok(_permit) = self.context.starts.acquire().await else { return Outcome::Completed };
         let failed = |error: String| {
@@ -206,6 +207,9 @@ impl Executor {
             Ok(routed) => routed,
             Err(reason) => return failed(reason),
         };
+        if let Err(reason) = self.context.network.isolate(&spec).await {
+            return failed(reason);
+        }
         let (address, ipv6) = (spec.address, spec.ipv6);
         let sandbox = match self.context.runtime.run_sandbox(spec).await {
             Ok(sandbox) => sandbox,

@@ -205,9 +205,12 @@ impl Worker {
         pauses.into_iter().flatten().fold(longest, Duration::min).max(Duration::from_millis(20))
     }
 
-    /// Whether the pod's first status waits because its first container is about to start.
+    /// Whether the pod's first status waits because its first container is about to start. It does not once the pod has
+    /// an address that the NetworkPolicies of other nodes may have to allow.
     fn delays_status(&mut self, pod: &Pod, observed: &ObservedPod, plan: &Plan) -> bool {
+        let is_awaited = self.record.address.is_some() && self.context.network.has_policies();
         let is_starting = !plan.terminating
+            && !is_awaited
             && (!plan.actions.is_empty() || !self.record.in_progress.is_empty())
             && observed.containers.iter().all(|container| container.state == State::Created)
             && pod.status.as_ref().is_none_or(|status| status.container_statuses.is_none());

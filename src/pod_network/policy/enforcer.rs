@@ -1,0 +1,274 @@
+//! Keeps the kernel's rules up to date with the model and the node's sandboxes, and saves the model.
+
+use super::follow::{Message, follow};
+use super::gate::{Link, Progress};
+use super::model::{Changed, Model};
+use super::resolve::{Holder, Holders, Resolver, Site};
+use crate::context::Context;
+use crate::{Mode, Routed, v4};
+use base::{Backoff, TaskGroup, blocking};
+use ipnet::IpNet;
+use network::View;
+use network::kernel::Router;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Most updates that wait for the enforcer. It applies all of them at once.
+const QUEUE_MAX: usize = 64;
+/// How long a starting agent waits for the masters before it applies saved peers, which may be older than the kernel's.
+const START_GRACE: Duration = Duration::from_secs(2);
+/// The shortest interval between two saves that nothing waits for: with policies, and without.
+const SAVE_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// The pause after the kernel has refused the rules.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+/// The Service whose endpoints are the masters.
+const API: &str = "default/kubernetes";
+
+/// Starts the tasks that enforce policies on a router.
+pub(crate) fn spawn(tasks: &TaskGroup, context: &Arc<Context>, routed: &Arc<Routed>) {
+    // What was cleared on a former router does not count.
+    context.network.policies.progress.send_replace(Progress::default());
+    let (context, routed) = (context.clone(), routed.clone());
+    tasks.spawn("NetworkPolicies", Box::pin(run(context, routed)));
+}
+
+async fn run(context: Arc<Context>, routed: Arc<Routed>) {
+    let unsupported = tokio::task::spawn_blocking(Router::policies_missing).await.unwrap_or_default();
+    let path = context.state_file.with_file_name("policies.json");
+    let saved = if unsupported.is_none() { load(path.clone()).await } else { None };
+    let (sender, messages) = mpsc::channel(QUEUE_MAX);
+    let following = unsupported.is_none().then(|| follow(context.clone(), sender));
+    let enforcer = Enforcer {
+        link: if unsupported.is_none() { Link::Down } else { Link::Unused },
+        is_informed: saved.is_some(),
+        changed: saved.as_ref().map(Changed::all).unwrap_or_default(),
+        model: saved.unwrap_or_default(),
+        resolver: Resolver::default(),
+        in_kernel: BTreeMap::new(),
+        refusal: unsupported,
+        error: None,
+        path,
+        is_unsaved: false,
+        saved_at: Instant::now(),
+        save_failed: false,
+        context,
+        routed,
+    };
+    tokio::join!(enforcer.run(messages), futures::future::OptionFuture::from(following));
+}
+
+async fn load(path: PathBuf) -> Option<Model> {
+    let bytes = blocking(move || std::fs::read(path)).await.ok()?;
+    let damaged = |error: &serde_json::Error| tracing::warn!(%error, "failed to read saved NetworkPolicies");
+    serde_json::from_slice(&bytes).inspect_err(damaged).ok()
+}
+
+struct Enforcer {
+    context: Arc<Context>,
+    routed: Arc<Routed>,
+    link: Link,
+    model: Model,
+    /// Whether the model is from the masters or from disk. Until then the rules of the last agent stay.
+    is_informed: bool,
+    changed: Changed,
+    resolver: Resolver,
+    /// The addresses that the kernel's rules name, with the uids of their pods.
+    in_kernel: BTreeMap<Ipv4Addr, String>,
+    /// Why no policies are received.
+    refusal: Option<String>,
+    /// Why the kernel is not up to date.
+    error: Option<String>,
+    path: PathBuf,
+    is_unsaved: bool,
+    saved_at: Instant,
+    save_failed: bool,
+}
+
+impl Enforcer {
+    async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+        let context = self.context.clone();
+        let (mut snapshots, mut view) = (context.snapshots.clone(), context.network.view.subscribe());
+        let (mut admitted, mut mode) = (context.network.policies.admitted.subscribe(), context.network.changes());
+        // Without the list of sandboxes, their rules would be removed.
+        if snapshots.wait_for(|snapshot| snapshot.covers > 0).await.is_err() {
+            return;
+        }
+        if !self.model.policies.is_empty()
+            && let Ok(Some(message)) = timeout(START_GRACE, messages.recv()).await
+        {
+            self.receive(message);
+        }
+        let mut pause = Backoff::doubling(PAUSE.0, PAUSE.1);
+        loop {
+            for _ in 0..QUEUE_MAX {
+                let Ok(message) = messages.try_recv() else { break };
+                self.receive(message);
+            }
+            self.sync().await;
+            if self.error.is_none() {
+                pause.reset();
+            }
+            let retry = self.error.as_ref().map(|_| Instant::now() + pause.next_delay());
+            let due = retry.into_iter().chain(self.save_due()).min();
+            tokio::select! {
+                Some(message) = messages.recv() => self.receive(message),
+                Ok(()) = snapshots.changed() => {}
+                Ok(()) = admitted.changed() => {}
+                Ok(()) = mode.changed() => {}
+                Ok(()) = view.changed(), if !self.model.policies.is_empty() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                else => return,
+            }
+        }
+    }
+
+    fn receive(&mut self, message: Message) {
+        self.refusal = None;
+        match message {
+            Message::Update { changes, is_first } => {
+                self.model.update(changes, is_first, &mut self.changed);
+                (self.link, self.is_informed, self.is_unsaved) = (Link::Up, true, true);
+            }
+            Message::Interrupted => self.link = Link::Down,
+            // Policies exist only once all masters serve them.
+            Message::Refused(_) if !self.model.summary.in_use && self.model.policies.is_empty() => {
+                self.link = Link::Unused;
+            }
+            Message::Refused(reason) => {
+                self.link = Link::Down;
+                self.refusal = Some(format!("failed to watch NetworkPolicies, the last known ones hold: {reason}"));
+            }
+            Message::NotServed => {
+                self.link = Link::Unused;
+                self.is_unsaved |= std::mem::take(&mut self.model) != Model::default();
+                self.changed = Changed::all(&self.model);
+            }
+        }
+    }
+
+    /// Applies the model, and tells waiting pods.
+    async fn sync(&mut self) {
+        let (snapshot, gate) = (self.context.snapshot(), &self.context.network.policies);
+        let admitted = gate.admitted.borrow().clone();
+        let has_sandbox = |uid: &str| {
+            snapshot.pods.get(uid).is_some_and(|(_, observed)| !observed.sandboxes.is_empty())
+                || admitted.values().any(|holder| holder.uid == uid)
+        };
+        self.model.prune(has_sandbox, &mut self.changed);
+        let mut holders = Holders::new();
+        for (uid, (_, observed)) in &snapshot.pods {
+            for sandbox in &observed.sandboxes {
+                let address = sandbox.address.and_then(v4).filter(|one| self.routed.settings.pods.contains(one));
+                holders.extend(address.map(|address| (address, Holder { uid: uid.clone(), ipv6: sandbox.ipv6 })));
+            }
+        }
+        holders.extend(admitted);
+        let changed = std::mem::take(&mut self.changed);
+        self.is_unsaved |= self.is_informed && (changed.pods || changed.policies);
+        // Before the kernel, so that the next agent isolates the same pods. Peers are saved afterwards.
+        if self.is_unsaved && (changed.policies || (changed.pods && !self.model.policies.is_empty())) {
+            self.save().await;
+        }
+        let site = self.site();
+        let enforcement = self.resolver.resolve(&self.model, changed, &holders, &site);
+        let outcome = if self.is_informed { self.routed.router.enforce(enforcement).await } else { Ok(()) };
+        let error = outcome.err().map(|error| format!("failed to apply NetworkPolicies: {error}"));
+        if error.is_some() && error != self.error {
+            tracing::warn!(error, "failed to apply NetworkPolicies, retrying");
+        }
+        self.error = error;
+        self.publish(holders);
+        if self.save_due().is_some_and(|due| due <= Instant::now()) {
+            self.save().await;
+        }
+    }
+
+    fn publish(&mut self, holders: Holders) {
+        let mut cleared: BTreeMap<Ipv4Addr, String> =
+            holders.into_iter().map(|(address, holder)| (address, holder.uid)).collect();
+        let pods = &self.model.pods;
+        if self.error.is_none() {
+            self.in_kernel.clone_from(&cleared);
+            let is_named =
+                |uid: &str| pods.get(uid).is_some_and(|pod| !pod.policies.is_empty() || !pod.groups.is_empty());
+            self.in_kernel.retain(|_, uid| is_named(uid));
+        } else {
+            // Pods that need no rules go on, unless they would get those of another pod.
+            cleared.retain(|address, uid| {
+                pods.get(uid).is_none_or(|pod| pod.policies.is_empty())
+                    && self.in_kernel.get(address).is_none_or(|former| former == uid)
+            });
+        }
+        let (gate, summary) = (&self.context.network.policies, &self.model.summary);
+        let known = pods.keys().cloned().collect();
+        set(
+            &gate.progress,
+            Progress { link: self.link, in_use: summary.in_use, known, cleared, error: self.error.clone() },
+        );
+        set(&gate.problem, self.error.as_ref().or(self.refusal.as_ref()).or(summary.problem.as_ref()).cloned());
+    }
+
+    fn site(&self) -> Site {
+        if self.model.policies.is_empty() {
+            return Site::default();
+        }
+        // The router may have got an IPv6 range since this task began.
+        let routed = match &*self.context.network.mode.borrow() {
+            Mode::Routed(routed) => routed.clone(),
+            Mode::Pending(_) | Mode::NoRange(_) | Mode::Bridge(_) => self.routed.clone(),
+        };
+        let settings = &routed.settings;
+        Site {
+            ranges: std::iter::once(IpNet::V4(settings.pods)).chain(settings.ipv6_pods.map(IpNet::V6)).collect(),
+            dns: Some(settings.dns.into()),
+            masters: masters(&self.context.network.view().unwrap_or_default()),
+        }
+    }
+
+    fn save_due(&self) -> Option<Instant> {
+        let interval = if self.model.policies.is_empty() { SAVE_INTERVAL.1 } else { SAVE_INTERVAL.0 };
+        self.is_unsaved.then(|| self.saved_at + interval)
+    }
+
+    /// An error does not stop the enforcement: the rules stay in the kernel.
+    async fn save(&mut self) {
+        let (path, encoded) = (self.path.clone(), serde_json::to_vec(&self.model));
+        let outcome = blocking(move || {
+            let bytes = encoded.map_err(|error| error.to_string())?;
+            base::files::replace_file(&path, &bytes).map_err(|error| error.to_string())
+        })
+        .await;
+        if let Err(error) = &outcome
+            && !self.save_failed
+        {
+            tracing::warn!(error, "failed to save NetworkPolicies, retrying");
+        }
+        (self.is_unsaved, self.save_failed, self.saved_at) = (outcome.is_err(), outcome.is_err(), Instant::now());
+    }
+}
+
+/// The addresses and ports of the masters.
+fn masters(view: &View) -> Vec<SocketAddr> {
+    let slices = view.slices.range(API.to_owned()..).take_while(|(name, _)| name.starts_with(API));
+    let mut all = Vec::new();
+    for (_, slice) in slices.filter(|(_, slice)| slice.service == API) {
+        for port in slice.ports.iter().filter_map(|port| port.port) {
+            all.extend(slice.endpoints.iter().map(|endpoint| SocketAddr::new(endpoint.address, port)));
+        }
+    }
+    all
+}
+
+/// Wakes the receivers only if the value is new.
+fn set<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| {
+        let is_new = *known != value;
+        *known = value;
+        is_new
+    });
+}

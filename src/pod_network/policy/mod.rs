@@ -1,0 +1,14 @@
+//! NetworkPolicies on a node: `follow` receives them from the masters, `model` keeps them, `resolve` turns them into
+//! addresses and rules, and `enforcer` puts those into the kernel and saves the model. `gate` holds a pod back until that
+//! is done.
+
+mod enforcer;
+mod follow;
+mod gate;
+mod model;
+mod resolve;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use enforcer::spawn;
+pub(crate) use gate::Gate;
