@@ -17,6 +17,8 @@ pub(crate) struct Compiled {
     pub pods: Labels,
     pub policy: Arc<NodePolicy>,
     pub groups: BTreeMap<GroupId, Arc<Definition>>,
+    /// The number of its rules, peers, exceptions and ports.
+    pub entries: usize,
 }
 
 /// Which pods belong to a group.
@@ -49,9 +51,26 @@ impl Compiled {
             };
             let compiled = NodePolicy { ingress: rules(Direction::Ingress), egress: rules(Direction::Egress) };
             let name = format!("{}/{}", stored.key.namespace, stored.key.name);
-            Self { name, pods: policy.pods.clone(), policy: Arc::new(compiled), groups: compiler.groups }
+            let entries = policy.ingress.iter().chain(&policy.egress).flatten().map(entries).sum();
+            Self { name, pods: policy.pods.clone(), policy: Arc::new(compiled), groups: compiler.groups, entries }
         })
     }
+
+    /// The policy without its rules: it isolates the same pods, and allows nothing.
+    pub fn without_rules(&self) -> Self {
+        let emptied = |rules: &Option<Vec<NodeRule>>| rules.as_ref().map(|_| Vec::new());
+        let policy = NodePolicy { ingress: emptied(&self.policy.ingress), egress: emptied(&self.policy.egress) };
+        let (name, pods) = (self.name.clone(), self.pods.clone());
+        Self { name, pods, policy: Arc::new(policy), groups: BTreeMap::new(), entries: 0 }
+    }
+}
+
+fn entries(rule: &Rule) -> usize {
+    let peers = rule.peers.iter().flatten().map(|peer| match peer {
+        Peer::Block(block) => 1 + block.except.len(),
+        Peer::Pods { .. } => 1,
+    });
+    1 + peers.sum::<usize>() + rule.ports.as_ref().map_or(0, Vec::len)
 }
 
 struct Compiler<'a> {

@@ -29,9 +29,11 @@ const NAMESPACES: &str = "namespaces";
 /// Most deliveries of watches in one update.
 const DELIVERIES_MAX: usize = 256;
 
-/// Bounds what one node costs a master, and its agent. Groups beyond them are empty, which allows less and never more.
+/// Bounds what one node costs a master, and its agent. What is beyond them allows nothing.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
+    /// Most rules, peers, exceptions and ports of all policies together.
+    pub entries: usize,
     /// Most groups.
     pub groups: usize,
     /// Most members of all groups together.
@@ -40,7 +42,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { groups: 10_000, members: 500_000 }
+        Self { entries: 200_000, groups: 10_000, members: 500_000 }
     }
 }
 
@@ -214,6 +216,7 @@ impl Feed {
             }
             pods.insert(pod.meta().uid.to_string(), (Arc::clone(pod), own));
         }
+        let too_large = limit_entries(&mut policies, self.limits.entries);
         for (name, compiled) in &policies {
             if self.policies.get(name).is_none_or(|known| known.policy != compiled.policy) {
                 changes.push(Change::Policy(name.clone(), Arc::clone(&compiled.policy)));
@@ -232,7 +235,7 @@ impl Feed {
             }
         }
         changes.extend(std::mem::replace(&mut self.pods, pods).into_keys().map(Change::PodEnded));
-        let summary = Summary { in_use, problem: self.problem() };
+        let summary = Summary { in_use, problem: too_large.or_else(|| self.problem()) };
         if summary != self.summary {
             self.summary.clone_from(&summary);
             changes.push(Change::Summary(summary));
@@ -281,11 +284,31 @@ impl Feed {
     fn problem(&self) -> Option<String> {
         let first = self.refused.first()?;
         let policy = self.policies.values().find(|policy| policy.groups.contains_key(first))?;
-        let Limits { groups, members } = self.limits;
+        let Limits { groups, members, .. } = self.limits;
         Some(format!(
             "some peers of NetworkPolicy {} are not allowed, because the policies of this node's pods have more than \
              {groups} different selectors or {members} peer addresses: use fewer or narrower selectors, or ipBlock",
             policy.name
         ))
     }
+}
+
+/// Removes the rules of the largest policies until the rest has at most `limit` entries, and says so.
+fn limit_entries(policies: &mut BTreeMap<String, Arc<Compiled>>, limit: usize) -> Option<String> {
+    let mut by_size: Vec<&mut Arc<Compiled>> = policies.values_mut().collect();
+    by_size.sort_by_key(|policy| policy.entries);
+    let (mut total, mut largest) = (0, None);
+    for policy in by_size {
+        total += policy.entries;
+        if total > limit {
+            largest = Some(policy.name.clone());
+            *policy = Arc::new(policy.without_rules());
+        }
+    }
+    largest.map(|name| {
+        format!(
+            "NetworkPolicy {name} allows nothing, because the policies of this node's pods have more than {limit} \
+             rules, peers and ports: merge their ranges, or spread their pods over more nodes"
+        )
+    })
 }

@@ -99,7 +99,9 @@ impl Gate {
             admitted.retain(|_, holder| holder.uid != uid);
             admitted.insert(address, Holder { uid: uid.to_owned(), ipv6 });
         });
-        let cleared = async { progress.wait_for(|progress| progress.is_cleared(uid, address)).await.is_ok() };
+        // A pod that is deleted meanwhile is forgotten, and its address would be cleared without rules.
+        let is_ready = |progress: &Progress| progress.knows(uid, has_run) && progress.is_cleared(uid, address);
+        let cleared = async { progress.wait_for(is_ready).await.is_ok() };
         if timeout(WAIT_MAX, cleared).await == Ok(true) {
             return Ok(());
         }

@@ -260,11 +260,15 @@ async fn a_pod_that_the_masters_have_lost_stays_isolated_while_it_has_a_sandbox(
 #[tokio::test(start_paused = true)]
 async fn peers_beyond_the_limits_are_refused_and_reported_and_the_rest_goes_on() {
     let masters = Masters::new();
-    let mut node = with_db(&masters, Limits { groups: 2, members: 2 });
+    let mut node = with_db(&masters, Limits { entries: 6, groups: 2, members: 2 });
     masters.put(&pod("web", "web", "n2", "10.244.2.2"));
     masters.put(&db_policy("big", &["x", "y", "z"]));
     assert_eq!(node.peers().await, ["10.244.2.2"]);
     assert!(node.model.summary.problem.as_ref().is_some_and(|problem| problem.contains("a/big")));
+    masters.put(&db_policy("big", &["w", "x", "y", "z"]));
+    assert_eq!(node.peers().await, ["10.244.2.2"]);
+    assert!(node.model.summary.problem.as_ref().is_some_and(|problem| problem.contains("a/big allows nothing")));
+    assert_eq!(node.model.policies["a/big"].ingress, Some(Vec::new()));
     masters.put(&db_policy("big", &["x"]));
     masters.put(&pod("x1", "x", "n2", "10.244.2.3"));
     assert_eq!((node.peers().await.len(), &node.model.summary.problem), (2, &None));
