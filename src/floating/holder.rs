@@ -34,9 +34,11 @@ pub struct Choice {
 /// takes over. If there is none, the holder stays too: it may only be cut off from the masters.
 pub fn choose_holder(address: IpAddr, current: Option<&str>, candidates: &[Candidate]) -> Choice {
     let on_network = candidates.iter().filter(|one| one.networks.iter().any(|network| is_host_of(network, address)));
+    // A node that was given the address as its own would refuse its other ports.
+    let is_own = |one: &Candidate| one.networks.iter().any(|network| network.addr() == address);
     let is_current = |one: &Candidate| current == Some(one.name.as_str());
     let chosen = on_network
-        .filter(|one| one.available || is_current(one))
+        .filter(|one| !is_own(one) && (one.available || is_current(one)))
         .min_by_key(|&one| (!one.available, !is_current(one), one.load, &one.name));
     Choice { holder: chosen.map(|one| one.name.clone()), is_available: chosen.is_some_and(|one| one.available) }
 }
@@ -68,6 +70,7 @@ mod tests {
             ("10.0.0.99", Some("deleted"), Some("idle"), true),
             ("10.0.0.99", Some("old-agent"), Some("idle"), true),
             ("10.0.1.99", Some("busy"), Some("elsewhere"), true),
+            ("10.0.1.5", Some("elsewhere"), None, false),
             ("fd00::99", None, Some("idle"), true),
             ("10.0.2.99", Some("down"), Some("down"), false),
             ("10.0.2.99", None, None, false),
