@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 use nix::libc::{
     BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, PACKET_OTHERHOST, SKF_AD_IFINDEX, SKF_AD_OFF, SKF_AD_PKTTYPE,
 };
-use socket2::{Domain, Protocol, SockFilter, Socket, Type};
-use tokio::io::unix::AsyncFd;
+use socket2::{Domain, Protocol, SockFilter, SockRef, Socket, Type};
+use tokio::net::UdpSocket;
 
 use super::frames::{
     ADVERTISEMENT, ETHERTYPE_ARP, ETHERTYPE_CLAIMS, ETHERTYPE_IPV6, Frame, ICMPV6, SOLICITATION, solicited_node,
@@ -24,10 +24,11 @@ const BATCH: usize = 64;
 const NEXT_HEADER: u32 = 20;
 const ICMP_TYPE: u32 = 54;
 
+/// tokio's `UdpSocket` only calls `recv` here, so it fits any datagram socket; `AsyncFd` would need `unsafe`.
 pub(super) struct Sockets {
-    claims: AsyncFd<Socket>,
+    claims: UdpSocket,
     /// For ARP or neighbor discovery.
-    discovery: AsyncFd<Socket>,
+    discovery: UdpSocket,
     index: u32,
     /// For IPv6: the socket that has joined multicast groups, and the groups.
     groups: Option<(Socket, BTreeSet<Ipv6Addr>)>,
@@ -53,7 +54,8 @@ impl Sockets {
         let (claims, discovery) = opening.await?;
         let groups = ipv6.then(|| Socket::new(Domain::IPV6, Type::DGRAM, None)).transpose()?;
         let groups = groups.map(|socket| (socket, BTreeSet::new()));
-        Ok(Self { claims: AsyncFd::new(claims?)?, discovery: AsyncFd::new(discovery?)?, index, groups })
+        let (claims, discovery) = (UdpSocket::from_std(claims?.into())?, UdpSocket::from_std(discovery?.into())?);
+        Ok(Self { claims, discovery, index, groups })
     }
 
     /// Makes the network card and snooping switches deliver the solicitations for these addresses.
@@ -78,7 +80,7 @@ impl Sockets {
     /// A frame that cannot be sent counts as lost: all of them are repeated.
     pub fn send(&self, frame: &Frame) {
         let socket = if frame.is_claims() { &self.claims } else { &self.discovery };
-        if let Err(error) = socket.get_ref().send(&frame.encode()) {
+        if let Err(error) = SockRef::from(socket).send(&frame.encode()) {
             tracing::debug!(%error, "failed to send a frame for a floating address");
         }
     }
@@ -87,14 +89,14 @@ impl Sockets {
     pub fn poll_receive(&self, context: &mut Context<'_>) -> Poll<Vec<Frame>> {
         let (mut frames, mut buffer, mut is_ready) = (Vec::new(), [0; FRAME_MAX], false);
         for socket in [&self.claims, &self.discovery] {
-            let Poll::Ready(Ok(mut guard)) = socket.poll_read_ready(context) else { continue };
+            let Poll::Ready(Ok(())) = socket.poll_recv_ready(context) else { continue };
             is_ready = true;
             for _ in 0..BATCH {
-                match guard.try_io(|socket| Read::read(&mut socket.get_ref(), &mut buffer)) {
-                    Ok(Ok(length)) => frames.extend(Frame::decode(&buffer[..length])),
+                match socket.try_recv(&mut buffer) {
+                    Ok(length) => frames.extend(Frame::decode(&buffer[..length])),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     // Reported once, when the link goes down.
-                    Ok(Err(_)) => {}
-                    Err(_) => break,
+                    Err(_) => {}
                 }
             }
         }
