@@ -210,7 +210,7 @@ fn e14_policies_that_are_not_enforced_are_a_warning() {
     assert_eq!(suggested(&found).len(), 1);
     let mut facts = open();
     facts.policies.nodes[1].problem = Some("it has no router".into());
-    assert_says(&facts, false, &["Node n2 does not enforce NetworkPolicies: it has no router."]);
+    assert_says(&facts, false, &["Node n2 does not enforce NetworkPolicies reliably: it has no router."]);
     // The source's node plays no part in ingress.
     facts.policies.nodes.iter_mut().for_each(|node| node.problem = node.problem.is_none().then(|| "old".to_owned()));
     assert_says(&facts, true, &["reached although NetworkPolicies forbid it"]);
@@ -259,4 +259,9 @@ fn e16_recent_drops_of_the_pod_are_shown_and_reveal_outdated_rules() {
         let found = assert_says(&facts, true, &[expected, &shown, "from the agent on n1: it is away"]);
         assert_eq!(found.drops.len(), 1);
     }
+    // A node that reports a problem may still drop.
+    let mut facts = cluster(vec![deny("d", "Ingress")]);
+    facts.policies.nodes[1].problem = Some("another policy is too large".into());
+    facts.policies.drops = vec![("n2".into(), Ok(vec![dropped("10.1.2.2", 1)]))];
+    assert_says(&facts, true, &["but NetworkPolicy d/deny-ingress drops the connection"]);
 }

@@ -83,6 +83,6 @@ impl PolicyFacts {
             return Some("NetworkPolicies are not enforced until you run `barque upgrade finish`.".to_owned());
         }
         let problem = self.node(node)?.problem.as_deref()?;
-        Some(format!("Node {node} does not enforce NetworkPolicies: {}.", problem.trim_end_matches('.')))
+        Some(format!("Node {node} does not enforce NetworkPolicies reliably: {}.", problem.trim_end_matches('.')))
     }
 }

@@ -55,8 +55,8 @@ pub async fn gather(
 async fn recent_drops(client: &Client, facts: &PolicyFacts) -> Vec<(String, Result<Vec<Dropped>, String>)> {
     let mut seen = BTreeSet::new();
     let nodes = facts.pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref());
-    let enforcing = nodes.filter(|node| seen.insert(*node) && facts.unenforced(node).is_none()).take(NODES_MAX);
-    join_all(enforcing.map(|node| async move { (node.to_owned(), findings::ask(client, node, "drops").await) })).await
+    let asked = nodes.filter(|node| !facts.awaits_upgrade && seen.insert(*node)).take(NODES_MAX);
+    join_all(asked.map(|node| async move { (node.to_owned(), findings::ask(client, node, "drops").await) })).await
 }
 
 /// All nodes.

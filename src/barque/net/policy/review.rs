@@ -132,10 +132,13 @@ impl<'a> Review<'a> {
             let port = one.port.map(|(_, port)| port);
             one.destination == address && port == Some(destination.port()) && one.age_seconds <= PROBE_AGE_SECONDS
         });
-        Decision {
-            ends: ends.filter_map(|(direction, side)| self.isolated_end(&connection, direction, side)).collect(),
-            just_dropped,
+        let mut ends: Vec<IsolatedEnd> =
+            ends.filter_map(|(direction, side)| self.isolated_end(&connection, direction, side)).collect();
+        if just_dropped && !ends.iter().any(IsolatedEnd::drops) {
+            // A node that has failed to apply some policies still enforces others.
+            ends.iter_mut().filter(|end| end.missing.is_some()).for_each(|end| end.unenforced = None);
         }
+        Decision { ends, just_dropped }
     }
 
     fn source_end(&self, destination: IpAddr) -> Option<End<'_>> {
@@ -256,7 +259,9 @@ impl<'a> Review<'a> {
         }
         out.drops = drops;
         for (node, drops) in &self.facts.drops {
-            if let Err(reason) = drops {
+            if let Err(reason) = drops
+                && self.facts.unenforced(node).is_none()
+            {
                 out.warn("drops", format!("Failed to get recent drops from the agent on {node}: {reason}."));
             }
         }
