@@ -1,7 +1,7 @@
-//! Compiles one direction of one policy into chains, whose size is linear in the policy's.
+//! Compiles the rules of one direction into chains, whose size is linear in the rules'.
 //!
-//! The policy's chain matches peers and jumps to a chain that matches ports, so peers and ports are never multiplied.
-//! Either chain accepts a connection or returns.
+//! The entry chain matches peers and jumps to a chain that matches ports, or the reverse, so peers and ports are never
+//! multiplied. Every chain accepts a connection or returns.
 
 use super::model::{Direction, Peer, Ports, Rule};
 use super::ranges::{self, Range};
@@ -17,11 +17,16 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 const INLINE_RANGES_MAX: usize = 8;
 /// Up to this many groups or named ports of a rule keep their own sets; more are united in one, for the same reason.
 const SEPARATE_SETS_MAX: usize = 16;
+/// Up to this many different lists of ports are tried in turn; with more, single ports are looked up in a verdict map.
+const SEQUENTIAL_LISTS_MAX: usize = 8;
 
 /// The keys whose union is a set's content, by the set's name without the family.
 pub(super) type Sources = BTreeMap<String, Vec<String>>;
 
-/// One direction of a policy.
+/// The verdicts to try for each protocol and port.
+type PortRules = BTreeMap<Protocol, BTreeMap<u16, Vec<String>>>;
+
+/// One direction of one or several policies.
 #[derive(Debug, Default)]
 pub(super) struct Compiled {
     /// The name of the chain to jump to.
@@ -40,8 +45,8 @@ pub(super) fn hashed_name(prefix: &str, parts: impl IntoIterator<Item = impl AsR
     format!("{prefix}-{}", hex(&hash.finalize()[..12]))
 }
 
-/// Compiles the rules of the policy `key` for a node with these families.
-pub(super) fn compile(key: &str, direction: Direction, rules: &[Rule], families: &[Family]) -> Compiled {
+/// Compiles the rules of the policies `keys` for a node with these families.
+pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], families: &[Family]) -> Compiled {
     // Rules with the same ports are combined. `None` stands for all peers.
     let mut by_ports: BTreeMap<Option<&[Ports]>, Option<Vec<&Peer>>> = BTreeMap::new();
     for rule in rules {
@@ -51,29 +56,60 @@ pub(super) fn compile(key: &str, direction: Direction, rules: &[Rule], families:
             _ => *combined = None,
         }
     }
-    let entry = hashed_name(&format!("{}-policy", direction.as_str()), [key]);
+    let entry = hashed_name(&format!("{}-policy", direction.as_str()), keys);
     let mut compiled = Compiled { entry, ..Compiled::default() };
-    let mut lines = Vec::new();
+    let uses_map = by_ports.len() > SEQUENTIAL_LISTS_MAX;
+    let (mut lines, mut by_port) = (Vec::new(), PortRules::new());
     for (ports, peers) in by_ports {
-        let ports = ports.map(|ports| port_rules(ports, families, &mut compiled.named_ports));
-        let Some(peers) = peers else {
-            lines.extend(ports.unwrap_or_else(|| vec!["accept".to_owned()]));
-            continue;
+        let peers = peers.map(|peers| peer_matches(&peers, direction, families, &mut compiled.groups));
+        let with_verdict = |peers: Vec<String>, verdict: &str| -> Vec<String> {
+            peers.iter().map(|peer| format!("{peer} {verdict}")).collect()
         };
-        let verdict = match ports {
-            None => "accept".to_owned(),
-            Some(rules) => {
-                // Named by content, so policies share it.
-                let name = hashed_name("ports", &rules);
-                compiled.chains.insert(name.clone(), Chain::new(rules));
-                format!("jump {name}")
+        if let Some(singles) = ports.filter(|_| uses_map).and_then(single_ports) {
+            let verdict = peers.map(|peers| compiled.jump("allow", with_verdict(peers, "accept")));
+            for (protocol, port) in singles {
+                let rules = by_port.entry(protocol).or_default().entry(port).or_default();
+                rules.push(verdict.as_deref().unwrap_or("accept").to_owned());
             }
+            continue;
+        }
+        let ports = ports.map(|ports| port_rules(ports, families, &mut compiled.named_ports));
+        lines.extend(match (peers, ports) {
+            (None, None) => vec!["accept".to_owned()],
+            (None, Some(ports)) => ports,
+            (Some(peers), None) => with_verdict(peers, "accept"),
+            (Some(peers), Some(ports)) => with_verdict(peers, &compiled.jump("ports", ports)),
+        });
+    }
+    for (protocol, ports) in by_port {
+        let element = |(port, mut rules): (u16, Vec<String>)| {
+            let verdict = if rules.len() == 1 { rules.remove(0) } else { compiled.jump("port", rules) };
+            format!("{port} : {verdict}")
         };
-        let matches = peer_matches(&peers, direction, families, &mut compiled.groups);
-        lines.extend(matches.iter().map(|peer| format!("{peer} {verdict}")));
+        let elements = Vec::from_iter(ports.into_iter().map(element)).join(", ");
+        lines.push(format!("meta l4proto {protocol} th dport vmap {{ {elements} }}"));
     }
     compiled.chains.insert(compiled.entry.clone(), Chain::new(lines));
     compiled
+}
+
+impl Compiled {
+    /// Adds a chain and returns the verdict that leads to it. It is named by its content, so policies share it.
+    fn jump(&mut self, prefix: &str, rules: Vec<String>) -> String {
+        let name = hashed_name(prefix, &rules);
+        let verdict = format!("jump {name}");
+        self.chains.insert(name, Chain::new(rules));
+        verdict
+    }
+}
+
+/// The ports of a list without ranges and names.
+fn single_ports(ports: &[Ports]) -> Option<BTreeSet<(Protocol, u16)>> {
+    let single = |ports: &Ports| match ports {
+        Ports::Range { protocol, first, last } if first == last => Some((*protocol, *first)),
+        _ => None,
+    };
+    ports.iter().map(single).collect()
 }
 
 fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sources: &mut Sources) -> Vec<String> {

@@ -4,7 +4,7 @@
 //! between two tables into one transaction. Everything here is pure; [`Router::enforce`] loads the result.
 //!
 //! A new connection is looked up by its pod's link in a verdict map, which leads to the chain of the pod's set of policies,
-//! and from there to a chain for each policy. Peers are elements of sets.
+//! and from there to a chain for each policy. Many policies of one pod share a chain. Peers are elements of sets.
 //!
 //! [`Router::enforce`]: crate::kernel::Router::enforce
 

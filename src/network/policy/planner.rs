@@ -2,15 +2,20 @@
 
 use super::compile::{Compiled, compile, hashed_name};
 use super::frame::{DENIED, HAIRPINS, LocalNode, frame, pod_sets};
-use super::model::{Direction, Enforcement, Isolation, Policy};
+use super::model::{Direction, Enforcement, Isolation, Peer, Policy, Rule};
 use super::table::{Chain, Family, Set, Table};
 use crate::rules::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-/// Compiled policies by direction and key, each with its source.
-type Cache = BTreeMap<(Direction, String), (Arc<Policy>, Compiled)>;
+/// Up to this many policies of a pod are tried in turn. More are compiled as one, so that their rules share lookups.
+const SEQUENTIAL_POLICIES_MAX: usize = 8;
+/// A policy with more rules, peers and ports keeps its own chain even then: each set of policies would get a copy.
+const COMBINED_SIZE_MAX: usize = 64;
+
+/// Compiled policies by direction and keys, with their sources.
+type Cache = BTreeMap<(Direction, Vec<String>), (Vec<Arc<Policy>>, Compiled)>;
 
 /// Turns [`Enforcement`]s into tables.
 #[derive(Default)]
@@ -72,14 +77,21 @@ impl Planner {
         keys: &BTreeSet<String>,
         previous: &mut Cache,
     ) -> Chain {
+        let all = keys.iter().filter_map(|key| Some((key.clone(), enforcement.policies.get(key)?.clone())));
+        let combines = keys.len() > SEQUENTIAL_POLICIES_MAX;
+        let (combined, separate): (Vec<_>, Vec<_>) =
+            all.partition(|(_, policy)| combines && size(policy.rules(direction)) <= COMBINED_SIZE_MAX);
+        let units = separate.into_iter().map(|one| vec![one]).chain([combined]).filter(|unit| !unit.is_empty());
         let (mut rules, families) = (Vec::new(), self.families);
-        for (key, policy) in keys.iter().filter_map(|key| enforcement.policies.get_key_value(key)) {
-            let (_, compiled) = self.compiled.entry((direction, key.clone())).or_insert_with_key(|id| {
-                let unchanged = previous.remove(id).filter(|(old, _)| old == policy).map(|(_, compiled)| compiled);
-                (
-                    policy.clone(),
-                    unchanged.unwrap_or_else(|| compile(key, direction, policy.rules(direction), families)),
-                )
+        for unit in units {
+            let (keys, policies): (Vec<String>, Vec<Arc<Policy>>) = unit.into_iter().unzip();
+            let (_, compiled) = self.compiled.entry((direction, keys)).or_insert_with_key(|id| {
+                let unchanged = previous.remove(id).filter(|(old, _)| *old == policies);
+                let compiled = unchanged.map(|(_, compiled)| compiled).unwrap_or_else(|| {
+                    let rules = Vec::from_iter(policies.iter().flat_map(|policy| policy.rules(direction)));
+                    compile(&id.1, direction, &rules, families)
+                });
+                (policies, compiled)
             });
             rules.push(format!("jump {}", compiled.entry));
         }
@@ -117,6 +129,18 @@ pub(crate) fn sample() -> Table {
     let isolation = Isolation { ingress: [String::new()].into(), ..Isolation::default() };
     let enforcement = Enforcement { pods: Arc::new([(Ipv4Addr::UNSPECIFIED, isolation)].into()), ..Default::default() };
     Planner::default().plan(&enforcement, &LocalNode::sample()).unwrap_or_default()
+}
+
+/// The number of rules, peers, exceptions and ports.
+fn size(rules: &[Rule]) -> usize {
+    let of_peer = |peer: &Peer| match peer {
+        Peer::Group(_) => 1,
+        Peer::Block { except, .. } => 1 + except.len(),
+    };
+    let of_rule = |rule: &Rule| {
+        1 + rule.peers.iter().flatten().map(of_peer).sum::<usize>() + rule.ports.as_ref().map_or(0, Vec::len)
+    };
+    rules.iter().map(of_rule).sum()
 }
 
 /// The members of some sets. A single set is shared, not copied.

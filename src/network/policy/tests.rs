@@ -88,6 +88,31 @@ fn p11_a_connection_meets_only_the_policies_of_its_pod() {
 }
 
 #[test]
+fn p11_many_policies_of_one_pod_share_their_lookups() {
+    for different_ports in [1, 500] {
+        let all = (0..500).fold(Enforcement::default(), |all, number| {
+            let (key, port) = (format!("n/{number}"), 1000 + number % different_ports);
+            all.with_policy(&key, pod(0), Ingress, &[rule(&[group(&key)], &[ports(Tcp, port, port)])])
+        });
+        let longest = plan(&all).chains.values().map(|chain| chain.rules.len()).max().unwrap();
+        assert!(longest < 10, "{different_ports} ports: {longest} rules");
+        let commands = commands(&all, &all.clone().with_group("n/7", scattered(1)));
+        assert!(matches!(&commands[..], [one] if one.starts_with("add element")), "{commands:?}");
+    }
+}
+
+#[test]
+fn a_large_policy_is_not_copied_for_each_set_of_policies() {
+    let blocks = scattered(100).map(|address| Peer::Block { cidr: address.into(), except: Vec::new() });
+    let large = [rule(&Vec::from_iter(blocks), &[])];
+    let all = (0..40).fold(Enforcement::default(), |all, number| {
+        let all = all.with_policy("large", pod(number % 2), Ingress, &large);
+        all.with_policy(&number.to_string(), pod(number % 2), Ingress, &[])
+    });
+    assert_eq!(plan(&all).create("t").matches("11.0.0.198").count(), 1);
+}
+
+#[test]
 fn names_never_become_syntax() {
     let key = "x\" } ; flush ruleset\n";
     let rules = [rule(&[group(key)], &[Ports::Named(key.to_owned())])];

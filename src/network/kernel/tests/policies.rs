@@ -81,6 +81,35 @@ fn n29_to_n31_peers_and_ports_of_all_policies_add_up() {
 }
 
 #[test]
+fn n29_many_policies_of_one_pod_allow_what_each_would() {
+    testkit::require!(can_enforce(), "root, ip, nft and IPv6");
+    let scene = Scene::new("many");
+    let Scene { east, web, client, far, .. } = &scene;
+    let single = |protocol, port| ports(protocol, port, port);
+    let enforcement = (0..40).fold(Enforcement::default(), |all, number| {
+        let key = number.to_string();
+        let own = if number < 20 { vec![single(Tcp, 80)] } else { vec![single(Tcp, 1000 + number), single(Udp, 53)] };
+        all.with_policy(&key, web.ipv4, Ingress, &[rule(&[group(&key)], &own)])
+    });
+    let others = [rule(&[], &[single(Sctp, 9)]), rule(&[group("7")], &[ports(Tcp, 1020, 1021)])];
+    let enforcement = enforcement.with_policy("others", web.ipv4, Ingress, &others);
+    // The second round swaps the clients.
+    for (one, other) in [(client, far), (far, client)] {
+        east.enforce(&enforcement.clone().with_group("7", one.addresses()).with_group("33", other.addresses()));
+        let (one, other) = (&one.place, &other.place);
+        for to in web.addresses() {
+            let probe = |(from, protocol, port)| (from, protocol, at(to, port));
+            let allowed = [(one, Tcp, 80), (one, Tcp, 1021), (one, Sctp, 9), (other, Tcp, 1033), (other, Udp, 53)];
+            for allowed in allowed.map(probe) {
+                passes(allowed, &web.place);
+            }
+            let denied = [(one, Tcp, 1033), (one, Udp, 53), (other, Tcp, 80), (other, Tcp, 1021), (other, Udp, 1033)];
+            scene.blocks(&denied.map(probe));
+        }
+    }
+}
+
+#[test]
 fn n32_only_the_pod_itself_and_its_node_pass_deny_all() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("exempt");

@@ -136,16 +136,20 @@ pub fn passes(probe: Probe<'_>, server: &Place) {
 #[track_caller]
 pub fn arrives((from, protocol, to): Probe<'_>, namespace: &Path, at: SocketAddr) {
     let outcome = if protocol == Protocol::Tcp {
-        let listener = enter(namespace, || TcpListener::bind(at)).unwrap();
+        let listener = bound(namespace, || TcpListener::bind(at));
         from.enter(|| TcpStream::connect_timeout(&to, PATIENCE)).and_then(|_client| listener.accept().map(drop))
     } else {
-        let server =
-            enter(namespace, || if protocol == Protocol::Udp { UdpSocket::bind(at).unwrap() } else { sctp(at) });
+        let server = bound(namespace, || if protocol == Protocol::Udp { UdpSocket::bind(at) } else { Ok(sctp(at)) });
         server.set_read_timeout(Some(PATIENCE)).unwrap();
         from.enter(|| send(protocol, to));
         server.recv(&mut [0; 100]).map(drop)
     };
     assert!(outcome.is_ok(), "{} to {to}/{protocol}: {outcome:?}", from.0);
+}
+
+/// Opens a socket in a namespace. A process that another test is starting may hold the last probe's port for a moment.
+fn bound<T: Send>(namespace: &Path, bind: impl Fn() -> std::io::Result<T> + Sync) -> T {
+    testkit::until("the port is free", || enter(namespace, &bind))
 }
 
 /// The wildcard address of a socket address's family.
