@@ -17,9 +17,13 @@ use writers::Writers;
 
 /// How long the clients are cut off together with the holder: long enough for the others to announce the address in vain.
 const PARTITION: Duration = Duration::from_secs(8);
+/// How long writes are timed without a fault; about as long as a restart takes.
+const BASELINE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
+    /// Shows how much of a gap is kubectl's own time.
+    Nothing,
     /// The machine of this master dies, holder or not.
     PowerCut(usize),
     Crash,
@@ -31,15 +35,18 @@ enum Fault {
 }
 
 impl Fault {
-    fn all() -> Vec<Self> {
+    /// The faults of a round. The first power cut hits a follower, which those in turn may never do.
+    fn all(holder: usize) -> Vec<Self> {
         let of_holder =
             [Self::Crash, Self::Freeze, Self::CutFromQuorum, Self::Restart, Self::FirewallReload, Self::Partition];
-        (0..MASTERS).map(Self::PowerCut).chain(of_holder).collect()
+        let power_cuts = [(holder + 1) % MASTERS].into_iter().chain(0..MASTERS).map(Self::PowerCut);
+        [Self::Nothing].into_iter().chain(power_cuts).chain(of_holder).collect()
     }
 
     /// Its row in the table, and its target. The holder is the leader, so its death has the longer one.
     fn row(self, holder: usize) -> (&'static str, Duration) {
         let (name, ms) = match self {
+            Self::Nothing => ("no fault", 500),
             Self::PowerCut(host) if host == holder => ("the holder's machine dies", 7_000),
             Self::PowerCut(_) => ("another machine dies", 5_000),
             Self::Crash => ("the holder's master is killed", 7_000),
@@ -67,18 +74,21 @@ async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Re
     lifecycle::set(site).await?;
     let writers = Writers::start(site);
     let mut readings: Vec<((&str, Duration), Vec<Duration>)> = Vec::new();
-    for fault in (0..rounds).flat_map(|_| Fault::all()) {
-        let holder = site.settled_holder().await?;
-        let row = fault.row(holder);
-        if row.0.contains(only) {
+    let mut holder = site.settled_holder().await?;
+    for _ in 0..rounds {
+        for fault in Fault::all(holder) {
+            let row = fault.row(holder);
+            if !row.0.contains(only) {
+                continue;
+            }
             let gap = inject(site, &writers, fault, holder).await?;
+            holder = site.settled_holder().await?;
             match readings.iter_mut().find(|(known, _)| *known == row) {
                 Some((_, gaps)) => gaps.push(gap),
                 None => readings.push((row, vec![gap])),
             }
         }
     }
-    site.settled_holder().await?;
     let acknowledged = writers.finish();
     let stored = site.kubectl(None, "get configmaps -o name")?;
     let stored: std::collections::BTreeSet<&str> =
@@ -107,6 +117,7 @@ async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Re
 async fn inject(site: &mut Site, writers: &Writers, fault: Fault, holder: usize) -> Result<Duration, Error> {
     let began = writers.next_write().await?;
     match fault {
+        Fault::Nothing => tokio::time::sleep(BASELINE).await,
         Fault::PowerCut(host) => {
             site.plug(host, false)?;
             site.fleet.cut_power(&[host])?;
