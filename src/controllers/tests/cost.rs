@@ -223,7 +223,9 @@ async fn floating_addresses_cost_the_same_in_a_larger_cluster() {
                 annotate(world, &node(name), floating::NETWORKS, &format!("10.0.0.{host}/24"));
             }
             apply_pool(world, "lan", &["10.0.0.200-10.0.0.209"]);
+            // The second is held by `n1`. Changes of `n0` cost more anyway, because it runs all pods.
             create_service(world, 1, 80, json!({}), "Cluster");
+            create_service(world, 3, 80, json!({}), "Cluster");
         },
     ];
     let cases: [Case; 6] = [
@@ -232,12 +234,12 @@ async fn floating_addresses_cost_the_same_in_a_larger_cluster() {
             cluster.world.edit(&service, |value| value["spec"]["selector"] = json!({"app": "app-1"}));
         }),
         ("status update of the holder", |cluster| {
-            assert_eq!(holders(&cluster.world), "n0 n0");
-            cluster.overwrite(&node("n0"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
+            assert_eq!(holders(&cluster.world), "n0 n1 n0");
+            cluster.overwrite(&node("n1"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
         }),
-        ("stop of another node", |cluster| annotate(&cluster.world, &node("n1"), floating::STOPPING, "true")),
+        ("stop of another node", |cluster| annotate(&cluster.world, &node("n2"), floating::STOPPING, "true")),
         ("conflict", |cluster| {
-            annotate(&cluster.world, &node("n0"), floating::CONFLICTS, "10.0.0.200=02:00:00:00:00:01")
+            annotate(&cluster.world, &node("n1"), floating::CONFLICTS, "10.0.0.201=02:00:00:00:00:01")
         }),
         ("endpoint change", |cluster| cluster.world.delete(&cluster.pod_of("app-1"), Propagation::Background)),
         ("release", |cluster| cluster.world.delete(&Key::new("services", "default", "s1"), Propagation::Background)),

@@ -37,6 +37,13 @@ fn node(name: &str) -> Key {
     Key::new("nodes", "", name)
 }
 
+/// The conditions of a Ready node whose agent is of this release.
+fn ready(reason: &str) -> Value {
+    let time = time::format(base::clock::now());
+    json!([{"type": "Ready", "status": "True", "reason": reason, "lastHeartbeatTime": time},
+        {"type": objects::policy_enforcement::CONDITION, "status": "False", "lastHeartbeatTime": time}])
+}
+
 /// Three nodes at 10.0.0.11 to 10.0.0.13; the masters are at 10.0.0.1 and 10.0.0.2.
 async fn start() -> World {
     let world = World::start(&NODES).await;
@@ -44,7 +51,10 @@ async fn start() -> World {
     for (name, host) in NODES.into_iter().zip(11..) {
         annotate(&world, &node(name), NETWORKS, &format!("10.0.0.{host}/24,fd00::{host}/64"));
         let addresses = json!([{"type": "InternalIP", "address": format!("10.0.0.{host}")}]);
-        overwrite_node(&world, name, |node| node["status"]["addresses"] = addresses);
+        overwrite_node(&world, name, |node| {
+            node["status"]["addresses"] = addresses;
+            node["status"]["conditions"] = ready("KubeletReady");
+        });
     }
     settle().await;
     world
@@ -300,7 +310,6 @@ async fn e13_addresses_are_spread_leave_a_failed_node_and_never_move_back() {
     assert_eq!(holders(&world), "n2 n2 n3 n3 n2 n3");
     assert!(epoch(&world) > before);
 
-    let ready = |reason: &str| json!([{"type": "Ready", "status": "True", "reason": reason}]);
     overwrite_node(&world, "n1", |node| {
         node["metadata"]["labels"]["dead"] = json!("false");
         node["status"]["conditions"] = ready("KubeletReady");
