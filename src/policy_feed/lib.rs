@@ -61,7 +61,7 @@ pub struct Feed {
     refused: BTreeSet<GroupId>,
     /// The number of members of all groups.
     members: usize,
-    summary: Summary,
+    summary: Option<Summary>,
 }
 
 /// A group whose members the node has.
@@ -103,9 +103,9 @@ impl Feed {
             groups: BTreeMap::new(),
             refused: BTreeSet::new(),
             members: 0,
-            summary: Summary::default(),
+            summary: None,
         };
-        let mut changes = vec![Change::Summary(Summary::default())];
+        let mut changes = Vec::new();
         feed.recompute(state, &mut changes);
         (feed, changes)
     }
@@ -236,8 +236,8 @@ impl Feed {
         }
         changes.extend(std::mem::replace(&mut self.pods, pods).into_keys().map(Change::PodEnded));
         let summary = Summary { in_use, problem: too_large.or_else(|| self.problem()) };
-        if summary != self.summary {
-            self.summary.clone_from(&summary);
+        if self.summary.as_ref() != Some(&summary) {
+            self.summary = Some(summary.clone());
             changes.push(Change::Summary(summary));
         }
     }

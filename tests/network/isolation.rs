@@ -118,7 +118,7 @@ fn policies_hold_from_the_first_packet_and_without_agent_or_masters() {
     site.cluster.signal(master.pid, Signal::SIGKILL).expect("it runs");
     site.cluster.ended(master.pid).expect("it ends");
     site.cluster.kill_node(&node).expect("it runs");
-    let start = || Command::new(BARQUE).args(&arguments).stdout(Stdio::null()).spawn().map(Agent).expect("an agent");
+    let start = || Command::new(BARQUE).args(&arguments).stderr(Stdio::null()).spawn().map(Agent).expect("an agent");
     let agent = start();
     holds("after a reboot without masters");
     drop(agent);

@@ -36,7 +36,8 @@ async fn a_large_update_comes_in_several_lines_and_changes_follow() {
     }
     let mut lines = Lines::of(world.open(node("n1"), "GET", OF_N1, &[], b"").await);
     let mut next = async || serde_json::from_value::<Batch>(lines.next().await.unwrap()["object"].take()).unwrap();
-    assert_eq!(next().await, Batch { changes: vec![feed::Change::Summary(Default::default())], more: false });
+    let summary = feed::Summary { in_use: true, problem: None };
+    assert_eq!(next().await, Batch { changes: vec![feed::Change::Summary(summary)], more: false });
 
     let mut bound = pod("p");
     bound["spec"]["nodeName"] = json!("n1");
