@@ -77,7 +77,9 @@ impl HolderFault {
         match self {
             Self::Planned | Self::NoMasters => Duration::from_millis(500),
             Self::KillLeader => Duration::from_secs(7),
-            Self::Kill | Self::Freeze | Self::Deaf | Self::Mute | Self::Partition => Duration::from_secs(5),
+            // A deaf agent still gets a heartbeat through on its open connection to each master.
+            Self::Deaf => Duration::from_secs(10),
+            Self::Kill | Self::Freeze | Self::Mute | Self::Partition => Duration::from_secs(5),
         }
     }
 }
