@@ -417,7 +417,7 @@ fn finish_with_old_agents(cluster: &Cluster) {
     cluster.kubectl(&["create", "-f", &policy.to_string_lossy()]).expect("a policy");
     let check = || until("a plan", || upgrade(new, cluster, "check"))["networkPolicies"].take();
     let expected = json!({"pending": ["default/deny"], "oldAgents": ["node-1", "node-2"], "failingNodes": []});
-    until("both agents to be listed", || check() == expected);
+    until("both agents to be listed", || Some(check()).filter(|seen| *seen != expected).map_or(Ok(()), Err));
     let text = until("the plan as text", || {
         let output = Command::new(new).args(["upgrade", "check", "--kubeconfig"]).arg(cluster.kubeconfig()).output();
         String::from_utf8(output.ok()?.stdout).ok().filter(|text| text.contains("Next:"))

@@ -2,7 +2,8 @@
 //!
 //! The condition is also how an agent declares that it supports them: it writes it with each status, with the same
 //! `lastHeartbeatTime` as `Ready`. An older agent keeps conditions that it does not know but does not renew them, so after
-//! a downgrade the two times differ. An entry in `status.declaredFeatures` would survive a downgrade unnoticed.
+//! a downgrade the two times differ from the next second on. An entry in `status.declaredFeatures`
+//! would survive a downgrade unnoticed.
 
 use serde_json::Value;
 
@@ -25,15 +26,6 @@ pub fn is_supported(status: &Value) -> bool {
 /// Why the node does not enforce NetworkPolicies, according to its condition.
 pub fn problem(status: &Value) -> Option<&str> {
     conditions::is_true(status, CONDITION).then(|| conditions::field(status, CONDITION, "message"))
-}
-
-/// Renews the declaration, for an agent that has rewritten only its `Ready` condition.
-pub fn renew(status: &mut Value) {
-    let time = Value::from(conditions::field(status, "Ready", HEARTBEAT));
-    let mut all = status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten();
-    if let Some(condition) = all.find(|condition| condition["type"] == CONDITION) {
-        condition[HEARTBEAT] = time;
-    }
 }
 
 #[cfg(test)]
@@ -61,14 +53,5 @@ mod tests {
             assert_eq!(problem(&status), (value == "True").then_some("m"));
         }
         assert!(!is_supported(&Value::Null));
-    }
-
-    #[test]
-    fn renewal_keeps_a_declaration_but_adds_none() {
-        for (kind, supported) in [(CONDITION, true), ("Other", false)] {
-            let mut status = status(json!({"type": kind, "status": "False", HEARTBEAT: "earlier"}));
-            renew(&mut status);
-            assert_eq!(is_supported(&status), supported);
-        }
     }
 }

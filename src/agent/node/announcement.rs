@@ -5,8 +5,7 @@ use crate::limits::{ANNOUNCEMENT_DEADLINE, WRITE_PAUSE};
 use client::{Call, Client, Error};
 use fit::ready_reason;
 use http::Method;
-use jiff::Timestamp;
-use objects::{conditions, policy_enforcement, time};
+use objects::conditions;
 use serde_json::{Value, json};
 
 /// Announces that the agent of `node` has stopped and that its containers keep running. Takes three seconds at most.
@@ -32,9 +31,8 @@ pub async fn announce_restart(client: &Client, node: &str) {
 async fn write(client: &Client, node: &str) -> Result<(), Error> {
     let path = format!("/api/v1/nodes/{node}");
     let mut node = client.get(&path).await?;
-    let Some(ready) = ready_condition(&node["status"], base::clock::now()) else { return Ok(()) };
+    let Some(ready) = ready_condition(&node["status"]) else { return Ok(()) };
     conditions::set(&mut node["status"], ready, base::clock::now());
-    policy_enforcement::renew(&mut node["status"]);
     let patch = json!({
         "metadata": {"resourceVersion": node["metadata"]["resourceVersion"]},
         "status": {"conditions": node["status"]["conditions"]},
@@ -44,11 +42,13 @@ async fn write(client: &Client, node: &str) -> Result<(), Error> {
 }
 
 /// The `Ready` condition that announces a restart; `None` if the node has already failed, so that its pods are evicted.
-fn ready_condition(status: &Value, now: Timestamp) -> Option<Value> {
+/// It keeps the time of the last status, on which [`objects::policy_enforcement`] relies.
+fn ready_condition(status: &Value) -> Option<Value> {
     conditions::is_true(status, "Ready").then(|| {
         json!({
             "type": "Ready", "status": "True", "reason": ready_reason::AGENT_RESTARTING,
-            "message": "The agent was stopped and is expected back.", "lastHeartbeatTime": time::format(now),
+            "message": "The agent was stopped and is expected back.",
+            "lastHeartbeatTime": conditions::find(status, "Ready").map(|ready| &ready["lastHeartbeatTime"]),
         })
     })
 }
@@ -60,8 +60,9 @@ mod tests {
     #[test]
     fn only_a_ready_node_announces_a_restart() {
         for (before, expected) in [("True", Some(json!(["True", "AgentRestarting"]))), ("False", None)] {
-            let status = json!({"conditions": [{"type": "Ready", "status": before}]});
-            let found = ready_condition(&status, Timestamp::UNIX_EPOCH);
+            let status = json!({"conditions": [{"type": "Ready", "status": before, "lastHeartbeatTime": "then"}]});
+            let found = ready_condition(&status);
+            assert!(found.iter().all(|ready| ready["lastHeartbeatTime"] == "then"));
             assert_eq!(found.map(|ready| json!([ready["status"], ready["reason"]])), expected, "{before}");
         }
     }
