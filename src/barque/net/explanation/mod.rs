@@ -135,7 +135,10 @@ fn service<'a>(facts: &'a ServiceFacts, out: &mut Explanation) -> Option<&'a Val
             out.bad("service", format!("{full} has no cluster IP yet."), remedy);
             return None;
         }
-        address => out.good("service", format!("{full} has cluster IP {address}.")),
+        address => {
+            let second = spec["clusterIPs"][1].as_str().map(|second| format!(", and {second}")).unwrap_or_default();
+            out.good("service", format!("{full} has cluster IP {address}{second}."));
+        }
     }
     Some(service)
 }

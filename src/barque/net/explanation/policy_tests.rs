@@ -226,6 +226,21 @@ fn n32_the_pod_itself_and_its_node_are_always_allowed() {
 }
 
 #[test]
+fn n32_a_pod_with_host_network_counts_as_every_node_of_its_machine() {
+    for (addresses, fails) in
+        [(["192.0.2.1", "192.0.2.2"], true), (["192.0.2.1", "192.0.2.1"], false), (["10.1.2.254", "10.1.3.254"], false)]
+    {
+        let mut facts = cluster(vec![deny("d", "Ingress")]);
+        facts.policies.pods[0].spec.as_mut().unwrap().host_network = Some(true);
+        for (one, address) in facts.policies.nodes.iter_mut().zip(addresses) {
+            one.node.addresses = vec![address.parse().unwrap()];
+        }
+        aim(&mut facts, "10.1.3.2", Protocol::Tcp, 80);
+        assert_says(&facts, fails, &[]);
+    }
+}
+
+#[test]
 fn a_probe_from_the_router_neither_hides_a_drop_nor_reports_a_false_fault() {
     let mut facts = cluster(vec![deny("d", "Ingress")]);
     way(&mut facts).from_pod = false;

@@ -62,6 +62,13 @@ impl NodeFacts {
         self.in_pod_range(UPLINK, destination)
     }
 
+    /// Whether both nodes run on one machine: they have the same address, or belong to a local cluster, where a node's
+    /// address is that of its link to the router.
+    pub fn shares_machine(&self, other: &Self) -> bool {
+        let is_local = |one: &Self| one.node.addresses.iter().any(|address| one.has_pod_address(*address));
+        (is_local(self) && is_local(other)) || self.node.addresses.iter().any(|own| other.node.addresses.contains(own))
+    }
+
     fn in_pod_range(&self, host: u8, family: IpAddr) -> Option<IpAddr> {
         let mut networks = self.node.ranges.iter().map(|range| range.network());
         Some(match networks.find(|network| network.is_ipv4() == family.is_ipv4())? {

@@ -144,7 +144,11 @@ impl<'a> Review<'a> {
     fn source_end(&self, destination: IpAddr) -> Option<End<'_>> {
         let (object, pod) = self.source.as_ref()?;
         if has_host_network(object) {
-            return Some(End::Node(&pod.node, self.facts.node(&pod.node)?.source_for(destination)?));
+            // A machine reaches the pods of each of its nodes as that node.
+            let own = self.facts.node(&pod.node)?;
+            let mut nodes = self.facts.nodes.iter();
+            let node = nodes.find(|one| one.has_pod_address(destination) && one.shares_machine(own)).unwrap_or(own);
+            return Some(End::Node(&node.node.name, node.source_for(destination)?));
         }
         let address = addresses(object).into_iter().find(|own| own.is_ipv4() == destination.is_ipv4())?;
         Some(End::Pod(pod, address))
