@@ -7,9 +7,11 @@ pub mod feed;
 mod judge;
 mod pod;
 mod policy;
+mod protocol;
 #[cfg(test)]
 mod tests;
 
 pub use judge::{Connection, End, RuleRef, Side, Verdict, judge};
 pub use pod::{LabelSet, NamedPort, Pod, label_set};
-pub use policy::{Block, Direction, Peer, Policy, Port, Ports, Protocol, Rule};
+pub use policy::{Block, Direction, Peer, Policy, Port, Ports, Rule};
+pub use protocol::Protocol;
