@@ -20,6 +20,9 @@ const PARTITION: Duration = Duration::from_secs(8);
 /// How long writes are timed without a fault; about as long as a restart takes.
 const BASELINE: Duration = Duration::from_secs(5);
 
+/// The name of a row in the table, and its target.
+type Row = (&'static str, Option<Duration>);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     /// Shows how much of a gap is kubectl's own time.
@@ -43,10 +46,10 @@ impl Fault {
         [Self::Nothing].into_iter().chain(power_cuts).chain(of_holder).collect()
     }
 
-    /// Its row in the table, and its target. The holder is the leader, so its death has the longer one.
-    fn row(self, holder: usize) -> (&'static str, Duration) {
+    /// Its row. The holder is the leader, so its death has the longer target.
+    fn row(self, holder: usize) -> Row {
         let (name, ms) = match self {
-            Self::Nothing => ("no fault", 500),
+            Self::Nothing => return ("no fault", None),
             Self::PowerCut(host) if host == holder => ("the holder's machine dies", 7_000),
             Self::PowerCut(_) => ("another machine dies", 5_000),
             Self::Crash => ("the holder's master is killed", 7_000),
@@ -56,7 +59,7 @@ impl Fault {
             Self::FirewallReload => ("the holder's firewall flushes all rules", 5_000),
             Self::Partition => ("a partition heals: until clients use the one holder", 2_000),
         };
-        (name, Duration::from_millis(ms))
+        (name, Some(Duration::from_millis(ms)))
     }
 }
 
@@ -73,7 +76,7 @@ pub async fn run(rounds: usize, only: &str, timed: bool) -> Result<bool, Error> 
 async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Result<bool, Error> {
     lifecycle::set(site).await?;
     let writers = Writers::start(site);
-    let mut readings: Vec<((&str, Duration), Vec<Duration>)> = Vec::new();
+    let mut readings: Vec<(Row, Vec<Duration>)> = Vec::new();
     let mut holder = site.settled_holder().await?;
     for _ in 0..rounds {
         for fault in Fault::all(holder) {
@@ -100,9 +103,15 @@ async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Re
     let mut rows = Vec::new();
     for ((name, target), gaps) in readings {
         let longest = gaps.iter().max().copied().unwrap_or_default();
-        held &= check(!timed || longest <= target, &format!("{name}: the target was missed"));
+        held &=
+            check(!timed || target.is_none_or(|target| longest <= target), &format!("{name}: the target was missed"));
         let seconds = |time: Duration| format!("{:.2} s", time.as_secs_f64());
-        rows.push(vec![name.to_owned(), gaps.len().to_string(), seconds(longest), seconds(target)]);
+        rows.push(vec![
+            name.to_owned(),
+            gaps.len().to_string(),
+            seconds(longest),
+            target.map(seconds).unwrap_or_default(),
+        ]);
     }
     println!("{}", table(&["fault", "runs", "longest gap", "target"], &rows));
     println!("kubectl had {} writes acknowledged, of which {lost} are lost.", acknowledged.len());
