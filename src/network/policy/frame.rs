@@ -115,8 +115,11 @@ pub(super) fn frame(node: &LocalNode) -> Table {
         (Direction::Ingress, "forward priority 1", "oifname", Vec::from_iter(from_node)),
     ] {
         let ([isolated, pods], name) = (pod_sets(direction), direction.as_str());
+        let other_link = if direction == Direction::Egress { "oifname" } else { "iifname" };
         let mut rules = vec![
             established.to_owned(),
+            // Conntrack would pick a revoked connection up again as one in the other direction, which may be open.
+            format!("tcp flags & syn == 0 ct state new {other_link} @{isolated} drop"),
             format!("{link} != @{isolated} accept"),
             format!("iifname . oifname @{HAIRPINS} accept"),
         ];

@@ -201,3 +201,43 @@ fn a_hundred_thousand_peers_and_ranges_are_enforced() {
     east.enforce(&enforcement.with_group("g", scattered(100_000).chain(client.addresses())));
     passes(by_group, &web.place);
 }
+
+/// The two ends of a new TCP connection: the client's, then the server's.
+fn stream(client: &Pod, server: &Pod, family: usize) -> [TcpStream; 2] {
+    let listener = server.place.enter(|| TcpListener::bind(at(server.addresses()[family], 0))).unwrap();
+    let target = listener.local_addr().unwrap();
+    [client.place.enter(|| TcpStream::connect_timeout(&target, PATIENCE)).unwrap(), listener.accept().unwrap().0]
+}
+
+/// Asserts that a connection through `machine` carries nothing, although its server sends first.
+#[track_caller]
+fn is_cut(machine: &Machine, [mut client, mut server]: [TcpStream; 2]) {
+    server.write_all(b"push").unwrap();
+    client.write_all(b"data").unwrap();
+    let to = server.local_addr().unwrap();
+    testkit::until("the client's segment is dropped", || {
+        let drops = here(machine.router.recent_drops()).unwrap();
+        drops.iter().any(|it| it.destination == to.ip() && it.port == Some((Tcp, to.port())))
+    });
+    client.set_nonblocking(true).unwrap();
+    assert!(client.read(&mut [0; 8]).is_err(), "the server's segment has arrived");
+}
+
+#[test]
+fn n33_a_server_cannot_revive_a_revoked_connection() {
+    testkit::require!(can_enforce(), "root, ip, nft and IPv6");
+    let scene = Scene::new("revived");
+    let Scene { east, web, far, .. } = &scene;
+    for (direction, client, server) in [(Ingress, far, web), (Egress, web, far)] {
+        let enforcement = Enforcement::default().with_policy("p", web.ipv4, direction, &[rule(&[group("g")], &[])]);
+        east.enforce(&enforcement.clone().with_group("g", far.addresses()));
+        let streams = [0, 1].map(|family| stream(client, server, family));
+        east.enforce(&enforcement.with_group("g", []));
+        east.repair();
+        for ends in streams {
+            is_cut(east, ends);
+        }
+        // The other direction is still open.
+        server.place.reaches(&client.place, at(client.ipv4, 7001));
+    }
+}
