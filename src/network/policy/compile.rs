@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 /// Up to this many ranges get a rule each; more share a set. The kernel keeps a table's sets in a list, so many small
 /// sets would load in quadratic time.
 const INLINE_RANGES_MAX: usize = 8;
-/// Up to this many groups or named ports of a rule keep their own sets; more are united in one, for the same reason.
+/// Up to this many groups or named ports of a rule keep their own sets; more may be united in one, for the same reason.
 const SEPARATE_SETS_MAX: usize = 16;
 /// Up to this many different lists of ports are tried in turn; with more, single ports are looked up in a verdict map.
 const SEQUENTIAL_LISTS_MAX: usize = 8;
@@ -36,6 +36,13 @@ pub(super) struct Compiled {
     pub named_ports: Sources,
 }
 
+/// Whether many groups or named ports of one rule share a set, which takes a copy of their members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sets {
+    United,
+    Separate,
+}
+
 /// A name for a chain or set. Users' text reaches nftables only as this hash.
 pub(super) fn hashed_name(prefix: &str, parts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut hash = Sha256::new();
@@ -46,7 +53,7 @@ pub(super) fn hashed_name(prefix: &str, parts: impl IntoIterator<Item = impl AsR
 }
 
 /// Compiles the rules of the policies `keys` for a node with these families.
-pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], families: &[Family]) -> Compiled {
+pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], families: &[Family], sets: Sets) -> Compiled {
     // Rules with the same ports are combined. `None` stands for all peers.
     let mut by_ports: BTreeMap<Option<&[Ports]>, Option<Vec<&Peer>>> = BTreeMap::new();
     for rule in rules {
@@ -61,7 +68,7 @@ pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], fa
     let uses_map = by_ports.len() > SEQUENTIAL_LISTS_MAX;
     let (mut lines, mut by_port) = (Vec::new(), PortRules::new());
     for (ports, peers) in by_ports {
-        let peers = peers.map(|peers| peer_matches(&peers, direction, families, &mut compiled.groups));
+        let peers = peers.map(|peers| peer_matches(&peers, direction, families, sets, &mut compiled.groups));
         let with_verdict = |peers: Vec<String>, verdict: &str| -> Vec<String> {
             peers.iter().map(|peer| format!("{peer} {verdict}")).collect()
         };
@@ -73,7 +80,7 @@ pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], fa
             }
             continue;
         }
-        let ports = ports.map(|ports| port_rules(ports, families, &mut compiled.named_ports));
+        let ports = ports.map(|ports| port_rules(ports, families, sets, &mut compiled.named_ports));
         lines.extend(match (peers, ports) {
             (None, None) => vec!["accept".to_owned()],
             (None, Some(ports)) => ports,
@@ -112,7 +119,7 @@ fn single_ports(ports: &[Ports]) -> Option<BTreeSet<(Protocol, u16)>> {
     ports.iter().map(single).collect()
 }
 
-fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sources: &mut Sources) -> Vec<String> {
+fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sets: Sets, sources: &mut Sources) -> Vec<String> {
     let field = match direction {
         Direction::Ingress => "saddr",
         Direction::Egress => "daddr",
@@ -125,7 +132,7 @@ fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sour
             Peer::Block { cidr, except } => ipv4.extend(ranges::block(cidr, except)),
         }
     }
-    let sets = register("peers", groups, sources);
+    let sets = register("peers", groups, sets, sources);
     let mut matches = Vec::new();
     for family in families {
         let ip = family.keyword();
@@ -140,7 +147,7 @@ fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sour
     matches
 }
 
-fn port_rules(ports: &[Ports], families: &[Family], sources: &mut Sources) -> Vec<String> {
+fn port_rules(ports: &[Ports], families: &[Family], sets: Sets, sources: &mut Sources) -> Vec<String> {
     let (mut names, mut numbers) = (BTreeSet::new(), BTreeMap::<Protocol, Vec<Range>>::new());
     for port in ports {
         match port {
@@ -155,7 +162,7 @@ fn port_rules(ports: &[Ports], families: &[Family], sources: &mut Sources) -> Ve
         let all = operands(ranges, |port| port.to_string());
         rules.extend(all.iter().map(|ports| format!("meta l4proto {protocol} th dport {ports} accept")));
     }
-    for set in register("named", names, sources) {
+    for set in register("named", names, sets, sources) {
         let keywords = families.iter().map(|family| family.keyword());
         rules.extend(keywords.map(|ip| format!("{ip} daddr . meta l4proto . th dport @{set}-{ip} accept")));
     }
@@ -163,9 +170,9 @@ fn port_rules(ports: &[Ports], families: &[Family], sources: &mut Sources) -> Ve
 }
 
 /// Adds the sets for some groups or named ports to `sources`, and returns their names.
-fn register(prefix: &str, keys: BTreeSet<&String>, sources: &mut Sources) -> Vec<String> {
+fn register(prefix: &str, keys: BTreeSet<&String>, sets: Sets, sources: &mut Sources) -> Vec<String> {
     let keys: Vec<String> = keys.into_iter().cloned().collect();
-    let per_set = if keys.len() > SEPARATE_SETS_MAX { keys.len() } else { 1 };
+    let per_set = if sets == Sets::United && keys.len() > SEPARATE_SETS_MAX { keys.len() } else { 1 };
     let mut names = Vec::new();
     for keys in keys.chunks(per_set) {
         let name = hashed_name(prefix, keys);

@@ -1,6 +1,6 @@
 //! Decides the content of the policy table. A policy is compiled again only when it has changed.
 
-use super::compile::{Compiled, compile, hashed_name};
+use super::compile::{Compiled, Sets, Sources, compile, hashed_name};
 use super::frame::{DENIED, HAIRPINS, LocalNode, frame, pod_sets};
 use super::model::{Direction, Enforcement, Isolation, Peer, Policy, Rule};
 use super::table::{Chain, Family, Set, Table};
@@ -13,9 +13,20 @@ use std::sync::Arc;
 const SEQUENTIAL_POLICIES_MAX: usize = 8;
 /// A policy with more rules, peers and ports keeps its own chain even then: each set of policies would get a copy.
 const COMBINED_SIZE_MAX: usize = 64;
+/// The most members that one plan copies into united sets. Further policies look up each of their groups in turn.
+const COPIED_MEMBERS_MAX: usize = 100_000;
 
-/// Compiled policies by direction and keys, with their sources.
-type Cache = BTreeMap<(Direction, Vec<String>), (Vec<Arc<Policy>>, Compiled)>;
+/// A direction and the keys of policies that are compiled as one.
+type UnitId = (Direction, Vec<String>);
+type Cache = BTreeMap<UnitId, Unit>;
+
+/// Compiled policies. Both forms have the same entry chain.
+struct Unit {
+    policies: Vec<Arc<Policy>>,
+    united: Compiled,
+    /// Compiled once the united sets exceed [`COPIED_MEMBERS_MAX`].
+    separate: Option<Compiled>,
+}
 
 /// Turns [`Enforcement`]s into tables.
 #[derive(Default)]
@@ -85,25 +96,33 @@ impl Planner {
         let (mut rules, families) = (Vec::new(), self.families);
         for unit in units {
             let (keys, policies): (Vec<String>, Vec<Arc<Policy>>) = unit.into_iter().unzip();
-            let (_, compiled) = self.compiled.entry((direction, keys)).or_insert_with_key(|id| {
-                let unchanged = previous.remove(id).filter(|(old, _)| *old == policies);
-                let compiled = unchanged.map(|(_, compiled)| compiled).unwrap_or_else(|| {
-                    let rules = Vec::from_iter(policies.iter().flat_map(|policy| policy.rules(direction)));
-                    compile(&id.1, direction, &rules, families)
-                });
-                (policies, compiled)
+            let unit = self.compiled.entry((direction, keys)).or_insert_with_key(|id| {
+                let (united, separate) = match previous.remove(id).filter(|old| old.policies == policies) {
+                    Some(old) => (old.united, old.separate),
+                    None => (compile_unit(id, &policies, families, Sets::United), None),
+                };
+                Unit { policies, united, separate }
             });
-            rules.push(format!("jump {}", compiled.entry));
+            rules.push(format!("jump {}", unit.united.entry));
         }
         rules.push(format!("goto drop-{}", direction.as_str()));
         Chain::new(rules)
     }
 
     /// Adds the chains of the compiled policies, and the sets that they refer to.
-    fn add_policies(&self, enforcement: &Enforcement, table: &mut Table) {
+    fn add_policies(&mut self, enforcement: &Enforcement, table: &mut Table) {
         let mut groups: BTreeMap<&String, &Vec<String>> = BTreeMap::new();
         let mut named_ports = groups.clone();
-        for (_, compiled) in self.compiled.values() {
+        let (mut budget, families) = (COPIED_MEMBERS_MAX, self.families);
+        for (id, Unit { policies, united, separate }) in &mut self.compiled {
+            let copied = copied_members(&enforcement.groups, &united.groups, &groups)
+                + copied_members(&enforcement.named_ports, &united.named_ports, &named_ports);
+            let compiled: &Compiled = if copied <= budget {
+                budget -= copied;
+                united
+            } else {
+                separate.get_or_insert_with(|| compile_unit(id, policies, families, Sets::Separate))
+            };
             table.chains.extend(compiled.chains.clone());
             groups.extend(&compiled.groups);
             named_ports.extend(&compiled.named_ports);
@@ -111,7 +130,7 @@ impl Planner {
         let mut add = |name: &str, set: &dyn Fn(Family) -> Set| {
             table
                 .sets
-                .extend(self.families.iter().map(|family| (format!("{name}-{}", family.keyword()), set(*family))));
+                .extend(families.iter().map(|family| (format!("{name}-{}", family.keyword()), set(*family))));
         };
         for (name, keys) in groups {
             let members = union(&enforcement.groups, keys);
@@ -129,6 +148,21 @@ pub(crate) fn sample() -> Table {
     let isolation = Isolation { ingress: [String::new()].into(), ..Isolation::default() };
     let enforcement = Enforcement { pods: Arc::new([(Ipv4Addr::UNSPECIFIED, isolation)].into()), ..Default::default() };
     Planner::default().plan(&enforcement, &LocalNode::sample()).unwrap_or_default()
+}
+
+fn compile_unit((direction, keys): &UnitId, policies: &[Arc<Policy>], families: &[Family], sets: Sets) -> Compiled {
+    let rules = Vec::from_iter(policies.iter().flat_map(|policy| policy.rules(*direction)));
+    compile(keys, *direction, &rules, families, sets)
+}
+
+/// How many members the united sets among `sources` would copy, apart from the sets that are `planned` already.
+fn copied_members<T>(
+    members: &BTreeMap<String, Arc<BTreeSet<T>>>,
+    sources: &Sources,
+    planned: &BTreeMap<&String, &Vec<String>>,
+) -> usize {
+    let united = sources.iter().filter(|(name, keys)| keys.len() > 1 && !planned.contains_key(name));
+    united.flat_map(|(_, keys)| keys).filter_map(|key| members.get(key)).map(|set| set.len()).sum()
 }
 
 /// The number of rules, peers, exceptions and ports.

@@ -151,6 +151,29 @@ fn huge_rules_need_few_sets_and_linear_text() {
 }
 
 #[test]
+fn united_sets_do_not_multiply_large_groups() {
+    let (keys, members) = (Vec::from_iter((0..30).map(|key| key.to_string())), Vec::from_iter(scattered(1000)));
+    let sets = keys.iter().fold(Enforcement::default(), |all, key| {
+        all.with_group(key, members.clone()).with_named_port(key, &members, Tcp, 80)
+    });
+    for is_named in [false, true] {
+        // Each policy names another 29 of the 30 sets, so three of them fit into the budget.
+        let all = (0..30).fold(sets.clone(), |all, number: u16| {
+            let others = keys.iter().filter(|key| **key != number.to_string());
+            let rule = if is_named {
+                rule(&[], &Vec::from_iter(others.cloned().map(Ports::Named)))
+            } else {
+                rule(&Vec::from_iter(others.map(|key| group(key))), &[])
+            };
+            all.with_policy(&format!("n/{number}"), pod(number), Ingress, &[rule])
+        });
+        let text = plan(&all).create("t");
+        assert_eq!(text.matches("11.0.0.198").count(), 30 + 3);
+        assert_eq!(text.matches(if is_named { "@named-" } else { "@peers-" }).count(), 27 * 29 + 3);
+    }
+}
+
+#[test]
 fn only_connections_that_a_former_peer_may_not_open_are_revoked() {
     let [gone, stays, stranger] = ["10.1.3.7", "10.1.3.8", "10.1.3.9"].map(address);
     let (local, node) = (IpAddr::V4(pod(0)), address("192.0.2.1"));
