@@ -38,7 +38,7 @@ use changes::Changes;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use names::{Names, TABLE, VXLAN, pod_address};
 use peers::Ways;
-use policies::Policies;
+use policies::{Pending, Policies};
 use programs::{inside, ip, nft, try_ip};
 use state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +93,8 @@ struct Inner {
     pods: Mutex<BTreeMap<Ipv4Addr, Arc<Pod>>>,
     /// Locked apart from what is known, so that a change of policies waits for no change of Services.
     policies: Mutex<Policies>,
+    /// What the next holder of `policies` has to do, so that a change of Services waits for no change of policies.
+    pending: std::sync::Mutex<Pending>,
 }
 
 /// The network namespace of an attached pod. It is locked while the pod is attached: two at once would undo each other.
@@ -190,8 +192,9 @@ impl Router {
         };
         let pods = Mutex::new(BTreeMap::new());
         let policies = Mutex::new(Policies::new(&names, LocalNode::new(&setup.own, None, None)));
+        let pending = std::sync::Mutex::default();
         let (known, withdrawn) = (Mutex::new(known), Default::default());
-        let router = Self(Arc::new(Inner { setup, names, path, known, withdrawn, pods, policies }));
+        let router = Self(Arc::new(Inner { setup, names, path, known, withdrawn, pods, policies, pending }));
         {
             let mut known = router.0.known.lock().await;
             router.settle(&mut known).await?;
@@ -396,7 +399,7 @@ impl Router {
         let (mut host, mut router) = (State::read(None).await?, State::read(Some(path)).await?);
         known.host_ipv6 = host.ipv6_beside(setup.address);
         let node = LocalNode::new(&setup.own, known.ipv6.as_ref(), known.host_ipv6);
-        self.0.policies.lock().await.set_node(node);
+        self.pending().node = Some(node);
         let (inner, outer) = plan::links(setup, names, &host, &router);
         let mut changed = !outer.is_empty();
         if changed {

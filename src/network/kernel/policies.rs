@@ -9,6 +9,7 @@ use crate::policy::{self, Dropped, Enforcement, LocalNode, Planner, Table};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
 
 /// The family of the tables.
 pub(super) const INET: &str = "inet";
@@ -28,6 +29,10 @@ pub(super) struct Policies {
     wanted: Option<Enforcement>,
     /// Whether the kernel has that.
     is_current: bool,
+    /// Whether the last [`Router::enforce`] has failed. Its caller tries again, so checks do not.
+    is_refused: bool,
+    /// Whether somebody may have removed or flushed the tables.
+    is_unverified: bool,
     planner: Planner,
     loaded: Loaded,
     /// The content of the machine's table, if it is known to be there.
@@ -38,6 +43,17 @@ pub(super) struct Policies {
     connection: Option<Connection>,
     /// Addresses that have stopped being peers since the last check.
     departed: BTreeSet<IpAddr>,
+}
+
+/// What the rest of the router asks of [`Policies`], without waiting for their lock.
+#[derive(Default)]
+pub(super) struct Pending {
+    /// The node's addresses, if they have been read again.
+    pub node: Option<LocalNode>,
+    /// Whether a check is due.
+    check: bool,
+    /// Whether it has to look for the tables.
+    verify: bool,
 }
 
 /// What the router has.
@@ -61,11 +77,37 @@ impl Router {
     /// rules of an earlier agent.
     ///
     /// # Errors
-    /// When the kernel refuses. The previous rules stay; the next call or [`Router::repair`] tries again.
+    /// When the kernel refuses. The previous rules stay; the next call tries again.
     pub async fn enforce(&self, enforcement: &Enforcement) -> Result<(), Error> {
         let mut policies = self.0.policies.lock().await;
+        let is_check_due = policies.accept(&mut self.pending());
         policies.want(enforcement);
-        policies.load().await
+        let outcome = policies.load().await;
+        policies.is_refused = outcome.is_err();
+        // Under constant changes, every check might find the lock taken.
+        if is_check_due {
+            match policies.repair().await {
+                Ok(false) => {}
+                Ok(true) => tracing::warn!("restored NetworkPolicy rules that were removed externally"),
+                Err(error) => tracing::warn!(%error, "failed to check NetworkPolicy rules, retrying"),
+            }
+        }
+        outcome
+    }
+
+    /// The policies' part of [`Router::repair`]. While they are being loaded, it is left to the next check or load.
+    pub(super) async fn repair_policies(&self, verify: bool) -> Result<bool, Error> {
+        self.pending().verify |= verify;
+        let Ok(mut policies) = self.0.policies.try_lock() else {
+            self.pending().check = true;
+            return Ok(false);
+        };
+        policies.accept(&mut self.pending());
+        policies.repair().await
+    }
+
+    pub(super) fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.0.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What policies have dropped in the last five minutes, newest first.
@@ -95,6 +137,8 @@ impl Policies {
             node,
             wanted: None,
             is_current: false,
+            is_refused: false,
+            is_unverified: false,
             planner: Planner::default(),
             loaded: Loaded::Unknown,
             on_machine: None,
@@ -104,10 +148,15 @@ impl Policies {
         }
     }
 
-    /// Notes the node's addresses for the next load.
-    pub fn set_node(&mut self, node: LocalNode) {
-        self.is_current &= self.node == node;
-        self.node = node;
+    /// Takes over what is pending, and says whether a check is due.
+    fn accept(&mut self, pending: &mut Pending) -> bool {
+        let Pending { node, check, verify } = std::mem::take(pending);
+        if let Some(node) = node {
+            self.is_current &= self.node == node;
+            self.node = node;
+        }
+        self.is_unverified |= verify;
+        check
     }
 
     /// Whether any pod is isolated.
@@ -115,13 +164,16 @@ impl Policies {
         self.wanted.as_ref().is_some_and(|wanted| !wanted.is_empty())
     }
 
-    /// Finishes what has failed, and ends revoked connections. With `verify` it also restores tables that were removed or
-    /// flushed, and says whether there were any.
-    pub async fn repair(&mut self, verify: bool) -> Result<bool, Error> {
+    /// Follows the node's addresses, ends revoked connections, and restores tables that were removed or flushed. Says
+    /// whether there were any.
+    async fn repair(&mut self) -> Result<bool, Error> {
+        if self.is_refused {
+            return Ok(false);
+        }
         let mut repaired = false;
-        if verify && matches!(self.loaded, Loaded::Table(_)) {
+        if self.is_unverified && matches!(self.loaded, Loaded::Table(_)) {
             if !in_use(Some(&self.namespace), INET, TABLE, &policy::DROP_CHAINS).await? {
-                (self.loaded, repaired) = (Loaded::Unknown, true);
+                (self.loaded, self.is_current, repaired) = (Loaded::Unknown, false, true);
             }
             let table = self.names.policy_table();
             if self.on_machine.is_some() && !in_use(None, INET, &table, &[policy::FORWARDED_CHAIN]).await? {
@@ -129,6 +181,7 @@ impl Policies {
             }
             self.is_current &= !repaired && self.on_machine.is_some();
         }
+        self.is_unverified = false;
         self.load().await?;
         self.revoke().await?;
         Ok(repaired)

@@ -18,9 +18,9 @@ impl Router {
         let is_unchanged = std::mem::replace(&mut known.is_right, false) && !has_changed;
         let repaired = if is_unchanged { self.settle_untold(known).await } else { self.settle_all(known).await };
         // Policies are restored even if something else cannot be.
-        let repaired = self.0.policies.lock().await.repair(!is_unchanged).await? | repaired?;
-        known.is_right = true;
-        Ok(repaired)
+        let policies = self.repair_policies(!is_unchanged).await;
+        known.is_right = repaired.is_ok();
+        Ok(repaired? | policies?)
     }
 
     /// Whether anything may have changed since the last call.

@@ -241,3 +241,28 @@ fn n33_a_server_cannot_revive_a_revoked_connection() {
         server.place.reaches(&client.place, at(client.ipv4, 7001));
     }
 }
+
+#[test]
+fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
+    testkit::require!(can_enforce(), "root, ip, nft and IPv6");
+    let scene = Scene::new("busy");
+    let Scene { east, web, client, .. } = &scene;
+    let (enforcement, probe) = (deny_all(web.ipv4), (&client.place, Tcp, at(web.ipv4, 8080)));
+    east.enforce(&enforcement);
+    east.nft(true, &["flush", "table", "inet", TABLE]);
+    let loading = east.router.0.policies.try_lock().unwrap();
+    let checked = east.place.run(async { tokio::time::timeout(PATIENCE, east.router.repair()).await });
+    assert!(matches!(checked, Ok(Ok(false))), "{checked:?}");
+    drop(loading);
+    // The next load makes up for the check.
+    east.enforce(&enforcement);
+    scene.blocks(&[probe]);
+
+    let reversed = enforcement.clone().with_policy("p", web.ipv4, Ingress, &[rule(&[], &[ports(Tcp, 90, 80)])]);
+    east.place.run(east.router.enforce(&reversed)).unwrap_err();
+    assert!(!east.repair());
+    scene.blocks(&[probe]);
+    east.enforce(&enforcement);
+    east.nft(true, &["flush", "table", "inet", TABLE]);
+    assert!(east.repair());
+}
