@@ -29,6 +29,8 @@ pub(super) struct Policies {
     wanted: Option<Enforcement>,
     /// Whether the kernel has that.
     is_current: bool,
+    /// What an earlier agent enforced, until something is wanted.
+    inherited: Option<Enforcement>,
     /// Whether the last [`Router::enforce`] has failed. Its caller tries again, so checks do not.
     is_refused: bool,
     /// Whether somebody may have removed or flushed the tables.
@@ -95,6 +97,11 @@ impl Router {
         outcome
     }
 
+    /// Notes what an earlier agent enforced, so that the first [`Router::enforce`] revokes the peers that have left since.
+    pub async fn inherit(&self, enforcement: Enforcement) {
+        self.0.policies.lock().await.inherited = Some(enforcement);
+    }
+
     /// The policies' part of [`Router::repair`]. While they are being loaded, it is left to the next check or load.
     pub(super) async fn repair_policies(&self, verify: bool) -> Result<bool, Error> {
         self.pending().verify |= verify;
@@ -137,6 +144,7 @@ impl Policies {
             node,
             wanted: None,
             is_current: false,
+            inherited: None,
             is_refused: false,
             is_unverified: false,
             planner: Planner::default(),
@@ -188,7 +196,7 @@ impl Policies {
     }
 
     fn want(&mut self, enforcement: &Enforcement) {
-        if let Some(old) = self.wanted.replace(enforcement.clone())
+        if let Some(old) = self.wanted.replace(enforcement.clone()).or(self.inherited.take())
             && old != *enforcement
         {
             self.departed.extend(policy::departed(&old, enforcement));

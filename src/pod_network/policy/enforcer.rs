@@ -10,6 +10,7 @@ use base::{Backoff, TaskGroup, blocking};
 use ipnet::IpNet;
 use network::View;
 use network::kernel::Router;
+use network::policy::Enforcement;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -98,10 +99,11 @@ impl Enforcer {
         if snapshots.wait_for(|snapshot| snapshot.covers > 0).await.is_err() {
             return;
         }
-        if !self.model.policies.is_empty()
-            && let Ok(Some(message)) = timeout(START_GRACE, messages.recv()).await
-        {
-            self.receive(message);
+        if !self.model.policies.is_empty() {
+            self.routed.router.inherit(self.saved_enforcement()).await;
+            if let Ok(Some(message)) = timeout(START_GRACE, messages.recv()).await {
+                self.receive(message);
+            }
         }
         let mut pause = Backoff::doubling(PAUSE.0, PAUSE.1);
         loop {
@@ -160,13 +162,7 @@ impl Enforcer {
                 || admitted.values().any(|holder| holder.uid == uid)
         };
         self.model.prune(has_sandbox, &mut self.changed);
-        let mut holders = Holders::new();
-        for (uid, (_, observed)) in &snapshot.pods {
-            for sandbox in &observed.sandboxes {
-                let address = sandbox.address.and_then(v4).filter(|one| self.routed.settings.pods.contains(one));
-                holders.extend(address.map(|address| (address, Holder { uid: uid.clone(), ipv6: sandbox.ipv6 })));
-            }
-        }
+        let mut holders = self.holders(&snapshot);
         holders.extend(admitted);
         let changed = std::mem::take(&mut self.changed);
         self.is_unsaved |= self.is_informed && (changed.pods || changed.policies);
@@ -186,6 +182,24 @@ impl Enforcer {
         if self.save_due().is_some_and(|due| due <= Instant::now()) {
             self.save().await;
         }
+    }
+
+    /// The pods whose sandboxes have addresses of this router.
+    fn holders(&self, snapshot: &Snapshot) -> Holders {
+        let mut holders = Holders::new();
+        for (uid, (_, observed)) in &snapshot.pods {
+            for sandbox in &observed.sandboxes {
+                let address = sandbox.address.and_then(v4).filter(|one| self.routed.settings.pods.contains(one));
+                holders.extend(address.map(|address| (address, Holder { uid: uid.clone(), ipv6: sandbox.ipv6 })));
+            }
+        }
+        holders
+    }
+
+    /// What the last agent enforced, as long as the model is the saved one.
+    fn saved_enforcement(&self) -> Enforcement {
+        let holders = self.holders(&self.context.snapshot());
+        Resolver::default().resolve(&self.model, Changed::all(&self.model), &holders, &self.site()).clone()
     }
 
     fn publish(&mut self, holders: Holders) {

@@ -266,3 +266,23 @@ fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
     east.nft(true, &["flush", "table", "inet", TABLE]);
     assert!(east.repair());
 }
+
+#[test]
+fn n33_a_peer_that_left_while_the_agent_was_away_is_revoked() {
+    testkit::require!(can_enforce(), "root, ip, nft and IPv6");
+    let mut scene = Scene::new("away");
+    let Scene { east, web, client, far, .. } = &mut scene;
+    let earlier = connection(far, web, 0);
+    let enforcement = Enforcement::default().with_policy("p", web.ipv4, Ingress, &[rule(&[group("g")], &[])]);
+    let saved = enforcement.clone().with_group("g", client.addresses());
+    east.enforce(&saved);
+    let ends = stream(client, web, 0);
+    east.router = east.place.run(Router::open(setup(&east.own.node, 2, HOSTS[0]))).unwrap();
+    let peers = [peer("away-east", 2, HOSTS[0]), peer("away-west", 3, HOSTS[1])];
+    east.place.run(east.router.set_peers(&peers)).unwrap();
+    here(east.router.inherit(saved));
+    east.enforce(&enforcement.with_group("g", []));
+    east.repair();
+    is_cut(east, ends);
+    exchange(&earlier);
+}
