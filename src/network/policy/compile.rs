@@ -53,7 +53,13 @@ pub(super) fn hashed_name(prefix: &str, parts: impl IntoIterator<Item = impl AsR
 }
 
 /// Compiles the rules of the policies `keys` for a node with these families.
-pub(super) fn compile(keys: &[String], direction: Direction, rules: &[&Rule], families: &[Family], sets: Sets) -> Compiled {
+pub(super) fn compile(
+    keys: &[String],
+    direction: Direction,
+    rules: &[&Rule],
+    families: &[Family],
+    sets: Sets,
+) -> Compiled {
     // Rules with the same ports are combined. `None` stands for all peers.
     let mut by_ports: BTreeMap<Option<&[Ports]>, Option<Vec<&Peer>>> = BTreeMap::new();
     for rule in rules {
@@ -119,7 +125,13 @@ fn single_ports(ports: &[Ports]) -> Option<BTreeSet<(Protocol, u16)>> {
     ports.iter().map(single).collect()
 }
 
-fn peer_matches(peers: &[&Peer], direction: Direction, families: &[Family], sets: Sets, sources: &mut Sources) -> Vec<String> {
+fn peer_matches(
+    peers: &[&Peer],
+    direction: Direction,
+    families: &[Family],
+    sets: Sets,
+    sources: &mut Sources,
+) -> Vec<String> {
     let field = match direction {
         Direction::Ingress => "saddr",
         Direction::Egress => "daddr",

@@ -128,9 +128,7 @@ impl Planner {
             named_ports.extend(&compiled.named_ports);
         }
         let mut add = |name: &str, set: &dyn Fn(Family) -> Set| {
-            table
-                .sets
-                .extend(families.iter().map(|family| (format!("{name}-{}", family.keyword()), set(*family))));
+            table.sets.extend(families.iter().map(|family| (format!("{name}-{}", family.keyword()), set(*family))));
         };
         for (name, keys) in groups {
             let members = union(&enforcement.groups, keys);

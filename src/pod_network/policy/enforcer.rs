@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use network::View;
 use network::kernel::Router;
 use network::policy::Enforcement;
+use pods::observed::RuntimeSnapshot;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -185,7 +186,7 @@ impl Enforcer {
     }
 
     /// The pods whose sandboxes have addresses of this router.
-    fn holders(&self, snapshot: &Snapshot) -> Holders {
+    fn holders(&self, snapshot: &RuntimeSnapshot) -> Holders {
         let mut holders = Holders::new();
         for (uid, (_, observed)) in &snapshot.pods {
             for sandbox in &observed.sandboxes {

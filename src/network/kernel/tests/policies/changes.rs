@@ -258,13 +258,10 @@ fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
     east.enforce(&enforcement);
     scene.blocks(&[probe]);
 
-    let reversed = enforcement.clone().with_policy("p", web.ipv4, Ingress, &[rule(&[], &[ports(Tcp, 90, 80)])]);
-    east.place.run(east.router.enforce(&reversed)).unwrap_err();
-    assert!(!east.repair());
-    scene.blocks(&[probe]);
-    east.enforce(&enforcement);
-    east.nft(true, &["flush", "table", "inet", TABLE]);
-    assert!(east.repair());
+    // Without the router's namespace every load fails.
+    here(ip(None, &format!("netns delete {}\n", east.router.host_table()))).unwrap();
+    east.place.run(east.router.enforce(&enforcement.with_policy("p", client.ipv4, Ingress, &[]))).unwrap_err();
+    assert!(!east.place.run(east.router.repair_policies(true)).unwrap());
 }
 
 #[test]
