@@ -47,8 +47,10 @@ pub fn decide(request: &Result<Request, Problem>, origin: &Origin, pools: &[Pool
         Origin::Pools(current) => (&current[..], false),
     };
     if current.is_empty() {
+        // A new Service waits for a pool that is not Ready: it would keep the nodes' addresses after the pool's repair.
         let serves = |request: &Request, pool: &Pool| {
-            pool.auto_assign && pool.ranges.iter().any(|range| request.families.contains(&range.is_ipv4()))
+            let has_family = pool.ranges.iter().any(|range| request.families.contains(&range.is_ipv4()));
+            pool.auto_assign && (has_family || pool.ranges.is_empty())
         };
         let wants_pool = request.as_ref().ok().is_none_or(|request| {
             request.is_explicit() || !is_on_nodes && pools.iter().any(|pool| serves(request, pool))
@@ -113,10 +115,7 @@ fn satisfies(own: &Assignment, request: &Request, named: Option<IpAddr>, pools: 
 fn named_pool<'a>(request: &Request, pools: &'a [Pool]) -> Result<Option<&'a Pool>, Problem> {
     let Some(name) = &request.pool else { return Ok(None) };
     match pools.iter().find(|pool| pool.name == *name) {
-        Some(pool) if pool.ranges.is_empty() => {
-            let message = format!("The pool {name} is not Ready: see `kubectl describe addresspool {name}`");
-            Err(Problem::new("PoolNotReady", message))
-        }
+        Some(pool) if pool.ranges.is_empty() => Err(not_ready(name)),
         Some(pool) => Ok(Some(pool)),
         None => {
             let message =
@@ -124,6 +123,10 @@ fn named_pool<'a>(request: &Request, pools: &'a [Pool]) -> Result<Option<&'a Poo
             Err(Problem::new("PoolNotFound", message))
         }
     }
+}
+
+fn not_ready(pool: &str) -> Problem {
+    Problem::new("PoolNotReady", format!("The pool {pool} is not Ready: see `kubectl describe addresspool {pool}`"))
 }
 
 /// Takes the address that a Service names.
@@ -147,7 +150,7 @@ fn pick(is_ipv4: bool, request: &Request, pools: &[Pool], check: Check<'_>) -> R
         None => pools.iter().filter(|pool| pool.auto_assign).collect(),
     };
     let mut exhausted = Vec::new();
-    for pool in allowed.into_iter().filter(|pool| pool.ranges.iter().any(|range| range.is_ipv4() == is_ipv4)) {
+    for pool in allowed.iter().filter(|pool| pool.ranges.iter().any(|range| range.is_ipv4() == is_ipv4)) {
         let ranges = pool.ranges.iter().filter(|range| range.is_ipv4() == is_ipv4);
         if let Some(address) = ranges.flat_map(|range| range.addresses()).find(|address| check(*address).is_ok()) {
             return Ok(Assignment { address, pool: pool.name.clone() });
@@ -156,6 +159,9 @@ fn pick(is_ipv4: bool, request: &Request, pools: &[Pool], check: Check<'_>) -> R
     }
     let family = family_name(is_ipv4);
     if exhausted.is_empty() {
+        if let Some(pool) = allowed.iter().find(|pool| pool.ranges.is_empty()) {
+            return Err(not_ready(&pool.name));
+        }
         let message =
             format!("No pool that this Service may use has {family} addresses: add a range, or name another pool");
         return Err(Problem::new(NO_POOL_FOR_FAMILY, message));
@@ -229,7 +235,9 @@ mod tests {
         for (pools, annotations, expected) in [
             ("", json!({}), "nodes"),
             ("", json!({ADDRESS: "10.0.0.5"}), "nodes"),
-            ("manual broken six", json!({}), "nodes"),
+            ("manual six", json!({}), "nodes"),
+            ("manual broken", json!({}), "PoolNotReady"),
+            ("lan broken", json!({}), "10.0.0.3"),
             ("full lan manual", json!({}), "10.0.0.3"),
             ("full manual", json!({}), "PoolExhausted"),
             ("lan manual", json!({POOL: "manual"}), "10.0.0.50"),
@@ -250,6 +258,7 @@ mod tests {
     fn a_service_keeps_what_it_has_until_a_request_can_be_met() {
         for (pools, has, annotations, expected) in [
             ("lan", "nodes", json!({}), "nodes"),
+            ("broken", "nodes", json!({}), "nodes"),
             ("lan", "nodes", json!({POOL: "lan"}), "10.0.0.3"),
             ("full", "nodes", json!({POOL: "full"}), "nodes PoolExhausted"),
             ("lan", "nodes", json!({ADDRESS: "203.0.113.1"}), "nodes AddressNotInPool"),

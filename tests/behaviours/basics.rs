@@ -127,8 +127,10 @@ pub async fn b04_openapi_v3_says_how_each_kind_is_patched() {
                     assert!(parameters.contains(&&json!(wanted)), "{path} lacks {wanted}");
                 }
                 let media = patch["requestBody"]["content"].as_object().expect("media types");
-                // Of custom resources nobody knows which lists merge, those of snapshots included.
-                let is_custom = path.starts_with("/apis/snapshot.storage.k8s.io/");
+                // Of custom resources nobody knows which lists merge, the preinstalled ones included.
+                let is_custom = ["/apis/snapshot.storage.k8s.io/", "/apis/network.barque/"]
+                    .iter()
+                    .any(|group| path.starts_with(group));
                 for kind in ["json-patch+json", "merge-patch+json", "strategic-merge-patch+json", "apply-patch+yaml"] {
                     let offered = media.contains_key(&format!("application/{kind}"));
                     assert!(offered != (is_custom && kind.starts_with("strategic")), "{path} and {kind}");

@@ -105,7 +105,7 @@ pub fn only_administrators_write_address_pools(shell: &Shell) {
     let pool = |range: &str| {
         let name = shell.namespace;
         format!(
-            "apiVersion: network.barque/v1\nkind: AddressPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{range}]}}"
+            "apiVersion: network.barque/v1\nkind: AddressPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{range}], autoAssign: false}}"
         )
     };
     shell.until("get floatingaddresses", "No resources found");
@@ -115,7 +115,7 @@ pub fn only_administrators_write_address_pools(shell: &Shell) {
     shell.reads("apply -f -", &pool("192.0.2.1-192.0.2.9"), "configured");
     shell.until("describe addresspool NS", "NoNodeOnNetwork");
     shell.does(&[
-        ("get addresspool NS", "ADDRESSES|READY|192.0.2.1-192.0.2.9|true|False"),
+        ("get addresspool NS", "ADDRESSES|READY|192.0.2.1-192.0.2.9|false|False"),
         ("create rolebinding tenants --clusterrole=admin --user=tenant", "created"),
     ]);
     shell.until("auth can-i create services --as=tenant", "yes");

@@ -358,8 +358,12 @@ async fn e12_the_holder_of_a_local_service_has_a_ready_endpoint_and_reports_conf
 
     annotate(&world, &node("n2"), CONFLICTS, "10.0.0.100=02:00:00:00:00:07");
     settle().await;
-    assert_eq!(state(&world), "n2 10.0.0.100 AddressConflict");
+    assert_eq!(state(&world), "n2 AddressConflict");
     assert!(has_warning(&world, "s1", "AddressConflict", "02:00:00:00:00:07"));
+
+    annotate(&world, &node("n2"), CONFLICTS, "");
+    settle().await;
+    assert_eq!(state(&world), "n2 10.0.0.100 Assigned");
 
     // Without a successor the holder stays.
     annotate(&world, &node("n3"), STOPPING, "true");

@@ -36,6 +36,9 @@ pub(in crate::service) struct Allocator {
 /// What a Service's status is to say.
 struct Outcome {
     assigned: Vec<Assignment>,
+    /// Those for which another host answers. They are not shown, because nodes divert their pods' traffic for every shown
+    /// address to the Service.
+    withheld: Vec<IpAddr>,
     /// The reason and message of its condition; `None` where pools play no part.
     condition: Option<(String, String)>,
     /// What to warn about when the condition changes.
@@ -45,7 +48,8 @@ struct Outcome {
 }
 
 impl Outcome {
-    const UNAFFECTED: Self = Self { assigned: Vec::new(), condition: None, problem: None, is_on_nodes: true };
+    const UNAFFECTED: Self =
+        Self { assigned: Vec::new(), withheld: Vec::new(), condition: None, problem: None, is_on_nodes: true };
 
     fn of(decision: Decision, held: &[Held<'_>]) -> Self {
         match decision {
@@ -62,7 +66,9 @@ impl Outcome {
                         assigned.iter().map(|one| format!("{} from the pool {}", one.address, one.pool)).collect();
                     Problem::new(ASSIGNED, format!("The Service has {}", all.join(" and ")))
                 });
-                Self { assigned, condition: Some((reason, message)), problem, is_on_nodes: false }
+                let conflicts = held.iter().filter(|(_, record)| record.status.reason == floating::ADDRESS_CONFLICT);
+                let withheld = conflicts.map(|(_, record)| record.spec.address).collect();
+                Self { assigned, withheld, condition: Some((reason, message)), problem, is_on_nodes: false }
             }
         }
     }
@@ -71,7 +77,8 @@ impl Outcome {
     fn apply(&self, service: &mut Value) {
         let status = map_at(service, "status");
         if !self.is_on_nodes || conditions::is_true(status, CONDITION) {
-            let ingress = self.assigned.iter().map(|one| json!({"ip": one.address.to_string(), "ipMode": "VIP"}));
+            let shown = self.assigned.iter().filter(|one| !self.withheld.contains(&one.address));
+            let ingress = shown.map(|one| json!({"ip": one.address.to_string(), "ipMode": "VIP"}));
             let ingress: Vec<Value> = ingress.collect();
             status["loadBalancer"] = if ingress.is_empty() { json!({}) } else { json!({"ingress": ingress}) };
         }
