@@ -52,7 +52,7 @@ pub enum HolderFault {
     Deaf,
     /// What it sends is lost for a while
     Mute,
-    /// It is cut off in both directions for a while
+    /// It is cut off in both directions, and the network heals while all masters are down
     Partition,
     /// All masters die, and then its agent is killed and restarted
     NoMasters,
@@ -86,7 +86,7 @@ impl HolderFault {
 
 struct Outcome {
     gap: Duration,
-    /// From the end of a freeze or cut until only the new holder answers.
+    /// From the end of a freeze or cut to the end of the last probe that another than the new holder answered.
     one_holder: Option<Duration>,
     /// Whether the machine that answers in the end is the leader's choice, and the one that took over.
     is_stable: bool,
@@ -202,6 +202,10 @@ fn trial(site: &mut Site, fault: HolderFault, address: IpAddr) -> Result<Outcome
     // The client has to get by without the former holder.
     std::thread::sleep(MARGIN);
 
+    if fault == Partition {
+        // The two holders must agree by themselves.
+        (1..=MACHINES).try_for_each(|machine| machines.kill(machine, Role::Master))?;
+    }
     let healed = Instant::now();
     match fault {
         Planned | Kill | KillLeader | Partition => plug(holder, true)?,
@@ -210,9 +214,13 @@ fn trial(site: &mut Site, fault: HolderFault, address: IpAddr) -> Result<Outcome
         NoMasters => {}
     }
     let only_new = BTreeSet::from([new.clone()]);
-    wait("one holder", || Ok((answers(address)? == only_new).then_some(())))?;
-    let one_holder = matches!(fault, Freeze | Deaf | Mute | Partition).then(|| healed.elapsed());
-    std::thread::sleep(MARGIN);
+    let mut disputed = Duration::ZERO;
+    while healed.elapsed() < ONE_HOLDER + MARGIN {
+        if answers(address)? != only_new {
+            disputed = healed.elapsed();
+        }
+    }
+    let one_holder = matches!(fault, Freeze | Deaf | Mute | Partition).then_some(disputed);
     let (ended, log) = (Instant::now(), steady.finish()?);
 
     match fault {
@@ -220,8 +228,8 @@ fn trial(site: &mut Site, fault: HolderFault, address: IpAddr) -> Result<Outcome
         Kill | KillLeader => {
             [Role::Master, Role::Node].into_iter().try_for_each(|role| machines.launch(holder, role))?
         }
-        NoMasters => (1..=MACHINES).try_for_each(|machine| machines.launch(machine, Role::Master))?,
-        Freeze | Deaf | Mute | Partition => {}
+        NoMasters | Partition => (1..=MACHINES).try_for_each(|machine| machines.launch(machine, Role::Master))?,
+        Freeze | Deaf | Mute => {}
     }
     machines.settle()?;
     let is_stable = answers(address)? == only_new && mac_of(chosen(site, address)?)? == new;

@@ -13,17 +13,23 @@ use ipnet::IpNet;
 use network::announce::{self, Announcer, State};
 use network::rules::Floating;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How long a stopping agent waits for other nodes to take its addresses.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(3);
-/// How often the machine's subnets are read.
+/// How often the machine's subnets are read: in a cluster with floating addresses, and in one without.
 const NETWORKS_INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_NETWORKS_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a subnet is not offered after the node has failed to announce an address in it.
+const FAILURE_PAUSE: Duration = Duration::from_secs(60);
+/// How often a failing watch of the records is checked for whether their kind still exists.
+const KIND_INTERVAL: Duration = Duration::from_secs(5);
 /// The file of the assignments, beside that of the other network state.
 const FILE: &str = "floating-addresses.json";
 
@@ -105,31 +111,45 @@ async fn follow_records(
     assignments: &watch::Sender<Assignments>,
 ) {
     let path = context.state_file.with_file_name(FILE);
-    let mut saved = load(path.clone()).await;
-    assignments.send_replace(saved.clone());
-    if saved.is_empty() {
-        let mut views = context.network.view.subscribe();
-        let is_used = views.wait_for(|view| view.iter().any(|view| view.services.values().any(|one| one.floating)));
-        if is_used.await.is_err() {
-            return;
-        }
-    }
-    let (source, node) = (ListWatch { path: floating::RECORDS_PATH.to_owned(), floor }, context.node.clone());
-    let records = Reflector::start((*context.client).clone(), source, stopping, move |object| {
-        serde_json::from_value::<Record>(object).map(|record| (record.spec.address, assignment(&record, &node)))
-    });
-    let mut changes = records.subscribe();
+    assignments.send_replace(load(path.clone()).await);
+    let mut views = context.network.view.subscribe();
     loop {
-        let snapshot = records.snapshot();
-        let current: Assignments = snapshot.objects.values().map(|entry| **entry).collect();
-        if snapshot.synced && current != saved {
-            assignments.send_replace(current.clone());
-            save(path.clone(), &current).await;
-            saved = current;
+        if assignments.borrow().is_empty() {
+            let is_used = views.wait_for(|view| view.iter().any(|view| view.services.values().any(|one| one.floating)));
+            if is_used.await.is_err() {
+                return;
+            }
         }
-        if changes.changed().await.is_err() {
-            return;
+        let source = ListWatch { path: floating::RECORDS_PATH.to_owned(), floor: floor.clone() };
+        let node = context.node.clone();
+        let records = Reflector::start((*context.client).clone(), source, stopping, move |object| {
+            serde_json::from_value::<Record>(object).map(|record| (record.spec.address, assignment(&record, &node)))
+        });
+        let (mut changes, mut removed) = (records.subscribe(), Box::pin(kind_removed(context, &records)));
+        loop {
+            let snapshot = records.snapshot();
+            if snapshot.synced {
+                let current = snapshot.objects.values().map(|entry| **entry).collect();
+                store(assignments, &path, current).await;
+            }
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = &mut removed => break,
+            }
         }
+        store(assignments, &path, Assignments::new()).await;
+    }
+}
+
+/// Returns when the cluster has no FloatingAddresses as a kind, as after the restore of an older backup. One answer
+/// is not enough to give up addresses: it may come from a master that is starting.
+async fn kind_removed(context: &Context, records: &Reflector<(IpAddr, Assignment)>) {
+    let (path, mut misses) = (format!("{}?limit=1", floating::RECORDS_PATH), 0);
+    while misses < 2 {
+        tokio::time::sleep(KIND_INTERVAL).await;
+        let is_missing =
+            records.last_error().is_some() && context.client.get(&path).await.is_err_and(|error| error.is_not_found());
+        misses = if is_missing { misses + 1 } else { 0 };
     }
 }
 
@@ -143,8 +163,13 @@ async fn load(path: PathBuf) -> Assignments {
     serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
-async fn save(path: PathBuf, assignments: &Assignments) {
-    let Ok(bytes) = serde_json::to_vec(assignments) else { return };
+/// Publishes and saves assignments that have changed.
+async fn store(assignments: &watch::Sender<Assignments>, path: &Path, current: Assignments) {
+    if *assignments.borrow() == current {
+        return;
+    }
+    let (path, bytes) = (path.to_owned(), serde_json::to_vec(&current).unwrap_or_default());
+    assignments.send_replace(current);
     if let Err(error) = blocking(move || base::files::replace_file(&path, &bytes)).await {
         tracing::warn!(error, "failed to save floating addresses; a restart without masters would not restore them");
     }
@@ -154,16 +179,19 @@ async fn save(path: PathBuf, assignments: &Assignments) {
 async fn reconcile(context: &Context, announcer: &Announcer, mut assignments: watch::Receiver<Assignments>) {
     let shared = &context.network.announcements;
     let (mut modes, mut stopping) = (context.network.changes(), shared.is_stopping.subscribe());
-    let (mut changes, mut logged, mut networks) = (announcer.states(), States::new(), Vec::new());
-    let mut refresh = tokio::time::interval(NETWORKS_INTERVAL);
-    refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut changes, mut logged, mut networks) = (announcer.states(), States::new(), None::<Vec<IpNet>>);
+    let (mut listed, mut failures) = (None::<Instant>, Failures::default());
     loop {
+        let interval = if assignments.borrow().is_empty() { IDLE_NETWORKS_INTERVAL } else { NETWORKS_INTERVAL };
         tokio::select! {
             biased;
-            _ = refresh.tick() => match blocking(announce::networks).await {
-                Ok(found) => networks = found,
-                Err(error) => tracing::warn!(error, "failed to list the machine's subnets, retrying"),
-            },
+            () = tokio::time::sleep_until(listed.map_or_else(Instant::now, |at| at + interval)) => {
+                listed = Some(Instant::now());
+                match blocking(announce::networks).await {
+                    Ok(found) => networks = Some(failures.usable(found, &logged, Instant::now())),
+                    Err(error) => tracing::warn!(error, "failed to list the machine's subnets, retrying"),
+                }
+            }
             _ = assignments.changed() => {}
             _ = changes.changed() => {}
             _ = modes.changed() => {}
@@ -183,15 +211,38 @@ async fn reconcile(context: &Context, announcer: &Announcer, mut assignments: wa
         let can_move = |address: IpAddr| assigned.get(&address).is_none_or(|one| !one.is_last_resort);
         publish(&shared.can_hand_over, held().any(can_move));
         // Until its router is ready, a restarted agent leaves the Node as its predecessor did.
-        if !is_pending {
+        if !is_pending && let Some(networks) = &networks {
             let networks = if is_routed { networks.as_slice() } else { &[] };
             publish(&shared.annotations, annotations(networks, &states, *stopping.borrow_and_update()));
         }
         if log_changes(&logged, &states) {
             // The leader moves an address once the Node lacks its subnet.
-            refresh.reset_immediately();
+            listed = None;
         }
         logged = states;
+    }
+}
+
+/// The subnets in which the node cannot announce although their link is up. They are not offered, so that the leader
+/// moves the addresses or reports that no node is eligible.
+#[derive(Default)]
+struct Failures {
+    /// Those of the last listing. A link that has just come up looks the same, so one listing does not count.
+    suspected: BTreeSet<IpNet>,
+    withheld_until: BTreeMap<IpNet, Instant>,
+}
+
+impl Failures {
+    fn usable(&mut self, mut networks: Vec<IpNet>, states: &States, now: Instant) -> Vec<IpNet> {
+        let has_failed = |network: &IpNet| {
+            states.iter().any(|(address, state)| matches!(state, State::Failed(_)) && network.contains(address))
+        };
+        let failed: BTreeSet<IpNet> = networks.iter().copied().filter(has_failed).collect();
+        self.withheld_until.retain(|_, until| now < *until);
+        self.withheld_until.extend(failed.intersection(&self.suspected).map(|network| (*network, now + FAILURE_PAUSE)));
+        self.suspected = failed;
+        networks.retain(|network| !self.withheld_until.contains_key(network));
+        networks
     }
 }
 
@@ -267,6 +318,17 @@ mod tests {
             })
         );
         assert!(annotations(&[], &States::new(), false).values().all(Option::is_none));
+    }
+
+    #[test]
+    fn a_subnet_with_a_lasting_failure_is_withheld_for_a_while() {
+        let networks: Vec<IpNet> = ["192.0.2.11/24", "2001:db8::b/64"].map(|text| text.parse().unwrap()).into();
+        let failed = States::from([(IpAddr::from([192, 0, 2, 50]), State::Failed("no socket".to_owned()))]);
+        let (mut failures, none, start) = (Failures::default(), States::new(), Instant::now());
+        for (second, states, first) in [(0, &failed, 0), (5, &failed, 1), (10, &none, 1), (65, &none, 0)] {
+            let usable = failures.usable(networks.clone(), states, start + Duration::from_secs(second));
+            assert_eq!(usable, networks[first..], "after {second} s");
+        }
     }
 
     #[tokio::test(start_paused = true)]
