@@ -106,12 +106,16 @@ pub async fn way(
     Some(way)
 }
 
-/// The addresses and ports of a query that may be tried. Only those of the cluster's pod ranges: the right to read
+/// The addresses and ports of a query that may be tried. Only those that pods can have: the right to read
 /// `nodes/proxy`, which metrics scrapers have, must not allow port scans of machines and other networks.
 fn direct(query: &WayQuery, own: &Own) -> Vec<SocketAddr> {
+    // In each node's range, 1 is the router and 254 the machine.
+    let is_pod = |host: u8| (2..254).contains(&host);
     let address = query.address.filter(|address| match address {
-        IpAddr::V4(address) => own.cluster_pods.contains(address),
-        IpAddr::V6(address) => own.ipv6.as_ref().is_some_and(|ipv6| ipv6.cluster_pods.contains(address)),
+        IpAddr::V4(address) => own.cluster_pods.contains(address) && is_pod(address.octets()[3]),
+        IpAddr::V6(address) => {
+            own.ipv6.as_ref().is_some_and(|ipv6| ipv6.cluster_pods.contains(address)) && is_pod(address.octets()[15])
+        }
     });
     let ports = query.ports.split(',').filter_map(|port| port.parse::<u16>().ok()).take(ENDPOINTS_MAX);
     ports.filter_map(|port| Some(SocketAddr::new(address?, port))).collect()
@@ -290,7 +294,7 @@ mod tests {
         };
         assert_eq!(count("10.1.3.2", "80,x,70000,443"), 2);
         assert_eq!(count("10.1.3.2", &"80,".repeat(100)), ENDPOINTS_MAX);
-        for address in ["", "127.0.0.1", "192.0.2.1", "fd00::2"] {
+        for address in ["", "127.0.0.1", "192.0.2.1", "10.1.3.1", "10.1.3.254", "fd00::2"] {
             assert_eq!(count(address, "80"), 0, "{address}");
         }
     }

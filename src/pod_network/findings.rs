@@ -89,7 +89,7 @@ pub struct WayFindings {
 pub struct WayQuery {
     /// Whether to use the Service's IPv6 endpoints.
     pub ipv6: bool,
-    /// An address to connect to directly; ignored unless it is in the cluster's pod ranges.
+    /// An address to connect to directly; ignored unless a pod can have it.
     pub address: Option<IpAddr>,
     /// Its TCP ports, separated by commas.
     pub ports: String,

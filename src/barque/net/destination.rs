@@ -29,6 +29,8 @@ pub struct Direct {
     pub ports: Vec<(Protocol, u16)>,
     /// The pod at this address, as `namespace/name on node`.
     pub pod: Option<String>,
+    /// The Service that another node forwards this address and port to.
+    pub service: Option<Target>,
 }
 
 /// Why a target stands for no address and port.
@@ -150,7 +152,7 @@ impl Direct {
             return Err(Fault { problem, remedy: remedy.to_owned() });
         }
         let node = spec.and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
-        Ok(Self { address, ports, pod: pod.map(|pod| format!("{} on {node}", full_name(pod))) })
+        Ok(Self { address, ports, pod: pod.map(|pod| format!("{} on {node}", full_name(pod))), service: None })
     }
 }
 

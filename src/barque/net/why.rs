@@ -52,8 +52,8 @@ pub async fn run(args: NetWhyArgs) -> Result<(), Error> {
 
 async fn gather(client: &Client, namespace: String, pod: String, destination: Destination) -> Result<Facts, Error> {
     let object: Option<Pod> = read(client, &format!("/api/v1/namespaces/{namespace}/pods/{pod}")).await?;
-    let target = Box::pin(resolve(client, &destination)).await?;
     let node = object.as_ref().and_then(|pod| pod.spec.as_ref()?.node_name.clone()).filter(|node| !node.is_empty());
+    let target = Box::pin(resolve(client, &destination, node.as_deref())).await?;
     let way = match node {
         Some(node) => {
             let path = format!("way/{namespace}/{pod}/{}", way_to(&destination, &target));
@@ -74,8 +74,8 @@ async fn gather(client: &Client, namespace: String, pod: String, destination: De
     Ok(Facts { namespace, pod, exists, way, target, policies })
 }
 
-/// Reads the object that a target names, or that has its address.
-async fn resolve(client: &Client, destination: &Destination) -> Result<TargetFacts, Error> {
+/// Reads the object that a target names, or that has its address. `node` is the client's.
+async fn resolve(client: &Client, destination: &Destination, node: Option<&str>) -> Result<TargetFacts, Error> {
     let target = match destination {
         Destination::Service(target) => target.clone(),
         Destination::Pod { namespace, name, port } => {
@@ -85,12 +85,17 @@ async fn resolve(client: &Client, destination: &Destination) -> Result<TargetFac
         Destination::Address(address, port) => {
             let nodes: Vec<NodeFacts> = policy::nodes(client).await?;
             let services: Vec<Service> = policy::list(client, "/api/v1/services").await?;
-            let is_node = nodes.iter().any(|node| node.has_address(*address));
-            let Some(target) = service_at(&services, *address, port.as_ref(), is_node) else {
-                let pods = policy::pods_at(client, &nodes, &BTreeSet::from([*address]), None).await?;
-                return Ok(TargetFacts::Direct(Direct::of_address(*address, pods.first(), port.as_ref())));
-            };
-            target
+            let owners: Vec<&NodeFacts> = nodes.iter().filter(|one| one.has_address(*address)).collect();
+            // The client's own node translates a Service's address before policies apply, but not another node's.
+            let is_remote = !owners.is_empty() && owners.iter().all(|one| Some(one.node.name.as_str()) != node);
+            match service_at(&services, *address, port.as_ref(), !owners.is_empty()) {
+                Some(target) if !is_remote => target,
+                service => {
+                    let pods = policy::pods_at(client, &nodes, &BTreeSet::from([*address]), None).await?;
+                    let direct = Direct::of_address(*address, pods.first(), port.as_ref());
+                    return Ok(TargetFacts::Direct(direct.map(|direct| Direct { service, ..direct })));
+                }
+            }
         }
     };
     let path = format!("/api/v1/namespaces/{}/services/{}", target.namespace, target.name);

@@ -12,7 +12,7 @@ use super::declaration::Declaration;
 use super::label_selector;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, cidr, is_empty, list};
-use crate::values::{self, object, objects, set_default};
+use crate::values::{self, ensure_struct, objects, set_default};
 
 pub(super) static NETWORK_POLICY: Declaration = Declaration {
     short_names: &["netpol"],
@@ -45,7 +45,7 @@ const PORTS_MAX: usize = 1_000;
 const WARNINGS_MAX: usize = 20;
 
 fn set_defaults(map: &mut Map<String, Value>) {
-    let Some(spec) = object(map.get_mut("spec")) else { return };
+    let Some(spec) = ensure_struct(map, "spec") else { return };
     if is_empty(spec.get("policyTypes").unwrap_or(&Value::Null)) {
         // A policy is about ingress, and about egress if it has egress rules.
         let out = !is_empty(spec.get("egress").unwrap_or(&Value::Null));

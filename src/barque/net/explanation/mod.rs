@@ -221,6 +221,13 @@ fn direct(target: &Direct, way: &WayFindings, review: &mut Review<'_>, out: &mut
         attempt.explain(&decision, out);
         review.report(&[decision], out);
     }
+    if let Some(Target { namespace, name, .. }) = &target.service {
+        let text = format!(
+            "Another node forwards this port to Service {namespace}/{name}, whose endpoints were not checked. Their \
+             NetworkPolicies may see a node's address instead of the pod's: connect to {name}.{namespace} instead."
+        );
+        out.warn("service", text);
+    }
 }
 
 /// Why a port has no endpoints, and what to do.

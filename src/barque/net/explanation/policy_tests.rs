@@ -73,7 +73,7 @@ fn add_second_endpoint(facts: &mut Facts, connection: Option<Probe>) {
 }
 
 fn aim(facts: &mut Facts, address: &str, protocol: Protocol, port: u16) {
-    let direct = Direct { address: address.parse().unwrap(), ports: vec![(protocol, port)], pod: None };
+    let direct = Direct { address: address.parse().unwrap(), ports: vec![(protocol, port)], pod: None, service: None };
     facts.target = TargetFacts::Direct(Ok(direct));
 }
 
@@ -238,6 +238,19 @@ fn n32_a_pod_with_host_network_counts_as_every_node_of_its_machine() {
         aim(&mut facts, "10.1.3.2", Protocol::Tcp, 80);
         assert_says(&facts, fails, &[]);
     }
+}
+
+#[test]
+fn n34_a_port_of_another_node_is_judged_as_that_node_and_gets_a_warning() {
+    let to_pods = json!({"policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]});
+    let mut facts = cluster(vec![policy("d", "out", to_pods)]);
+    let (address, service) = ([192, 0, 2, 2].into(), Target::read("api", "d"));
+    facts.target = TargetFacts::Direct(Ok(Direct { address, ports: vec![(Protocol::Tcp, 30080)], pod: None, service }));
+    assert_says(
+        &facts,
+        true,
+        &["no rule allows port 30080/tcp", "- service Another node forwards this port to Service d/api"],
+    );
 }
 
 #[test]
