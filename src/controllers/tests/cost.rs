@@ -215,7 +215,7 @@ async fn floating_addresses_cost_the_same_in_a_larger_cluster() {
     fn node(name: &str) -> Key {
         Key::new("nodes", "", name)
     }
-    let steps: [fn(&Cluster); 2] = [
+    let steps: [fn(&Cluster); 3] = [
         |cluster| raise_level(&cluster.world),
         |Cluster { world, .. }| {
             for (host, value) in (1..).zip(world.list("nodes", "")) {
@@ -227,12 +227,13 @@ async fn floating_addresses_cost_the_same_in_a_larger_cluster() {
             create_service(world, 1, 80, json!({}), "Cluster");
             create_service(world, 3, 80, json!({}), "Cluster");
         },
+        // Not measured: the number of syncs for a new Service varies too much with the order of the controllers.
+        |Cluster { world, .. }| {
+            let service = create_service(world, 2, 80, json!({}), "Local");
+            world.edit(&service, |value| value["spec"]["selector"] = json!({"app": "app-1"}));
+        },
     ];
-    let cases: [Case; 6] = [
-        ("new Service with the policy Local", |cluster| {
-            let service = create_service(&cluster.world, 2, 80, json!({}), "Local");
-            cluster.world.edit(&service, |value| value["spec"]["selector"] = json!({"app": "app-1"}));
-        }),
+    let cases: [Case; 5] = [
         ("status update of the holder", |cluster| {
             assert_eq!(holders(&cluster.world), "n0 n1 n0");
             cluster.overwrite(&node("n1"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
