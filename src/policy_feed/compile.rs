@@ -40,6 +40,10 @@ pub(crate) enum Scope {
 struct Names(Arc<BTreeSet<(String, Protocol)>>, u64);
 
 impl Compiled {
+    pub fn namespace(&self) -> &str {
+        self.name.split_once('/').map_or("", |(namespace, _)| namespace)
+    }
+
     pub fn of(stored: &Stored) -> Arc<Self> {
         stored.summary(|stored| {
             // Stored policies fit their type. One that does not must not open its namespace.

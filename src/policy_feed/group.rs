@@ -55,17 +55,32 @@ impl Selection {
             && counts(pod)
     }
 
-    /// All members on other nodes than `node`; `None` if they are more than `limit`.
-    pub fn members(&self, state: &State, node: &str, limit: usize) -> Option<Vec<Member>> {
+    /// All members on other nodes than `node`, and their cost: their number, or that of the objects that were examined
+    /// if it is higher. `None` if the cost exceeds `limit`.
+    pub fn members(&self, state: &State, node: &str, limit: usize) -> Option<(Vec<Member>, usize)> {
         let scopes: Vec<&str> = match &self.namespaces {
             Some(names) => names.iter().map(|name| &**name).collect(),
             None => vec![""],
         };
-        let resource = Resource::from(PODS);
-        let pods = scopes.into_iter().flat_map(|scope| state.select(&resource, scope, &self.definition.pods));
-        let members: Vec<Member> =
-            pods.flat_map(|pod| self.members_of(pod, node)).take(limit.saturating_add(1)).collect();
-        (members.len() <= limit).then_some(members)
+        let mut examined = match (&self.definition.scope, &self.namespaces) {
+            (Scope::Selected(selector), Some(_)) if selector.required().next().is_none() => {
+                state.count(&Resource::from(NAMESPACES))
+            }
+            _ => scopes.len().saturating_sub(1),
+        };
+        let (terms, mut members) = (State::terms_of(&self.definition.pods), Vec::new());
+        for scope in scopes {
+            let candidates = state.candidates(Key::new(PODS, scope, ""), &terms);
+            for pod in candidates.take_while(|pod| scope.is_empty() || *pod.key.namespace == *scope) {
+                members.extend(self.members_of(pod, node));
+                examined += 1;
+                if examined.max(members.len()) > limit {
+                    return None;
+                }
+            }
+        }
+        let cost = examined.max(members.len());
+        Some((members, cost))
     }
 
     /// The members that an event removes and adds; `None` if it changes nothing.

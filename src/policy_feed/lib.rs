@@ -7,19 +7,23 @@
 
 mod compile;
 mod group;
+mod limits;
 mod pods;
 mod watches;
 
 use futures::FutureExt;
 use objects::{Key, Resource};
-use policies::feed::{Change, GroupId, Members, OwnPod, Summary};
+use policies::feed::{Change, Group, GroupId, Members, OwnPod, Summary};
 use state::{Event, EventKind, State, Stored, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store::{Filter, Property, Store};
 
+pub use limits::Limits;
+
 use compile::{Compiled, Definition};
 use group::Selection;
+use limits::{UNFILTERED_MAX, groups_in_turn, limit_entries};
 use pods::{Endpoint, NODE_NAME, PODS, counts};
 use watches::{Delivery, Subscription, Topic, Watches};
 
@@ -28,23 +32,6 @@ const NAMESPACES: &str = "namespaces";
 
 /// Most deliveries of watches in one update.
 const DELIVERIES_MAX: usize = 256;
-
-/// Bounds what one node costs a master, and its agent. What is beyond them allows nothing.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Most rules, peers, exceptions and ports of all policies together.
-    pub entries: usize,
-    /// Most groups.
-    pub groups: usize,
-    /// Most members of all groups together.
-    pub members: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { entries: 200_000, groups: 10_000, members: 500_000 }
-    }
-}
 
 /// The feed of one node.
 pub struct Feed {
@@ -59,15 +46,19 @@ pub struct Feed {
     groups: BTreeMap<GroupId, Followed>,
     /// The groups that are empty because of the limits.
     refused: BTreeSet<GroupId>,
-    /// The number of members of all groups.
-    members: usize,
+    /// The cost of all groups: see [`Limits::members`].
+    cost: usize,
     summary: Option<Summary>,
 }
 
 /// A group whose members the node has.
 struct Followed {
     selection: Selection,
-    members: usize,
+    /// The namespace that it counts against.
+    owner: String,
+    cost: usize,
+    /// Whether every change of a pod in the cluster is examined for it.
+    is_unfiltered: bool,
     _subscriptions: Vec<Subscription>,
 }
 
@@ -102,7 +93,7 @@ impl Feed {
             policies: BTreeMap::new(),
             groups: BTreeMap::new(),
             refused: BTreeSet::new(),
-            members: 0,
+            cost: 0,
             summary: None,
         };
         let mut changes = Vec::new();
@@ -177,23 +168,47 @@ impl Feed {
     fn follow_member(&mut self, id: GroupId, event: &Event, pending: &mut Pending) {
         let Some(followed) = self.groups.get_mut(&id) else { return };
         let Some((left, joined)) = followed.selection.difference(event, &self.node) else { return };
-        followed.members = (followed.members + joined.len()).saturating_sub(left.len());
-        self.members = (self.members + joined.len()).saturating_sub(left.len());
+        let cost = (followed.cost + joined.len()).saturating_sub(left.len());
+        self.cost = self.cost - std::mem::replace(&mut followed.cost, cost) + cost;
         if !left.is_empty() {
             pending.changes.push(Change::Left(id, Members(left)));
         }
         if !joined.is_empty() {
             pending.changes.push(Change::Joined(id, Members(joined)));
         }
-        if self.members > self.limits.members {
-            self.unfollow(id);
-            pending.is_outdated = true;
-        }
+        pending.is_outdated |= !self.evict(&mut pending.changes).is_empty();
     }
 
     fn unfollow(&mut self, id: GroupId) {
         if let Some(followed) = self.groups.remove(&id) {
-            self.members = self.members.saturating_sub(followed.members);
+            self.cost -= followed.cost;
+        }
+    }
+
+    /// Refuses the largest groups of the most expensive namespaces until the rest is within the limit. Returns those
+    /// namespaces.
+    fn evict(&mut self, changes: &mut Vec<Change>) -> Vec<String> {
+        let mut owners = Vec::new();
+        while self.cost > self.limits.members {
+            let mut costs: BTreeMap<&str, usize> = BTreeMap::new();
+            for followed in self.groups.values() {
+                *costs.entry(&followed.owner).or_default() += followed.cost;
+            }
+            let largest = self.groups.iter().max_by_key(|(_, one)| (costs.get(one.owner.as_str()).copied(), one.cost));
+            let Some((&id, followed)) = largest else { break };
+            let group = followed.selection.group.clone();
+            owners.push(followed.owner.clone());
+            self.unfollow(id);
+            changes.retain(|change| !matches!(change, Change::Group(sent, ..) if *sent == id));
+            self.refuse(id, group, changes);
+        }
+        owners
+    }
+
+    /// Empties a group. It keeps its port names, by which the node finds its former members.
+    fn refuse(&mut self, id: GroupId, group: Group, changes: &mut Vec<Change>) {
+        if self.refused.insert(id) {
+            changes.push(Change::Group(id, Group { dns: false, ..group }, Members::default()));
         }
     }
 
@@ -217,13 +232,15 @@ impl Feed {
             pods.insert(pod.meta().uid.to_string(), (Arc::clone(pod), own));
         }
         let too_large = limit_entries(&mut policies, self.limits.entries);
+        let mut has_changed = policies.len() != self.policies.len();
         for (name, compiled) in &policies {
             if self.policies.get(name).is_none_or(|known| known.policy != compiled.policy) {
                 changes.push(Change::Policy(name.clone(), Arc::clone(&compiled.policy)));
+                has_changed = true;
             }
         }
         self.policies = policies;
-        self.update_groups(state, changes);
+        self.update_groups(state, has_changed, changes);
         for (uid, (pod, own)) in &mut pods {
             let groups = self.groups.iter().filter(|(_, followed)| followed.selection.contains(pod));
             own.groups = groups.map(|(id, _)| *id).collect();
@@ -242,42 +259,67 @@ impl Feed {
         }
     }
 
-    /// Follows exactly the groups of the node's policies. Those of small policies come first, so that a policy beyond
-    /// the limits does not displace them.
-    fn update_groups(&mut self, state: &State, changes: &mut Vec<Change>) {
-        let mut policies: Vec<Arc<Compiled>> = self.policies.values().cloned().collect();
-        policies.sort_by_key(|policy| policy.groups.len());
-        let mut seen = BTreeSet::new();
-        let wanted: Vec<_> =
-            policies.iter().flat_map(|policy| &policy.groups).filter(|(id, _)| seen.insert(**id)).collect();
-        let allowed: BTreeSet<GroupId> = wanted.iter().take(self.limits.groups).map(|(id, _)| **id).collect();
+    /// Follows exactly the groups of the node's policies. Refused ones are tried again only if `retries`.
+    fn update_groups(&mut self, state: &State, retries: bool, changes: &mut Vec<Change>) {
+        let policies: Vec<Arc<Compiled>> = self.policies.values().cloned().collect();
+        let wanted = groups_in_turn(&policies);
+        let owners: BTreeMap<GroupId, &str> = wanted.iter().map(|(id, owner, _)| (*id, *owner)).collect();
+        let allowed: BTreeSet<GroupId> = wanted.iter().take(self.limits.groups).map(|(id, ..)| *id).collect();
         let unwanted: Vec<GroupId> = self.groups.keys().filter(|id| !allowed.contains(id)).copied().collect();
         unwanted.into_iter().for_each(|id| self.unfollow(id));
-        self.refused.retain(|id| seen.contains(id));
-        for (id, definition) in wanted {
-            if self.groups.contains_key(id) {
+        self.refused.retain(|id| owners.contains_key(id));
+        let mut unfiltered: BTreeMap<&str, usize> = BTreeMap::new();
+        for (id, followed) in &mut self.groups {
+            let owner = owners.get(id).copied().unwrap_or_default();
+            owner.clone_into(&mut followed.owner);
+            *unfiltered.entry(owner).or_default() += usize::from(followed.is_unfiltered);
+        }
+        // Namespaces that have met a limit. Their other new groups are not even examined, which bounds this loop's work.
+        let mut exhausted: BTreeSet<String> = BTreeSet::new();
+        for (id, owner, definition) in wanted {
+            if self.groups.contains_key(&id) || (!retries && self.refused.contains(&id)) {
                 continue;
             }
-            let followed = allowed.contains(id).then(|| self.follow(*id, definition, state)).flatten();
-            if let Some(change) = followed {
-                self.refused.remove(id);
-                changes.push(change);
-            } else if self.refused.insert(*id) {
-                changes.push(Change::Group(*id, Default::default(), Members::default()));
+            let is_possible = allowed.contains(&id) && !exhausted.contains(owner);
+            let unfiltered = unfiltered.entry(owner).or_default();
+            match is_possible.then(|| self.follow(id, owner, definition, state, unfiltered)).flatten() {
+                Some(change) => {
+                    self.refused.remove(&id);
+                    changes.push(change);
+                    exhausted.extend(self.evict(changes));
+                }
+                None => {
+                    exhausted.insert(owner.to_owned());
+                    self.refuse(id, Group { ports: Arc::clone(&definition.ports), dns: false }, changes);
+                }
             }
         }
     }
 
-    /// Starts to follow a group after `state`; `None` if it has too many members.
-    fn follow(&mut self, id: GroupId, definition: &Arc<Definition>, state: &State) -> Option<Change> {
+    /// Starts to follow a group after `state`; `None` if it is too expensive by itself, or one too many of its owner's
+    /// `unfiltered` groups.
+    fn follow(
+        &mut self,
+        id: GroupId,
+        owner: &str,
+        definition: &Arc<Definition>,
+        state: &State,
+        unfiltered: &mut usize,
+    ) -> Option<Change> {
         let selection = Selection::new(Arc::clone(definition), state);
-        let members = selection.members(state, &self.node, self.limits.members.saturating_sub(self.members))?;
+        let filters = selection.filters();
+        let is_unfiltered = filters.contains(&Filter::default());
+        if is_unfiltered && *unfiltered >= UNFILTERED_MAX {
+            return None;
+        }
+        let (members, cost) = selection.members(state, &self.node, self.limits.members)?;
+        *unfiltered += usize::from(is_unfiltered);
         let watch =
             |filter| self.watches.add(Topic::Group(id), self.store.watch_filtered(PODS, filter, state.revision()));
-        let subscriptions = selection.filters().into_iter().map(watch).collect();
+        let _subscriptions = filters.into_iter().map(watch).collect();
         let group = selection.group.clone();
-        self.members += members.len();
-        self.groups.insert(id, Followed { selection, members: members.len(), _subscriptions: subscriptions });
+        self.cost += cost;
+        self.groups.insert(id, Followed { selection, owner: owner.to_owned(), cost, is_unfiltered, _subscriptions });
         Some(Change::Group(id, group, Members(members)))
     }
 
@@ -287,28 +329,9 @@ impl Feed {
         let Limits { groups, members, .. } = self.limits;
         Some(format!(
             "some peers of NetworkPolicy {} are not allowed, because the policies of this node's pods have more than \
-             {groups} different selectors or {members} peer addresses: use fewer or narrower selectors, or ipBlock",
+             {groups} different selectors, more than {UNFILTERED_MAX} in one namespace that can match any pod of the \
+             cluster, or cover more than {members} pod addresses: use fewer selectors, matchLabels, or ipBlock",
             policy.name
         ))
     }
-}
-
-/// Removes the rules of the largest policies until the rest has at most `limit` entries, and says so.
-fn limit_entries(policies: &mut BTreeMap<String, Arc<Compiled>>, limit: usize) -> Option<String> {
-    let mut by_size: Vec<&mut Arc<Compiled>> = policies.values_mut().collect();
-    by_size.sort_by_key(|policy| policy.entries);
-    let (mut total, mut largest) = (0, None);
-    for policy in by_size {
-        total += policy.entries;
-        if total > limit {
-            largest = Some(policy.name.clone());
-            *policy = Arc::new(policy.without_rules());
-        }
-    }
-    largest.map(|name| {
-        format!(
-            "NetworkPolicy {name} allows nothing, because the policies of this node's pods have more than {limit} \
-             rules, peers and ports: merge their ranges, or spread their pods over more nodes"
-        )
-    })
 }

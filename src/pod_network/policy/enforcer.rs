@@ -28,6 +28,9 @@ const START_GRACE: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 /// The pause after the kernel has refused the rules.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+/// How often the kernel is probed before pods start without policies, and the longest pause between later probes.
+const PROBES_AT_START: u32 = 4;
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The Service whose endpoints are the masters.
 const API: &str = "default/kubernetes";
 
@@ -40,9 +43,43 @@ pub(crate) fn spawn(tasks: &TaskGroup, context: &Arc<Context>, routed: &Arc<Rout
 }
 
 async fn run(context: Arc<Context>, routed: Arc<Routed>) {
-    let unsupported = tokio::task::spawn_blocking(Router::policies_missing).await.unwrap_or_default();
     let path = context.state_file.with_file_name("policies.json");
-    let saved = if unsupported.is_none() { load(path.clone()).await } else { None };
+    let saved = load(path.clone()).await;
+    // A kernel that has enforced policies before can do so, whatever a probe says.
+    if saved.as_ref().is_none_or(|saved| saved.policies.is_empty()) {
+        let mut pause = Backoff::doubling(PAUSE.0, PROBE_PAUSE_MAX);
+        if let Some(reason) = probe(&mut pause, PROBES_AT_START).await {
+            tokio::select! {
+                () = enforce(context.clone(), routed.clone(), path.clone(), None, Some(reason)) => return,
+                _ = probe(&mut pause, u32::MAX) => {}
+            }
+            context.network.policies.progress.send_replace(Progress::default());
+        }
+    }
+    enforce(context, routed, path, saved, None).await;
+}
+
+/// Why the kernel cannot enforce policies. A probe also fails for want of memory or processes, so it is repeated.
+async fn probe(pause: &mut Backoff, attempts: u32) -> Option<String> {
+    let mut reason = None;
+    for _ in 0..attempts {
+        if pause.attempts() > 0 || reason.is_some() {
+            pause.wait().await;
+        }
+        let outcome = tokio::task::spawn_blocking(Router::policies_missing).await;
+        reason = Some(outcome.unwrap_or_else(|error| Some(error.to_string()))?);
+    }
+    reason
+}
+
+/// Enforces policies, or only lets pods start if they are `unsupported` for this reason.
+async fn enforce(
+    context: Arc<Context>,
+    routed: Arc<Routed>,
+    path: PathBuf,
+    saved: Option<Model>,
+    unsupported: Option<String>,
+) {
     let (sender, messages) = mpsc::channel(QUEUE_MAX);
     let following = unsupported.is_none().then(|| follow(context.clone(), sender));
     let enforcer = Enforcer {
@@ -57,7 +94,7 @@ async fn run(context: Arc<Context>, routed: Arc<Routed>) {
         path,
         is_unsaved: false,
         saved_at: Instant::now(),
-        save_failed: false,
+        save_error: None,
         context,
         routed,
     };
@@ -88,7 +125,7 @@ struct Enforcer {
     path: PathBuf,
     is_unsaved: bool,
     saved_at: Instant,
-    save_failed: bool,
+    save_error: Option<String>,
 }
 
 impl Enforcer {
@@ -225,7 +262,7 @@ impl Enforcer {
             &gate.progress,
             Progress { link: self.link, in_use: summary.in_use, known, cleared, error: self.error.clone() },
         );
-        set(&gate.problem, self.error.as_ref().or(self.refusal.as_ref()).or(summary.problem.as_ref()).cloned());
+        self.report();
     }
 
     fn site(&self) -> Site {
@@ -250,20 +287,35 @@ impl Enforcer {
         self.is_unsaved.then(|| self.saved_at + interval)
     }
 
-    /// An error does not stop the enforcement: the rules stay in the kernel.
+    /// An error does not stop the enforcement. The outdated file is removed, so that the next agent leaves the kernel's
+    /// rules alone until a master answers.
     async fn save(&mut self) {
         let (path, encoded) = (self.path.clone(), serde_json::to_vec(&self.model));
         let outcome = blocking(move || {
             let bytes = encoded.map_err(|error| error.to_string())?;
-            base::files::replace_file(&path, &bytes).map_err(|error| error.to_string())
+            base::files::replace_file(&path, &bytes).map_err(|error| {
+                let _ = std::fs::remove_file(&path);
+                error.to_string()
+            })
         })
         .await;
         if let Err(error) = &outcome
-            && !self.save_failed
+            && self.save_error.is_none()
         {
             tracing::warn!(error, "failed to save NetworkPolicies, retrying");
         }
-        (self.is_unsaved, self.save_failed, self.saved_at) = (outcome.is_err(), outcome.is_err(), Instant::now());
+        (self.is_unsaved, self.saved_at) = (outcome.is_err(), Instant::now());
+        self.save_error = outcome.err().map(|error| {
+            format!("NetworkPolicies would not hold after a reboot without masters: {error}; free disk space")
+        });
+        self.report();
+    }
+
+    /// Publishes the most serious problem.
+    fn report(&self) {
+        let unsaved = self.save_error.as_ref().filter(|_| !self.model.policies.is_empty());
+        let problem = self.error.as_ref().or(self.refusal.as_ref()).or(self.model.summary.problem.as_ref()).or(unsaved);
+        set(&self.context.network.policies.problem, problem.cloned());
     }
 }
 

@@ -276,3 +276,65 @@ async fn peers_beyond_the_limits_are_refused_and_reported_and_the_rest_goes_on()
     assert_eq!(node.peers().await, ["10.244.2.2"]);
     assert!(node.model.summary.problem.is_some());
 }
+
+/// Gives the namespace `b` a pod on `n1`, and a policy with many different selectors that match all pods.
+fn add_greedy_namespace(masters: &Masters, selectors: usize) {
+    let mut own = pod("greedy", "greedy", "n1", "10.244.1.9");
+    own["metadata"]["namespace"] = json!("b");
+    masters.put(&own);
+    let peer = |number| {
+        let absent = json!([{"key": format!("k{number}"), "operator": "DoesNotExist"}]);
+        json!({"namespaceSelector": {}, "podSelector": {"matchExpressions": absent}})
+    };
+    let from: Vec<Value> = (0..selectors).map(peer).collect();
+    masters.put(&policy("b", "greedy", json!({"ingress": [{"from": from}]})));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_beyond_the_limits_takes_nothing_from_another() {
+    let all = Limits::default();
+    for limits in [Limits { members: 20, ..all }, Limits { groups: 4, ..all }, Limits { entries: 31, ..all }] {
+        let masters = Masters::new();
+        masters.put(&pod("db", "db", "n1", "10.244.1.2"));
+        add_greedy_namespace(&masters, 30);
+        let mut node = Node::new(&masters, 1, limits);
+        masters.put(&db_policy("db", &["web"]));
+        node.catch_up().await;
+        for number in 2..6 {
+            masters.put(&pod(&format!("web{number}"), "web", "n2", &format!("10.244.2.{number}")));
+        }
+        node.catch_up().await;
+        let id = node.model.policies["a/db"].groups().next().unwrap();
+        assert_eq!(node.model.groups[&id].1.0.len(), 4, "{limits:?}");
+        assert!(node.model.summary.problem.as_ref().is_some_and(|it| it.contains("b/greedy")), "{limits:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn selectors_without_an_index_cost_a_bounded_number_of_reads() {
+    for (limits, most) in [(Limits::default(), 70 * 50), (Limits { members: 200, ..Limits::default() }, 500)] {
+        let masters = Masters::new();
+        for number in 0..49 {
+            masters.put(&pod(&format!("p{number}"), "web", "n2", ""));
+        }
+        add_greedy_namespace(&masters, 1000);
+        let before = masters.store.current().visits();
+        let node = Node::new(&masters, 1, limits);
+        let reads = masters.store.current().visits() - before;
+        assert!(reads < most && node.model.summary.problem.is_some(), "{reads} reads within {limits:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_group_with_named_ports_keeps_no_members() {
+    let masters = Masters::new();
+    let mut node = with_db(&masters, Limits { members: 1, ..Limits::default() });
+    let to_web = json!([{"to": [{"podSelector": {"matchLabels": {"app": "web"}}}], "ports": [{"port": "http"}]}]);
+    masters.put(&policy("a", "db", json!({"egress": to_web})));
+    for (number, expected) in [(2, 1), (3, 0)] {
+        let mut web = pod(&format!("web{number}"), "web", "n2", &format!("10.244.2.{number}"));
+        web["spec"]["containers"] = json!([{"name": "main", "ports": [{"name": "http", "containerPort": 80}]}]);
+        masters.put(&web);
+        assert_eq!(node.enforcement().await.named_ports.values().map(|ports| ports.len()).sum::<usize>(), expected);
+    }
+}
