@@ -83,7 +83,7 @@ fn lost_files_of_a_master_cost_no_other_file() {
     let caller = place.caller();
     until("the ConfigMap", || matches!(caller.get("/api/v1/namespaces/default/configmaps/kept"), Some((200, _))));
     let finished = barque(&["upgrade", "finish", "--kubeconfig", text(&kubeconfig)]);
-    assert!(finished.contains("need release 0.2.0") && !finished.contains("can come back"), "{finished}");
+    assert!(finished.contains("Releases that know level 2 can come back") && !finished.contains("0.2.0"), "{finished}");
 }
 
 #[test]

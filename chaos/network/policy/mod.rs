@@ -195,6 +195,11 @@ impl Scenario {
             self.machines.launch(machine, Role::Node)?;
         }
         self.hold("agents restart without masters", RESTART_WINDOW)?;
+        // The kernel keeps the rules anyway. Only an agent that has loaded its saved policies can restore them.
+        for machine in 1..=MACHINES {
+            nft(&self.machines.router(machine)?, "add table inet barque-policy; delete table inet barque-policy")?;
+        }
+        self.repeat("they restore deleted rules without masters", false, None)?;
         (1..=MACHINES).try_for_each(|machine| self.machines.launch(machine, Role::Master))?;
         self.hold("the masters return", RESTART_WINDOW)?;
         self.machines.settle()?;
@@ -223,16 +228,16 @@ impl Scenario {
 
     /// Repeats the matrix until one pass matches the model.
     fn converge(&mut self, when: &str) -> Result<(), Error> {
-        self.repeat(when, None)
+        self.repeat(when, true, None)
     }
 
     /// Repeats the matrix for `window`, and until one pass matches the model. No pass may have a leak.
     fn hold(&mut self, when: &str, window: Duration) -> Result<(), Error> {
-        self.repeat(when, Some(window))
+        self.repeat(when, false, Some(window))
     }
 
-    fn repeat(&mut self, when: &str, hold: Option<Duration>) -> Result<(), Error> {
-        let (began, with_agents, mut passes) = (Instant::now(), hold.is_none(), 0);
+    fn repeat(&mut self, when: &str, with_agents: bool, hold: Option<Duration>) -> Result<(), Error> {
+        let (began, mut passes) = (Instant::now(), 0);
         // The outer error repeats the pass, the inner one ends the wait.
         let waited = Wait::new(when).within(CONVERGENCE).poll(|| {
             passes += 1;

@@ -180,8 +180,11 @@ pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
 }
 
 /// Status, reason and message of the condition NetworkPoliciesNotEnforced, which also declares support for them.
-fn policy_condition(problems: &NodeProblems) -> (&'static str, &'static str, String) {
+fn policy_condition(last: &Value, problems: &NodeProblems) -> (&'static str, &'static str, String) {
+    let known = |name| conditions::field(last, policy_enforcement::CONDITION, name);
     match (&problems.network, &problems.policies) {
+        // After a restart, until the agent knows again how its pods are attached.
+        (None, None) if known("reason") == "NoRouter" => ("True", "NoRouter", known("message").to_owned()),
         (Some(Err(reason)), _) => {
             ("True", "NoRouter", format!("NetworkPolicies do not apply to pods on the engine's bridge: {reason}"))
         }
@@ -217,7 +220,7 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
         Err(reason) => ("True", "NoRouter", format!("pods can only reach pods on the same machine: {reason}")),
     });
     let own = [
-        (policy_enforcement::CONDITION, policy_condition(problems)),
+        (policy_enforcement::CONDITION, policy_condition(last, problems)),
         pressure(
             Pressure::Memory,
             "KubeletHasInsufficientMemory",
@@ -357,6 +360,8 @@ mod tests {
             let problem = policy_enforcement::problem(&status);
             assert!(policy_enforcement::is_supported(&status) && problem.is_some() == expected.is_some(), "{status}");
             assert!(problem.unwrap_or_default().ends_with(expected.unwrap_or_default()), "{status}");
+            let restarted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+            assert_eq!(policy_enforcement::problem(&restarted), problem.filter(|_| policies.is_none()));
         }
     }
 

@@ -140,14 +140,15 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         policy_problem: policies::reported_problem(&node["status"]),
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
-    Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best) })
+    Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best, level) })
 }
 
 /// What excludes earlier releases although they know the cluster's level, by a master's status.
-fn downgrade_limits(status: &Value) -> Vec<&'static str> {
+fn downgrade_limits(status: &Value, level: u32) -> Vec<&'static str> {
     let limits = [
         (
-            !status["epoch"].is_null(),
+            // From level 2 on, the level excludes more releases than this.
+            level == 1 && !status["epoch"].is_null(),
             "The cluster was rebuilt or restored, so masters need release 0.2.0 or later: agents refuse older ones.",
         ),
         (

@@ -16,8 +16,8 @@ use crate::runner::{Controller, Requeue};
 use crate::{Context, Error};
 
 const COMPONENT: &str = "network-policy-support-controller";
-const MESSAGE: &str = "the node's agent is too old to enforce NetworkPolicies, so they do not restrict its pods: upgrade \
-    the agent (barque upgrade check)";
+const MESSAGE: &str = "the node's agent is too old to enforce NetworkPolicies: upgrade it (barque upgrade \
+    check). If it was downgraded, outdated rules may drop traffic until the machine is rebooted";
 
 /// The controller.
 pub(crate) struct PolicySupport {

@@ -57,6 +57,18 @@ pub struct Facts {
     pub health: Option<Health>,
     /// The floating address of the API, if the cluster has one.
     pub api_address: Option<ApiAddressFacts>,
+    /// The cluster's level, and the newest that this master supports.
+    pub level: LevelFacts,
+}
+
+/// Levels as one master reports them; 0 from a release that does not.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct LevelFacts {
+    /// That of the cluster.
+    pub cluster: u32,
+    /// The newest that it supports.
+    pub known: u32,
 }
 
 /// The floating address of the API, as one master sees it.

@@ -6,6 +6,7 @@
 mod api_address;
 mod backups;
 mod certificates;
+mod level;
 mod masters;
 mod nodes;
 mod quorum;
@@ -25,6 +26,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         quorum::find,
         masters::find,
         api_address::find,
+        level::find,
         rollbacks::find,
         storage::find,
         certificates::find,

@@ -214,6 +214,14 @@ fn missing_stale_and_failing_backups_are_named() {
 }
 
 #[test]
+fn an_unfinished_upgrade_is_named_once_all_masters_support_the_next_level() {
+    let level = |cluster: u32| json!({"cluster": cluster, "known": 2});
+    check(&with(ALL, "level", level(1)), &["upgrade-unfinished"], &["NetworkPolicies are not enforced"]);
+    check(&with(&[1, 2], "level", level(1)), &[], &[]);
+    check(&with(ALL, "level", level(2)), &[], &[]);
+}
+
+#[test]
 fn nodes_in_trouble_are_named() {
     check(&with(ALL, "nodes.0.ready", json!(false)), &["node-not-ready"], &["Node n1 is not Ready."]);
     check(&with(ALL, "nodes.0.disk_pressure", json!("3% are free")), &["node-disk-pressure"], &["3% are free"]);
