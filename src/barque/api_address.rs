@@ -89,7 +89,13 @@ pub async fn set(client: &Client, address: IpAddr) -> Result<(status::ApiAddress
     let held = tokio::time::timeout(DEADLINE, holding).await.map_err(|_| {
         Error::Machine(format!("the API address {address} is set, but no master holds it: `barque status` shows why"))
     })?;
-    if let Ok(endpoint) = SocketAddr::deserialize(&answer["address"])
+    if is_held_here(client, &held).await {
+        warnings.push(format!(
+            "this machine holds the address, so it cannot verify that the network delivers it; most clouds do not. Run \
+             `curl -k {}/livez` on another machine",
+            held.url
+        ));
+    } else if let Ok(endpoint) = SocketAddr::deserialize(&answer["address"])
         && let Err(error) = client.request_to(&endpoint.into(), Call::get("/livez").deadline(REACH_DEADLINE)).await
     {
         warnings.push(format!(
@@ -98,6 +104,14 @@ pub async fn set(client: &Client, address: IpAddr) -> Result<(status::ApiAddress
         ));
     }
     Ok((held, warnings))
+}
+
+/// Whether the holder runs on this machine, whose own connections to the address never leave it.
+async fn is_held_here(client: &Client, held: &status::ApiAddress) -> bool {
+    let views = status::masters(client).await;
+    let Some((_, master, _)) = views.iter().find(|(name, ..)| *name == held.holder) else { return false };
+    // Only a local address can be bound.
+    tokio::net::UdpSocket::bind((master.host(), 0)).await.is_ok()
 }
 
 /// Any master may become the leader, so each must be able to hold the address. Returns warnings about those that do not answer.

@@ -10,7 +10,7 @@ use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, files, tls};
 use serde_json::Value;
 
-use crate::{Error, kubeconfig, status};
+use crate::{Error, api_address, kubeconfig, status};
 
 /// How long a server may take to show that it is there.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -36,7 +36,9 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
         )));
     }
     let mut gone = Vec::new();
-    for address in named.iter().filter(|address| masters.iter().all(|(_, member, _)| member != *address)) {
+    // The API address stays even if it does not answer now, as during an election.
+    let current = api_address::servers(&masters);
+    for address in named.iter().filter(|address| !current.contains(address)) {
         // It may be a gateway, a load balancer, or another name of a master.
         if client.request_to(address, Call::get("/livez").deadline(DEADLINE)).await.is_err() {
             gone.push(address.clone());

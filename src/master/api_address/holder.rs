@@ -164,7 +164,9 @@ impl Holder {
                 forwarding.insert(new)
             }
         };
-        if leads { installed.renew().await.map_err(forwarding_failed) } else { Ok(()) }
+        // This machine's own clients must still reach a foreign host that has the address.
+        let is_foreign = matches!(self.announcer.states().borrow().get(&record.address), Some(State::Conflict(_)));
+        if leads && !is_foreign { installed.renew().await.map_err(forwarding_failed) } else { Ok(()) }
     }
 
     async fn withdraw(&self, forwarding: Option<ApiForwarding>) {
