@@ -134,6 +134,10 @@ impl Scenario {
             self.change(|_, _| true)?;
             self.converge(&format!("round {round}"))?;
         }
+        if plan.outages > 0 {
+            // Agents save Services only every five seconds. Policies get no such time: they change again before each restart.
+            self.hold("agents save the Services", RESTART_WINDOW)?;
+        }
         for machine in (1..=MACHINES).cycle().take(plan.outages.into()) {
             self.outage(machine)?;
         }
