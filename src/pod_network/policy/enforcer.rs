@@ -4,9 +4,10 @@ use super::follow::{Message, follow};
 use super::gate::{Link, Progress};
 use super::model::{Changed, Model};
 use super::resolve::{Holder, Holders, Resolver, Site};
+use super::saved::{self, Saved};
 use crate::context::Context;
 use crate::{Mode, Routed, v4};
-use base::{Backoff, TaskGroup, blocking};
+use base::{Backoff, TaskGroup};
 use ipnet::IpNet;
 use network::View;
 use network::kernel::Router;
@@ -44,13 +45,13 @@ pub(crate) fn spawn(tasks: &TaskGroup, context: &Arc<Context>, routed: &Arc<Rout
 
 async fn run(context: Arc<Context>, routed: Arc<Routed>) {
     let path = context.state_file.with_file_name("policies.json");
-    let saved = load(path.clone()).await;
+    let saved = saved::load(path.clone()).await;
     // A kernel that has enforced policies before can do so, whatever a probe says.
-    if saved.as_ref().is_none_or(|saved| saved.policies.is_empty()) {
+    if !saved.had_policies() {
         let mut pause = Backoff::doubling(PAUSE.0, PROBE_PAUSE_MAX);
         if let Some(reason) = probe(&mut pause, PROBES_AT_START).await {
             tokio::select! {
-                () = enforce(context.clone(), routed.clone(), path.clone(), None, Some(reason)) => return,
+                () = enforce(context.clone(), routed.clone(), path.clone(), Saved::Nothing, Some(reason)) => return,
                 _ = probe(&mut pause, u32::MAX) => {}
             }
             context.network.policies.progress.send_replace(Progress::default());
@@ -73,18 +74,17 @@ async fn probe(pause: &mut Backoff, attempts: u32) -> Option<String> {
 }
 
 /// Enforces policies, or only lets pods start if they are `unsupported` for this reason.
-async fn enforce(
-    context: Arc<Context>,
-    routed: Arc<Routed>,
-    path: PathBuf,
-    saved: Option<Model>,
-    unsupported: Option<String>,
-) {
+async fn enforce(context: Arc<Context>, routed: Arc<Routed>, path: PathBuf, saved: Saved, unsupported: Option<String>) {
     let (sender, messages) = mpsc::channel(QUEUE_MAX);
     let following = unsupported.is_none().then(|| follow(context.clone(), sender));
+    let (is_lost, saved) = match saved {
+        Saved::Model(model) => (false, Some(*model)),
+        other => (other == Saved::Lost, None),
+    };
     let enforcer = Enforcer {
         link: if unsupported.is_none() { Link::Down } else { Link::Unused },
         is_informed: saved.is_some(),
+        is_lost,
         changed: saved.as_ref().map(Changed::all).unwrap_or_default(),
         model: saved.unwrap_or_default(),
         resolver: Resolver::default(),
@@ -101,12 +101,6 @@ async fn enforce(
     tokio::join!(enforcer.run(messages), futures::future::OptionFuture::from(following));
 }
 
-async fn load(path: PathBuf) -> Option<Model> {
-    let bytes = blocking(move || std::fs::read(path)).await.ok()?;
-    let damaged = |error: &serde_json::Error| tracing::warn!(%error, "failed to read saved NetworkPolicies");
-    serde_json::from_slice(&bytes).inspect_err(damaged).ok()
-}
-
 struct Enforcer {
     context: Arc<Context>,
     routed: Arc<Routed>,
@@ -114,6 +108,8 @@ struct Enforcer {
     model: Model,
     /// Whether the model is from the masters or from disk. Until then the rules of the last agent stay.
     is_informed: bool,
+    /// Whether the saved model could not be read.
+    is_lost: bool,
     changed: Changed,
     resolver: Resolver,
     /// The addresses that the kernel's rules name, with the uids of their pods.
@@ -257,10 +253,10 @@ impl Enforcer {
             });
         }
         let (gate, summary) = (&self.context.network.policies, &self.model.summary);
-        let known = pods.keys().cloned().collect();
+        let (known, is_lost) = (pods.keys().cloned().collect(), self.is_lost && !self.is_informed);
         set(
             &gate.progress,
-            Progress { link: self.link, in_use: summary.in_use, known, cleared, error: self.error.clone() },
+            Progress { link: self.link, in_use: summary.in_use, is_lost, known, cleared, error: self.error.clone() },
         );
         self.report();
     }
@@ -287,27 +283,18 @@ impl Enforcer {
         self.is_unsaved.then(|| self.saved_at + interval)
     }
 
-    /// An error does not stop the enforcement. The outdated file is removed, so that the next agent leaves the kernel's
-    /// rules alone until a master answers.
+    /// An error does not stop the enforcement.
     async fn save(&mut self) {
-        let (path, encoded) = (self.path.clone(), serde_json::to_vec(&self.model));
-        let outcome = blocking(move || {
-            let bytes = encoded.map_err(|error| error.to_string())?;
-            base::files::replace_file(&path, &bytes).map_err(|error| {
-                let _ = std::fs::remove_file(&path);
-                error.to_string()
-            })
-        })
-        .await;
+        let outcome = saved::save(self.path.clone(), &self.model).await;
         if let Err(error) = &outcome
             && self.save_error.is_none()
         {
             tracing::warn!(error, "failed to save NetworkPolicies, retrying");
         }
         (self.is_unsaved, self.saved_at) = (outcome.is_err(), Instant::now());
-        self.save_error = outcome.err().map(|error| {
-            format!("NetworkPolicies would not hold after a reboot without masters: {error}; free disk space")
-        });
+        self.save_error = outcome
+            .err()
+            .map(|error| format!("pods would not start after a reboot without masters: {error}; free disk space"));
         self.report();
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct Progress {
     pub(super) link: Link,
     /// Whether the cluster has policies.
     pub(super) in_use: bool,
+    /// Whether the saved policies are lost, and no master has sent any since.
+    pub(super) is_lost: bool,
     /// The uids of the pods whose policies are known.
     pub(super) known: BTreeSet<String>,
     /// The addresses whose rules are in the kernel, with the uids of their pods.
@@ -52,9 +54,9 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Whether a pod's policies are known. An isolated pod is saved before it first starts, so without masters an unknown
-    /// one that `has_run` here is not isolated.
+    /// one that `has_run` here is not isolated, unless what was saved is lost.
     fn knows(&self, uid: &str, has_run: bool) -> bool {
-        self.link == Link::Unused || self.known.contains(uid) || (has_run && self.link == Link::Down)
+        self.link == Link::Unused || self.known.contains(uid) || (has_run && self.link == Link::Down && !self.is_lost)
     }
 
     /// Whether the kernel has the rules for this pod at this address.
@@ -153,6 +155,7 @@ mod tests {
             let progress = Progress { link, known: BTreeSet::from(["known".to_owned()]), ..Progress::default() };
             assert_eq!(progress.knows(uid, has_run), expected, "{link:?} {uid} {has_run}");
         }
+        assert!(!Progress { is_lost: true, ..Progress::default() }.knows("new", true));
     }
 
     #[tokio::test(start_paused = true)]
