@@ -285,7 +285,7 @@ fn the_size_is_what_a_recount_says() {
 #[test]
 fn damage_and_newer_formats_are_told_apart() {
     assert!(matches!(Command::decode(&[]), Err(Error::Damaged { .. })));
-    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 2, .. })));
+    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 3, .. })));
     assert!(matches!(Command::decode(&[1, 0, 255]), Err(Error::Damaged { .. })));
     // A text that says it is longer than any memory.
     let endless = [1, 0, 1, 1, 0, 253, 255, 255, 50, 204, 0, 1, 253, 3, 9, 254, 204];
