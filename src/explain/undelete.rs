@@ -83,6 +83,9 @@ pub struct Restoration {
     pub owners: BTreeSet<String>,
 }
 
+/// The last deletion of each PersistentVolume, by name.
+type DeletedVolumes<'a> = BTreeMap<&'a str, &'a Entry>;
+
 fn is_deletion(entry: &Entry) -> bool {
     entry.verb == Verb::Deleted
 }
@@ -139,8 +142,10 @@ pub fn restoration(view: &Inspector<'_>, request: &Request) -> Result<Restoratio
             .losses
             .push(Loss { text: format!("{} that you may not read.", counted(hidden.len(), "object")), data });
     }
+    let is_volume = |entry: &&Entry| is_deletion(entry) && entry.key.resource.as_str() == "persistentvolumes";
+    let volumes = journal.entries().map(|entry| &**entry).filter(is_volume).map(|it| (&*it.key.name, it)).collect();
     for entry in readable {
-        restoration.add(view, entry, entry.key == key);
+        restoration.add(view, &volumes, entry, entry.key == key);
         if !is_definition
             && view.kind(&entry.key.resource).is_none()
             && restoration.steps.pop_if(|it| *it.uid == *entry.uid).is_some()
@@ -157,7 +162,7 @@ impl Restoration {
         self.losses.push(Loss { text: printable(&format!("{name}: {why}.")), data });
     }
 
-    fn add(&mut self, view: &Inspector<'_>, entry: &Entry, is_named: bool) {
+    fn add(&mut self, view: &Inspector<'_>, volumes: &DeletedVolumes<'_>, entry: &Entry, is_named: bool) {
         let name = view.name(&entry.key);
         let Some(mut manifest) = content(view, entry, entry.before.as_ref()) else {
             return self.lose(
@@ -175,13 +180,13 @@ impl Restoration {
         if has_ended && !is_named {
             return self.lose(&name, "it had finished, and would run again", false);
         }
-        // The cluster makes these anew: the CA for each namespace, and a pod's own claim.
+        // The cluster recreates these: the CA for each namespace, and a pod's own claim.
         let is_of_pod = manifest["metadata"]["ownerReferences"][0]["kind"] == "Pod";
         if name.kind == "ConfigMap" && name.name == "kube-root-ca.crt" || is_of_pod && !is_named {
             return;
         }
         if entry.key.resource.as_str() == "persistentvolumeclaims"
-            && let Err(why) = self.add_volume(view, entry, &manifest)
+            && let Err(why) = self.add_volume(view, volumes, entry, &manifest)
         {
             self.lose(&name, &format!("its data cannot be restored, because {why}"), true);
             remove(&mut manifest, "/spec", &["volumeName"]);
@@ -214,7 +219,13 @@ impl Restoration {
     }
 
     /// Adds the step that gives a claim its volume back.
-    fn add_volume(&mut self, view: &Inspector<'_>, claim: &Entry, manifest: &Value) -> Result<(), &'static str> {
+    fn add_volume(
+        &mut self,
+        view: &Inspector<'_>,
+        volumes: &DeletedVolumes<'_>,
+        claim: &Entry,
+        manifest: &Value,
+    ) -> Result<(), &'static str> {
         let Some(volume) = manifest["spec"]["volumeName"].as_str() else { return Ok(()) };
         if let Some(present) = view.state.get(&claim.key) {
             let is_same = present.to_value().is_ok_and(|present| present["spec"]["volumeName"] == volume);
@@ -244,8 +255,7 @@ impl Restoration {
                 Ok(())
             }
             Lookup::Missing => {
-                let entry =
-                    view.state.journal().of(&key).rev().find(|entry| is_deletion(entry)).ok_or("its volume is gone")?;
+                let entry = *volumes.get(volume).ok_or("its volume is gone")?;
                 let volume = content(view, entry, entry.before.as_ref()).filter(is_own).ok_or("its volume is gone")?;
                 let node = volume["metadata"]["labels"][claims::NODE_LABEL]
                     .as_str()

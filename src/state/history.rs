@@ -2,7 +2,8 @@
 //! lists.
 //!
 //! On disk history is an undo log: a row holds only what a revision *replaced*. What it *wrote* is the object itself,
-//! or what the next change of that object replaced, so that a create costs its bytes once.
+//! or what the next change of that object replaced, so that a create costs its bytes once. A row in the journal's format
+//! ends with the journal's note.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,9 +13,10 @@ use objects::{Key, Resource, Sealer};
 use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, EventKind};
+use crate::journal::Note;
 use crate::rows::ObjectRow;
 use crate::state::Objects;
-use crate::{Error, Revision, Row, Stored, Table, Write, command};
+use crate::{Error, Revision, Row, Stored, Table, Write, command, level};
 
 /// Bounds on the history; the first one that is reached counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,11 +46,34 @@ struct HistoryRow {
 }
 
 impl HistoryRow {
-    fn encode(&self) -> Result<Vec<u8>, Error> {
-        let sealed = self.previous.as_ref().is_some_and(|previous| previous.object.is_sealed());
-        command::encode(command::format(sealed), "a history row", self)
+    const WHAT: &str = "a history row";
+
+    fn encode(event: &Event, note: Option<Note>) -> Result<Row, Error> {
+        let row = Self {
+            at_ms: event.at_ms,
+            key: event.key().clone(),
+            deleted: event.kind == EventKind::Deleted,
+            previous: event.previous.as_deref().map(ObjectRow::of),
+        };
+        let sealed = row.previous.as_ref().is_some_and(|previous| previous.object.is_sealed());
+        let value = match note {
+            Some(note) => command::encode(command::format_of_level(level::JOURNAL), Self::WHAT, &(row, note))?,
+            None => command::encode(command::format(sealed), Self::WHAT, &row)?,
+        };
+        Ok(Row { table: Table::History, key: row_key(event.revision()), value })
+    }
+
+    fn decode(value: &[u8]) -> Result<(Self, Option<Note>), Error> {
+        if value.first() == Some(&command::format_of_level(level::JOURNAL)) {
+            command::decode(Self::WHAT, value).map(|(row, note)| (row, Some(note)))
+        } else {
+            command::decode(Self::WHAT, value).map(|row| (row, None))
+        }
     }
 }
+
+/// The journal's notes with their events, the newest first.
+type Notes = Vec<(Arc<Event>, Note)>;
 
 /// Events by resource and revision, and by revision alone for compaction.
 #[derive(Clone, Default)]
@@ -62,15 +87,8 @@ pub(crate) struct History {
 
 impl History {
     /// Records an event and returns the row that stores it.
-    pub fn record(&mut self, event: Arc<Event>) -> Result<Write, Error> {
-        let row = HistoryRow {
-            at_ms: event.at_ms,
-            key: event.key().clone(),
-            deleted: event.kind == EventKind::Deleted,
-            previous: event.previous.as_deref().map(ObjectRow::of),
-        };
-        let value = row.encode()?;
-        let write = Write::Put(Row { table: Table::History, key: row_key(event.revision()), value });
+    pub fn record(&mut self, event: Arc<Event>, note: Option<Note>) -> Result<Write, Error> {
+        let write = Write::Put(HistoryRow::encode(&event, note)?);
         self.insert(event);
         Ok(write)
     }
@@ -80,11 +98,6 @@ impl History {
         let resource = event.key().resource.clone();
         self.order.insert(event.revision(), resource.clone());
         self.by_resource.entry(resource).or_default().insert(event.revision(), event);
-    }
-
-    /// The event of a revision.
-    pub fn event(&self, resource: &Resource, revision: Revision) -> Option<&Event> {
-        self.by_resource.get(resource)?.get(&revision).map(Arc::as_ref)
     }
 
     /// Events of one resource after a revision, oldest first.
@@ -137,17 +150,13 @@ impl History {
         due
     }
 
-    /// The rows that keep this history.
-    pub fn rows(&self) -> impl Iterator<Item = Result<Row, Error>> + '_ {
-        self.order.iter().filter_map(|(revision, resource)| {
-            let event = self.by_resource.get(resource)?.get(revision)?;
-            let row = HistoryRow {
-                at_ms: event.at_ms,
-                key: event.key().clone(),
-                deleted: event.kind == EventKind::Deleted,
-                previous: event.previous.as_deref().map(ObjectRow::of),
-            };
-            Some(row.encode().map(|value| Row { table: Table::History, key: row_key(*revision), value }))
+    /// The rows that keep this history; `note` gives the journal's note on a revision.
+    pub fn rows<'a>(
+        &'a self,
+        note: impl Fn(Revision) -> Option<Note> + 'a,
+    ) -> impl Iterator<Item = Result<Row, Error>> + 'a {
+        self.order.iter().filter_map(move |(revision, resource)| {
+            Some(HistoryRow::encode(self.by_resource.get(resource)?.get(revision)?, note(*revision)))
         })
     }
 
@@ -156,18 +165,18 @@ impl History {
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         objects: &Objects,
         sealer: Option<&Arc<dyn Sealer>>,
-    ) -> Result<Self, Error> {
-        let mut history = Self::default();
+    ) -> Result<(Self, Notes), Error> {
+        let (mut history, mut notes) = (Self::default(), Vec::new());
         // Newest first: what an event wrote is what the next newer event of the same object replaced.
         let mut newer: HashMap<Key, Option<Arc<Stored>>> = HashMap::new();
         let mut undo = rows;
         undo.sort_by(|left, right| right.0.cmp(&left.0));
-        let damaged = |reason: &str| Error::Damaged { what: "a history row", reason: reason.into() };
+        let damaged = |reason: &str| Error::Damaged { what: HistoryRow::WHAT, reason: reason.into() };
         for (key, value) in undo {
             let revision =
                 key.as_slice().try_into().map(u64::from_be_bytes).map_err(|_| damaged("its key is short"))?;
             let revision = Revision(revision);
-            let row: HistoryRow = command::decode("a history row", &value)?;
+            let (row, note) = HistoryRow::decode(&value)?;
             let previous = row.previous.map(|row| Arc::new(row.into_stored().with_sealer(sealer)));
             let after = newer.get(&row.key).cloned().unwrap_or_else(|| objects.get(&row.key).cloned());
             let (kind, current) = match (row.deleted, &previous, after) {
@@ -180,9 +189,11 @@ impl History {
                 return Err(damaged("its object has another revision"));
             }
             newer.insert(row.key, previous.clone());
-            history.insert(Arc::new(Event::new(kind, row.at_ms, current, previous)));
+            let event = Arc::new(Event::new(kind, row.at_ms, current, previous));
+            notes.extend(note.map(|note| (Arc::clone(&event), note)));
+            history.insert(event);
         }
-        Ok(history)
+        Ok((history, notes))
     }
 
     /// Number of changes kept.

@@ -2,25 +2,25 @@
 //!
 //! It has the writes of [`Origin::Editor`], and those deletions and changes of a spec by the cluster itself that are not
 //! the upkeep of derived objects. Unlike the history it has gaps, so an entry keeps both versions of its object. Its rules
-//! are part of `apply` from [`level::JOURNAL`] on: a change of them, or of a limit, needs a new level.
-//!
-//! On disk an entry gets its objects only when the history's rows no longer have them, so that a write does not pay for
-//! them twice. Those of Secrets are written at once, since the journal may have to forget them first.
+//! are part of `apply` from [`crate::level::JOURNAL`] on: a change of them, or of a limit, needs a new level.
+
+mod entry;
+mod rows;
 
 use std::collections::VecDeque;
-use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
-use objects::{Key, Object, sealing};
-use serde::{Deserialize, Serialize};
+use imbl::{HashMap, OrdMap, OrdSet};
+use objects::{Key, sealing};
 
-use crate::command::{self, Origin};
+pub(crate) use self::entry::Note;
+pub use self::entry::{Entry, Verb};
+pub(crate) use self::rows::is_row;
+use crate::command::Origin;
 use crate::error::Error;
 use crate::event::{Event, EventKind};
-use crate::level;
-use crate::rows::{Row, Table, Write};
-use crate::stored::{Revision, Stored};
+use crate::rows::{Table, Write};
+use crate::stored::Revision;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long an entry is kept.
@@ -33,104 +33,10 @@ pub const BYTES_MAX: u64 = 64 << 20;
 pub const ENTRIES_PER_OBJECT_MAX: usize = 100;
 /// The size of one object's entries, so that it cannot push out those of all others. Its newest entry always stays.
 const BYTES_PER_OBJECT_MAX: u64 = 4 << 20;
-/// What an entry counts for besides its texts and objects.
-const ENTRY_OVERHEAD_BYTES: u64 = 512;
 /// How far back the deletion of an owner is looked for.
 const OWNER_SEARCH_MAX: usize = 256;
-/// The first byte of a row's key. The rows share the table of the history, whose keys are revisions of eight bytes: a
-/// table of their own would keep older releases from opening the database before the level is raised.
-const ROW_PREFIX: u8 = 0xff;
 /// The resource of CRDs, whose deletion takes their objects with it.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
-/// Resources that change all the time, or only follow from others.
-const IGNORED: [&str; 6] = [
-    "events",
-    "leases.coordination.k8s.io",
-    "endpointslices.discovery.k8s.io",
-    "ipaddresses.networking.k8s.io",
-    "volumeattachments.storage.k8s.io",
-    "csistoragecapacities.storage.k8s.io",
-];
-/// Resources whose objects, if they have a controller, are made again by it.
-const DERIVED: [&str; 4] = ["pods", "replicasets.apps", "controllerrevisions.apps", "jobs.batch"];
-
-/// What happened to an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Verb {
-    /// It was created. The entry has no content: the next one has it as `before`.
-    Created,
-    /// It was changed.
-    Changed,
-    /// Its deletion was asked for; finalizers may have kept it longer.
-    Deleted,
-}
-
-/// One change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    /// The revision of the change.
-    pub revision: Revision,
-    /// The log's time of the change, by which the entry expires; in milliseconds since the epoch.
-    pub at_ms: u64,
-    /// The time that is shown: by the wall clock for a client's change, else no earlier than the entry before.
-    pub wall_ms: u64,
-    /// The object.
-    pub key: Key,
-    /// Its uid.
-    pub uid: Box<str>,
-    /// What happened.
-    pub verb: Verb,
-    /// The user; empty for the cluster's own controllers and agents.
-    pub user: Arc<str>,
-    /// The field manager, which names the user's program.
-    pub manager: Arc<str>,
-    /// Whether it follows from the deletion of its namespace, definition or owner; `user` is the one who asked for that.
-    pub is_cascade: bool,
-    /// The object before the change; of a Secret, sealed and only for a while.
-    pub before: Option<Arc<Object>>,
-    /// The object after a change, likewise.
-    pub after: Option<Arc<Object>>,
-}
-
-impl Entry {
-    fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.before.iter().chain(&self.after)
-    }
-
-    fn bytes(&self) -> u64 {
-        let contents: usize = self.objects().map(|object| object.bytes().len()).sum();
-        ENTRY_OVERHEAD_BYTES + (contents + self.user.len() + self.manager.len()) as u64
-    }
-
-    fn has_secret(&self) -> bool {
-        sealing::is_sealed(&self.key.resource) && self.before.is_some()
-    }
-
-    /// Whether its row can leave the objects to the history.
-    fn shares_objects(&self) -> bool {
-        self.verb != Verb::Created && !sealing::is_sealed(&self.key.resource)
-    }
-
-    fn take_objects(&mut self, event: &Event) {
-        self.before = event.previous.as_ref().map(|stored| Arc::clone(&stored.object));
-        self.after = (self.verb == Verb::Changed).then(|| Arc::clone(&event.current.object));
-    }
-
-    fn row(&self) -> Result<Row, Error> {
-        let value = command::encode(command::format_of_level(level::JOURNAL), "a journal row", self)?;
-        Ok(Row { table: Table::History, key: row_key(self.revision), value })
-    }
-}
-
-fn row_key(revision: Revision) -> Vec<u8> {
-    [&[ROW_PREFIX][..], &revision.0.to_be_bytes()].concat()
-}
-
-/// Whether a row of the history's table belongs to the journal.
-pub(crate) fn is_row(key: &[u8]) -> bool {
-    key.len() == 9 && key[0] == ROW_PREFIX
-}
 
 /// The entries of one name.
 #[derive(Clone, Default)]
@@ -141,13 +47,10 @@ struct Past {
 }
 
 impl Past {
-    /// The oldest entry, if there are too many or they are too large.
-    fn surplus(&self) -> Option<Revision> {
+    /// Whether there are too many entries, or they are too large.
+    fn is_over_limit(&self) -> bool {
         let count = self.revisions.len();
-        self.revisions
-            .front()
-            .copied()
-            .filter(|_| count > ENTRIES_PER_OBJECT_MAX || count > 1 && self.bytes > BYTES_PER_OBJECT_MAX)
+        count > ENTRIES_PER_OBJECT_MAX || count > 1 && self.bytes > BYTES_PER_OBJECT_MAX
     }
 }
 
@@ -155,34 +58,15 @@ impl Past {
 #[derive(Clone, Default)]
 pub struct Journal {
     entries: OrdMap<Revision, Arc<Entry>>,
-    by_key: OrdMap<Arc<Key>, Arc<Past>>,
+    /// Only for `apply`. Readers' copies lack it, so that it is changed in place.
+    by_key: HashMap<Arc<Key>, Past>,
     /// The entries that have the content of a Secret.
     secrets: OrdSet<Revision>,
     bytes: u64,
-}
-
-/// What an event is for the journal; `None` if nothing.
-fn verb(event: &Event, is_edit: bool) -> Option<Verb> {
-    let (resource, current) = (&event.key().resource, event.current.meta());
-    let previous = event.previous.as_deref().map(Stored::meta);
-    let verb = match previous {
-        None => Verb::Created,
-        // Who removed the last finalizer has not asked for the deletion.
-        Some(previous) if previous.deleting && event.kind == EventKind::Deleted => return None,
-        Some(previous) if !previous.deleting && (current.deleting || event.kind == EventKind::Deleted) => Verb::Deleted,
-        Some(_) => Verb::Changed,
-    };
-    let is_derived =
-        || resource.as_str() == "endpoints" || current.controller().is_some() && DERIVED.contains(&resource.as_str());
-    let matters = is_edit
-        || match verb {
-            Verb::Created => false,
-            // As by an autoscaler.
-            Verb::Changed => previous.is_some_and(|it| it.generation != current.generation) && !is_derived(),
-            Verb::Deleted => !is_derived(),
-        };
-    // The group `barque` has the cluster's hidden records.
-    (matters && resource.group() != "barque" && !IGNORED.contains(&resource.as_str())).then_some(verb)
+    /// The newest entry that was dropped for its age, or for the size of the whole journal.
+    trimmed: Revision,
+    /// The newest revision that the history has compacted.
+    compacted: Revision,
 }
 
 impl Journal {
@@ -191,13 +75,10 @@ impl Journal {
         self.entries.values()
     }
 
-    /// The entries of one name, the oldest first.
+    /// The entries of one name, the oldest first. Scans the journal.
     pub fn of<'a>(&'a self, key: &Key) -> impl DoubleEndedIterator<Item = &'a Arc<Entry>> + use<'a> {
-        self.by_key
-            .get(key)
-            .into_iter()
-            .flat_map(|past| &past.revisions)
-            .filter_map(|revision| self.entries.get(revision))
+        let key = key.clone();
+        self.entries().filter(move |entry| entry.key.name == key.name && entry.key == key)
     }
 
     /// The size that counts against [`BYTES_MAX`].
@@ -205,69 +86,52 @@ impl Journal {
         self.bytes
     }
 
-    /// Adds an event if it matters. `editor` is the origin of its transaction, if it is that one's last change.
-    /// `is_deleting` is asked only for deletions.
+    /// A copy for readers.
+    pub(crate) fn reader_copy(&self) -> Self {
+        Self { entries: self.entries.clone(), by_key: HashMap::new(), secrets: self.secrets.clone(), ..*self }
+    }
+
+    /// The newest entry that [`Journal::trim`] has dropped.
+    pub(crate) fn trimmed(&self) -> Revision {
+        self.trimmed
+    }
+
+    /// Adds an event of `key` if it matters, and returns the note for its row. `editor` is the origin of its transaction,
+    /// if it is that one's last change. `is_deleting` is asked only for deletions.
     pub(crate) fn record(
         &mut self,
+        key: &Arc<Key>,
         event: &Event,
         editor: Option<&Origin>,
         is_deleting: impl Fn(&Key) -> bool,
         writes: &mut Vec<Write>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Note>, Error> {
         if let Some(number) = sealing::number_of(event.key())
             && (event.kind == EventKind::Deleted || event.current.meta().deleting)
         {
-            return self.forget_secrets(writes, |entry| {
-                entry.objects().any(|it| it.sealed().is_some_and(|(by, _)| by == number))
-            });
+            let is_due = |entry: &Entry| entry.objects().any(|it| it.sealed().is_some_and(|(by, _)| by == number));
+            return self.forget_secrets(writes, is_due).map(|()| None);
         }
-        let (editor, wall_ms) = match editor {
+        let editor = match editor {
             Some(Origin::Editor { user, manager, wall_ms }) => {
-                (Some((Arc::clone(user), Arc::clone(manager))), *wall_ms)
+                Some(((Arc::clone(user), Arc::clone(manager)), *wall_ms))
             }
-            _ => (None, self.entries.get_max().map_or(0, |(_, newest)| newest.wall_ms).max(event.at_ms)),
+            _ => None,
         };
-        let Some(verb) = verb(event, editor.is_some()) else { return Ok(()) };
+        let Some(verb) = entry::verb(event, editor.is_some()) else { return Ok(None) };
+        let (editor, wall_ms) = editor.unzip();
+        let wall_ms =
+            wall_ms.unwrap_or_else(|| self.entries.get_max().map_or(0, |(_, newest)| newest.wall_ms).max(event.at_ms));
         let cause = (verb == Verb::Deleted && editor.is_none()).then(|| self.cause(event, is_deleting)).flatten();
         let is_cascade = cause.is_some();
         let (user, manager) = editor.or(cause).unwrap_or_default();
-        let mut entry = Entry {
-            revision: event.revision(),
-            at_ms: event.at_ms,
-            wall_ms,
-            key: event.key().clone(),
-            uid: event.current.meta().uid.clone(),
-            verb,
-            user,
-            manager,
-            is_cascade,
-            before: None,
-            after: None,
-        };
-        if !entry.shares_objects() {
-            entry.take_objects(event);
+        let entry = Entry::new(event, Note { wall_ms, verb, user, manager, is_cascade });
+        let note = entry.note();
+        if note.is_none() {
+            writes.push(Write::Put(rows::of_entry(&entry)?));
         }
-        writes.push(Write::Put(entry.row()?));
-        entry.take_objects(event);
-        self.insert(entry);
-        while let Some(revision) = self.by_key.get(event.key()).and_then(|past| past.surplus()) {
-            self.remove(revision, writes);
-        }
-        Ok(())
-    }
-
-    /// Writes the objects of the entries whose events are being compacted: those after `compacted`, up to `until`.
-    pub(crate) fn keep_objects(
-        &self,
-        compacted: Revision,
-        until: Revision,
-        writes: &mut Vec<Write>,
-    ) -> Result<(), Error> {
-        let later = self.entries.range((Bound::Excluded(compacted), Bound::Unbounded)).map(|(_, entry)| entry);
-        for entry in later.take_while(|entry| entry.revision <= until).filter(|entry| entry.shares_objects()) {
-            writes.push(Write::Put(entry.row()?));
-        }
-        Ok(())
+        self.insert(Arc::clone(key), entry, writes);
+        Ok(note)
     }
 
     /// The user and manager of the deletion of the namespace, the definition or an owner.
@@ -277,7 +141,8 @@ impl Journal {
         let is_deletion = |entry: &&Arc<Entry>| entry.verb == Verb::Deleted;
         let is_owner = |uid: &str| owners.iter().any(|owner| *owner.uid == *uid);
         let cause = if let Some(container) = containers.iter().find(|key| is_deleting(key)) {
-            self.of(container).rev().find(is_deletion)
+            let revisions = self.by_key.get(container).into_iter().flat_map(|past| &past.revisions);
+            revisions.rev().filter_map(|revision| self.entries.get(revision)).find(is_deletion)
         } else {
             // The owner's own entry may be too far back; that of a sibling is not.
             let is_sibling = |entry: &Entry| {
@@ -294,7 +159,8 @@ impl Journal {
         while let Some((revision, oldest)) = self.entries.get_min()
             && (self.bytes > BYTES_MAX || now_ms.saturating_sub(oldest.at_ms) > AGE_MAX_MS)
         {
-            self.remove(*revision, writes);
+            self.trimmed = *revision;
+            self.remove(self.trimmed, writes);
         }
         while let Some(entry) = self.secrets.get_min().and_then(|revision| self.entries.get(revision))
             && now_ms.saturating_sub(entry.at_ms) > SECRET_AGE_MAX_MS
@@ -313,65 +179,69 @@ impl Journal {
     fn forget_content(&mut self, revision: Revision, writes: &mut Vec<Write>) -> Result<(), Error> {
         let Some(entry) = self.take(revision) else { return Ok(()) };
         let entry = Entry { before: None, after: None, ..Entry::clone(&entry) };
-        writes.push(Write::Put(entry.row()?));
-        self.insert(entry);
+        writes.push(Write::Put(rows::of_entry(&entry)?));
+        self.insert(Arc::new(entry.key.clone()), entry, writes);
         Ok(())
     }
 
-    fn insert(&mut self, entry: Entry) {
-        self.bytes += entry.bytes();
-        if !self.by_key.contains_key(&entry.key) {
-            self.by_key.insert(Arc::new(entry.key.clone()), Arc::default());
-        }
-        if let Some(past) = self.by_key.get_mut(&entry.key).map(Arc::make_mut) {
-            past.revisions.insert(past.revisions.partition_point(|earlier| *earlier < entry.revision), entry.revision);
-            past.bytes += entry.bytes();
-        }
+    /// Adds an entry of `key`, and drops the oldest ones of that name that are beyond its limits.
+    fn insert(&mut self, key: Arc<Key>, entry: Entry, writes: &mut Vec<Write>) {
+        let (revision, bytes) = (entry.revision, entry.bytes());
+        self.bytes += bytes;
         if entry.has_secret() {
-            self.secrets.insert(entry.revision);
+            self.secrets.insert(revision);
         }
-        self.entries.insert(entry.revision, Arc::new(entry));
+        self.entries.insert(revision, Arc::new(entry));
+        let past = self.by_key.entry(key).or_default();
+        past.revisions.insert(past.revisions.partition_point(|earlier| *earlier < revision), revision);
+        past.bytes += bytes;
+        let mut dropped = Vec::new();
+        while past.is_over_limit()
+            && let Some(oldest) = past.revisions.pop_front().and_then(|oldest| self.entries.remove(&oldest))
+        {
+            past.bytes -= oldest.bytes();
+            dropped.push(oldest);
+        }
+        for oldest in dropped {
+            self.subtract(&oldest);
+            self.delete_row(&oldest, writes);
+        }
     }
 
+    /// Takes an entry out of memory.
     fn take(&mut self, revision: Revision) -> Option<Arc<Entry>> {
         let entry = self.entries.remove(&revision)?;
-        self.bytes -= entry.bytes();
-        if let Some(past) = self.by_key.get_mut(&entry.key).map(Arc::make_mut) {
-            past.revisions.remove(past.revisions.partition_point(|earlier| *earlier < revision));
+        self.subtract(&entry);
+        // A plan applies commands to a reader's copy, whose index lacks the older entries.
+        if let Some(past) = self.by_key.get_mut(&entry.key)
+            && let Ok(position) = past.revisions.binary_search(&revision)
+        {
+            past.revisions.remove(position);
             past.bytes -= entry.bytes();
             if past.revisions.is_empty() {
                 self.by_key.remove(&entry.key);
             }
         }
-        if entry.has_secret() {
-            self.secrets.remove(&revision);
-        }
         Some(entry)
     }
 
-    fn remove(&mut self, revision: Revision, writes: &mut Vec<Write>) {
-        self.take(revision);
-        writes.push(Write::Delete { table: Table::History, key: row_key(revision) });
-    }
-
-    /// All rows, for a snapshot.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = Result<Row, Error>> + '_ {
-        self.entries.values().map(|entry| entry.row())
-    }
-
-    /// Adds the entry of a row. `event` finds a change in the history.
-    pub(crate) fn load<'e>(
-        &mut self,
-        row: &[u8],
-        event: impl FnOnce(&Key, Revision) -> Option<&'e Event>,
-    ) -> Result<(), Error> {
-        let mut entry: Entry = command::decode("a journal row", row)?;
-        if entry.shares_objects() && entry.before.is_none() {
-            let damaged = || Error::Damaged { what: "a journal row", reason: "no row holds its object".into() };
-            entry.take_objects(event(&entry.key, entry.revision).ok_or_else(damaged)?);
+    fn subtract(&mut self, entry: &Entry) {
+        self.bytes -= entry.bytes();
+        if entry.has_secret() {
+            self.secrets.remove(&entry.revision);
         }
-        self.insert(entry);
-        Ok(())
+    }
+
+    fn remove(&mut self, revision: Revision, writes: &mut Vec<Write>) {
+        if let Some(entry) = self.take(revision) {
+            self.delete_row(&entry, writes);
+        }
+    }
+
+    fn delete_row(&self, entry: &Entry, writes: &mut Vec<Write>) {
+        if self.has_row(entry) {
+            writes.push(Write::Delete { table: Table::History, key: rows::key(entry.revision) });
+        }
     }
 }
 

@@ -81,8 +81,8 @@ impl State {
         Self { sealer: Some(sealer), ..Self::default() }
     }
 
-    /// A copy for readers, without the answers to recent requests, which only [`State::apply`] and snapshots need. Data
-    /// that no copy shares need not be copied to be changed.
+    /// A copy for readers, without the answers to recent requests and the journal's index, which only [`State::apply`] and
+    /// snapshots need. Data that no copy shares need not be copied to be changed.
     pub fn reader_copy(&self) -> Self {
         let Self {
             objects,
@@ -104,7 +104,7 @@ impl State {
             visits: visits.clone(),
             sizes: sizes.clone(),
             history: history.clone(),
-            journal: journal.clone(),
+            journal: journal.reader_copy(),
             requests: Requests::default(),
             revision: *revision,
             tenure: *tenure,
@@ -259,9 +259,10 @@ impl State {
     }
 
     /// Goes on from a later revision, and ends the history before it. For a state that is taken up again while others may have
-    /// gone on from it: no revision is given twice, and whoever watches has to list anew.
+    /// gone on from it: no revision is given twice, and whoever watches has to list again.
     pub fn go_on_from(&mut self, revision: u64) {
         self.revision.0 = self.revision.0.max(revision);
+        self.journal.compact(self.revision);
         self.history.compact(self.revision);
     }
 
@@ -270,7 +271,7 @@ impl State {
     /// # Errors
     /// [`Error::Damaged`] when a row cannot be encoded. The state is then half changed: the process must end.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<Applied, Error> {
-        let mut applied = Applied::default();
+        let (mut applied, trimmed) = (Applied::default(), self.journal.trimmed());
         match command {
             Command::Transact(transactions) => {
                 for transaction in transactions {
@@ -294,10 +295,14 @@ impl State {
             }
             Command::Compact { until } => {
                 let until = (*until).min(self.revision);
-                self.journal.keep_objects(self.history.compacted, until, &mut applied.writes)?;
+                for row in self.journal.rows_due(until) {
+                    applied.writes.push(Write::Put(row?));
+                }
+                self.journal.compact(until);
                 applied.writes.extend(self.history.compact(until));
             }
         }
+        applied.writes.extend(self.journal.trimmed_row(trimmed).transpose()?.map(Write::Put));
         applied.writes.push(Write::Put(self.machine_row()?));
         Ok(applied)
     }
@@ -329,15 +334,9 @@ impl State {
             }
         }
         let mut revisions = Vec::with_capacity(transaction.changes.len());
-        let keeps_journal = self.level >= crate::level::JOURNAL;
         for (position, change) in transaction.changes.iter().enumerate() {
-            let earlier = applied.events.len();
-            revisions.push(self.change(change, transaction.at_ms, applied)?);
-            if let Some(event) = applied.events.get(earlier).filter(|_| keeps_journal) {
-                let editor = (position + 1 == transaction.changes.len()).then_some(&transaction.origin);
-                let is_deleting = |key: &Key| self.objects.get(key).is_some_and(|stored| stored.meta().deleting);
-                self.journal.record(event, editor, is_deleting, &mut applied.writes)?;
-            }
+            let editor = (position + 1 == transaction.changes.len()).then_some(&transaction.origin);
+            revisions.push(self.change(change, transaction.at_ms, editor, applied)?);
         }
         self.journal.trim(transaction.at_ms, &mut applied.writes)?;
         Ok(Ok(Committed { revisions }))
@@ -375,7 +374,14 @@ impl State {
         }
     }
 
-    fn change(&mut self, change: &Change, at_ms: u64, applied: &mut Applied) -> Result<Revision, Error> {
+    /// Makes one change. `editor` is as in [`Journal::record`].
+    fn change(
+        &mut self,
+        change: &Change,
+        at_ms: u64,
+        editor: Option<&Origin>,
+        applied: &mut Applied,
+    ) -> Result<Revision, Error> {
         let (key, previous) = self.locate(change.key());
         let key = &key;
         let revision = Revision(self.revision.0 + 1);
@@ -403,7 +409,13 @@ impl State {
         self.revision = revision;
         self.chain = link(&self.chain, kind, &current);
         let event = Arc::new(Event::new(kind, at_ms, current, previous));
-        applied.writes.push(self.history.record(Arc::clone(&event))?);
+        let note = if self.level >= crate::level::JOURNAL {
+            let is_deleting = |key: &Key| self.objects.get(key).is_some_and(|stored| stored.meta().deleting);
+            self.journal.record(key, &event, editor, is_deleting, &mut applied.writes)?
+        } else {
+            None
+        };
+        applied.writes.push(self.history.record(Arc::clone(&event), note)?);
         applied.events.push(event);
         Ok(revision)
     }
@@ -492,7 +504,7 @@ impl State {
             ObjectRow::of(stored).encode().map(|value| Row { table: Table::Objects, key: rows::object_key(key), value })
         });
         objects
-            .chain(self.history.rows())
+            .chain(self.history.rows(|revision| self.journal.note(revision)))
             .chain(self.journal.rows())
             .chain(self.requests.rows())
             .chain(std::iter::once_with(|| self.machine_row()))
@@ -517,7 +529,7 @@ impl State {
                     state.learn(&stored)?;
                     state.insert(&key, &Arc::new(stored));
                 }
-                Table::History if journal::is_row(&row.key) => entries.push(row.value),
+                Table::History if journal::is_row(&row.key) => entries.push(row),
                 Table::History => history.push((row.key, row.value)),
                 Table::Requests => requests.push((row.key, row.value)),
                 Table::Machine => {
@@ -527,11 +539,10 @@ impl State {
                 }
             }
         }
-        state.history = History::load(history, &state.objects, state.sealer.as_ref())?;
+        let (history, notes) = History::load(history, &state.objects, state.sealer.as_ref())?;
+        state.history = history;
         state.history.compacted = compacted;
-        for row in entries {
-            state.journal.load(&row, |key, revision| state.history.event(&key.resource, revision))?;
-        }
+        state.journal = Journal::load(entries, notes.into_iter().rev(), compacted)?;
         state.requests = Requests::load(requests)?;
         Ok(state)
     }

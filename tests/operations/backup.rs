@@ -119,6 +119,9 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     assert_eq!(secret["data"]["word"], "aHVudGVyMg==");
     let older = get(&first, "/api/v1/namespaces/default/pods/older").await;
     assert_eq!(older["status"]["containerStatuses"][0]["restartCount"], 0, "it ran on: {older}");
+    let restored_journal = journal(cluster, "master-1").await;
+    let has_entry = |name: &str| restored_journal.iter().any(|change| change["object"]["name"] == name);
+    assert!(has_entry("s") && has_entry("older") && !has_entry("younger"), "{restored_journal:?}");
 
     // The others were only switched off. They end when they come back.
     for (name, mut old) in ["master-2", "master-3"].map(|name| (name, run(cluster, name))) {
@@ -126,7 +129,7 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
         std::fs::remove_dir_all(cluster.dir().join(name)).unwrap();
     }
 
-    // They join anew. A pod waits for the one of its name that is not known, until an administrator has that stopped.
+    // They join again, from a snapshot. A pod waits for the one of its name that is not known, until an administrator has that stopped.
     running.kill();
     cluster.up().unwrap();
     create_pod(cluster, "younger");
@@ -141,6 +144,18 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
     });
     gone.unwrap();
     cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=30s", "pod", "older", "younger"]).unwrap();
+    for master in ["master-1", "master-2", "master-3"] {
+        let own = journal(cluster, master).await;
+        assert!(own.len() > restored_journal.len() && own.starts_with(&restored_journal), "{master}: {own:?}");
+    }
+}
+
+/// One master's journal of the namespace `default`.
+async fn journal(cluster: &Cluster, master: &str) -> Vec<Value> {
+    let query = serde_json::json!({"namespace": "default", "limit": 500});
+    let call = client::Call::new(http::Method::POST, "/barque/v1/history").json(&query);
+    let history = cluster.master_client(master).unwrap().json(call).await.unwrap();
+    history["changes"].as_array().unwrap().clone()
 }
 
 /// Copies a backup with another head.

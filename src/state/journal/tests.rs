@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use objects::kind;
+use objects::{Object, kind};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{Change, Command, RequestId, State, Transaction};
+use crate::{Change, Command, RequestId, Row, State, Transaction, command, level};
 
 /// Far ahead of the log's time, as after an outage.
 const WALL_MS: u64 = 1_000_000;
@@ -72,13 +72,29 @@ impl World {
         }
     }
 
+    fn disk_rows(&self) -> impl Iterator<Item = Row> {
+        self.disk.iter().map(|((table, key), value)| Row { table: *table, key: key.clone(), value: value.clone() })
+    }
+
+    /// The number of entries with a row of their own.
+    fn entry_rows(&self) -> usize {
+        self.disk.keys().filter(|(table, key)| *table == Table::History && is_row(key) && key.len() > 1).count()
+    }
+
+    fn restart(&mut self) {
+        self.state = State::load(self.disk_rows(), None).unwrap();
+    }
+
+    fn install_snapshot(&mut self) {
+        self.disk = self.state.rows().map(Result::unwrap).map(|row| ((row.table, row.key), row.value)).collect();
+        self.restart();
+    }
+
     /// The entries as `verb name user`.
     fn lines(&self) -> Vec<String> {
-        let disk =
-            self.disk.iter().map(|((table, key), value)| Row { table: *table, key: key.clone(), value: value.clone() });
-        let snapshot = self.state.rows().map(Result::unwrap);
-        for loaded in [State::load(disk, None).unwrap(), State::load(snapshot, None).unwrap(), self.state.reader_copy()]
-        {
+        let copy = self.state.reader_copy();
+        let snapshot = State::load(copy.rows().map(Result::unwrap), None).unwrap();
+        for loaded in [State::load(self.disk_rows(), None).unwrap(), snapshot, copy] {
             let (loaded, own) = (loaded.journal(), self.state.journal());
             assert!(loaded.entries().eq(own.entries()) && loaded.bytes == own.bytes && loaded.secrets == own.secrets);
         }
@@ -132,19 +148,84 @@ fn a_deletion_names_who_asked_for_it() {
 }
 
 #[test]
-fn objects_are_written_when_the_history_gives_them_up() {
+fn an_entry_gets_a_row_only_when_its_event_is_compacted() {
     let mut world = World::at_level(2);
     for count in 0..6 {
-        let metadata = json!({"annotations": {count.to_string(): "x".repeat(1000)}});
-        world.write(editor("ann"), vec![put("configmaps", "a", metadata)]);
+        world.write(editor("ann"), vec![put("configmaps", "a", json!({"labels": {"count": count.to_string()}}))]);
     }
     world.write(editor("ann"), vec![delete("configmaps", "a")]);
-    let large_rows =
-        |world: &World| world.disk.iter().filter(|((_, key), value)| is_row(key) && value.len() > 1000).count();
     let newest = world.state.revision().0;
-    for (until, large) in [(0, 0), (newest - 4, 2), (newest - 5, 2), (newest + 9, 6)] {
+    for (until, rows) in [(0, 0), (newest - 4, 3), (newest - 5, 3), (newest + 9, 7)] {
         world.apply(&Command::Compact { until: Revision(until) });
-        assert_eq!((world.lines().len(), large_rows(&world)), (7, large));
+        assert_eq!((world.lines().len(), world.entry_rows()), (7, rows));
+    }
+    world.now_ms += AGE_MAX_MS + 1;
+    world.write(agent(), Vec::new());
+    assert_eq!((world.lines().len(), world.entry_rows()), (0, 0));
+}
+
+#[test]
+fn a_recovered_state_keeps_its_journal() {
+    let mut world = World::at_level(2);
+    world.write(editor("ann"), vec![put("configmaps", "a", json!({}))]);
+    world.write(editor("ann"), vec![delete("configmaps", "a")]);
+    world.state.go_on_from(1000);
+    world.install_snapshot();
+    assert_eq!(world.lines(), ["Created a ann", "Deleted a ann"]);
+}
+
+#[test]
+fn commands_apply_to_a_reader_copy() {
+    let mut world = World::at_level(2);
+    world.write(editor("ann"), vec![put("configmaps", "a", json!({}))]);
+    world.write(editor("ann"), vec![put("configmaps", "a", json!({"annotations": {"a": "x".repeat(1000)}}))]);
+    world.state = world.state.reader_copy();
+    world.now_ms += AGE_MAX_MS + 1;
+    world.write(editor("bob"), vec![delete("configmaps", "a")]);
+    assert_eq!(world.lines(), ["Deleted a bob"]);
+}
+
+/// One master only applies the log; the other one also restarts and installs snapshots.
+#[test]
+fn restarts_and_snapshots_change_nothing_in_a_random_log() {
+    for seed in 1..=4_u64 {
+        let mut drawn = seed;
+        let mut draw = |below: u64| {
+            drawn = drawn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (drawn >> 33) % below
+        };
+        let mut worlds = [World::at_level(2), World::at_level(2)];
+        for step in 0..600 {
+            let (resource, name) =
+                [("configmaps", "busy"), ("configmaps", "other"), ("secrets", "a")][draw(8).saturating_sub(5) as usize];
+            let change = if draw(10) == 0 && worlds[0].state.get(&key(resource, name)).is_some() {
+                delete(resource, name)
+            } else {
+                let text = "x".repeat(if draw(150) == 0 { 3 << 19 } else { 1 });
+                put(resource, name, json!({"annotations": {step.to_string(): text}}))
+            };
+            let until = (draw(50) == 0).then(|| Revision(worlds[0].state.revision().0.saturating_sub(draw(200))));
+            let pause_ms = if draw(100) == 0 { AGE_MAX_MS / 2 } else { 1 };
+            for world in &mut worlds {
+                world.now_ms += pause_ms;
+                world.write(editor("ann"), vec![change.clone()]);
+                if let Some(until) = until {
+                    world.apply(&Command::Compact { until });
+                }
+            }
+            match draw(40) {
+                0 => worlds[1].install_snapshot(),
+                1 | 2 => worlds[1].restart(),
+                _ => continue,
+            }
+            let [steady, restarted] = [0, 1].map(|index| worlds[index].state.journal());
+            assert!(
+                steady.entries().eq(restarted.entries()) && steady.bytes == restarted.bytes,
+                "seed {seed}, step {step}"
+            );
+            let rows = steady.entries().filter(|entry| steady.has_row(entry)).count();
+            assert_eq!([worlds[0].entry_rows(), worlds[1].entry_rows()], [rows; 2], "seed {seed}, step {step}");
+        }
     }
 }
 
@@ -191,7 +272,7 @@ fn limits_drop_the_oldest_entries_and_refuse_no_write() {
             .write(agent(), vec![Change::Put { key: key.clone(), object: Arc::clone(&large) }, Change::Delete { key }]);
     }
     let journal = world.state.journal();
-    assert_eq!((journal.entries().count(), journal.by_key.len(), journal.bytes() <= BYTES_MAX), (63, 63, true));
+    assert_eq!((world.lines().len(), journal.by_key.len(), journal.bytes() <= BYTES_MAX), (63, 63, true));
 }
 
 #[test]
