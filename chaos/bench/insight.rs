@@ -1,15 +1,16 @@
 //! The benchmark of `why`, `plan`, the dashboard and the journal, among thousands of pods on hollow nodes.
 
-use std::path::{Path, PathBuf};
+mod journal;
+
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use chaos::figures::{Samples, table};
 use chaos::fixture::{Process, run};
-use chaos::load::{Requests, drive};
 use chaos::{Cluster, Error, Probe, Shape};
-use client::{Call, Client, PatchKind};
+use client::Call;
 use http::Method;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -25,8 +26,7 @@ const TABS: usize = 10;
 const BADGE_PAUSE: Duration = Duration::from_millis(500);
 /// How long the masters' CPU time is measured, with tabs and without.
 const WINDOW: Duration = Duration::from_secs(30);
-const WRITERS: usize = 64;
-const WRITING: Duration = Duration::from_secs(3);
+const PLAN_DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -46,9 +46,9 @@ pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     let runtime = tokio::runtime::Runtime::new().map_err(Error::system("start a runtime"))?;
     let program = Cluster::binary_beside()?;
     if let Some(earlier) = &arguments.journal {
-        return runtime.block_on(journal(&program, earlier, arguments.runs));
+        return journal::measure(&runtime, &program, earlier, arguments);
     }
-    let site = Site::start(program, arguments.pods)?;
+    let site = Site::start(Cluster::for_failover(&program, SHAPE)?, program, arguments.pods)?;
     site.answers(arguments.runs)?;
     site.tabs()?;
     site.new_leader(arguments.runs)?;
@@ -70,9 +70,8 @@ struct Site {
 }
 
 impl Site {
-    /// A cluster with `pods` ready pods, and a Deployment whose pods fit nowhere.
-    fn start(program: PathBuf, pods: usize) -> Result<Self, Error> {
-        let cluster = Cluster::for_failover(&program, SHAPE)?;
+    /// Fills a cluster with `pods` ready pods, and a Deployment whose pods fit nowhere.
+    fn start(cluster: Cluster, program: PathBuf, pods: usize) -> Result<Self, Error> {
         let mut hollow = Command::new(&program);
         hollow.args([
             "hollow",
@@ -238,8 +237,9 @@ impl Site {
             let planners = clients.collect::<Result<Vec<_>, _>>()?.into_iter().map(|client| async move {
                 while !is_done.load(Ordering::Relaxed) {
                     // That of the dead leader fails.
-                    let _ =
-                        client.json(Call::new(Method::POST, "/barque/v1/plan").json(request).deadline(WRITING)).await;
+                    let _ = client
+                        .json(Call::new(Method::POST, "/barque/v1/plan").json(request).deadline(PLAN_DEADLINE))
+                        .await;
                 }
             });
             let killing = async {
@@ -331,58 +331,4 @@ impl Dashboard {
         }
         Ok(())
     }
-}
-
-/// Creates ConfigMaps of 1 KiB, or changes its own.
-struct Writer {
-    client: Client,
-    name: String,
-    /// How many writes each ConfigMap gets, its creation included.
-    writes: u64,
-}
-
-impl Requests for Writer {
-    async fn send(&mut self, number: u64) -> bool {
-        const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-        let name = format!("{}-{}", self.name, number / self.writes);
-        if !number.is_multiple_of(self.writes) {
-            let patch = json!({"data": {"count": number.to_string()}});
-            return self.client.patch(&format!("{MAPS}/{name}"), PatchKind::Merge, &patch).await.is_ok();
-        }
-        let metadata = json!({"name": name});
-        self.client.create(MAPS, &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"text": "x".repeat(1024)}})).await.is_ok()
-    }
-}
-
-/// Alternates between two clusters of this program, of which one is still at the level of an earlier release.
-async fn journal(program: &Path, earlier: &Path, runs: u16) -> Result<(), Error> {
-    let without = Cluster::for_failover(earlier, SHAPE)?;
-    without.barque(&["down"])?;
-    let clusters = [without.with_program(program), Cluster::for_failover(program, SHAPE)?];
-    clusters[0].up()?;
-    let mut rows = Vec::new();
-    for (what, writes) in [("updates", u64::MAX), ("mixed", 4), ("creates", 1)] {
-        let mut ratios = Vec::new();
-        for round in 0..usize::from(runs) {
-            let mut rates = [0.0; 2];
-            for index in [round % 2, 1 - round % 2] {
-                let client = clusters[index].master_client(&clusters[index].leader()?.name)?;
-                let writer = |id| Writer { client: client.clone(), name: format!("{what}-{round}-{id}"), writes };
-                let outcome = drive((0..WRITERS).map(writer).collect(), WRITING).await?;
-                if outcome.failed > 0 {
-                    return Err(Error::Answer(format!("{} {what} failed", outcome.failed)));
-                }
-                rates[index] = outcome.rate;
-                clusters[index].settle()?;
-            }
-            eprintln!("{what} per second: {:.0} without the journal, {:.0} with it", rates[0], rates[1]);
-            ratios.push(rates[1] / rates[0]);
-        }
-        ratios.sort_by(f64::total_cmp);
-        let [least, median, most] =
-            [0, ratios.len() / 2, ratios.len() - 1].map(|index| format!("{:.3}", ratios[index]));
-        rows.push(vec![what.to_owned(), median, format!("{least} to {most}"), "0.95".to_owned()]);
-    }
-    println!("{}", table(&["throughput with the journal / without", "median", "range", "allowed"], &rows));
-    Ok(())
 }
