@@ -1,7 +1,7 @@
-//! The scheduler's filters for explanations. Building them reads all pods, so they are kept while questions keep coming.
+//! The scheduler's filters for explanations. Building them reads all pods, so they are kept while queries keep coming.
 
 use std::cell::RefCell;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
 use explain::Placement;
@@ -10,7 +10,7 @@ use objects::Key;
 use scheduler::Judge;
 use state::State;
 
-/// How long they are kept without a question.
+/// How long they are kept without a query.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The judge, and when it was last used.
@@ -27,14 +27,26 @@ impl SharedJudge {
     }
 
     async fn free_when_idle(self) {
-        let is_idle = |(_, used): &mut (Judge, Instant)| used.elapsed() >= IDLE_MAX;
         let idle = loop {
             tokio::time::sleep(IDLE_MAX).await;
-            if let Some(idle) = self.0.try_lock().ok().and_then(|mut slot| slot.take_if(is_idle)) {
-                break idle;
+            let mut slot = match self.0.try_lock() {
+                Ok(slot) => slot,
+                Err(TryLockError::Poisoned(poisoned)) => self.reset(poisoned),
+                Err(TryLockError::WouldBlock) => continue,
+            };
+            if slot.as_ref().is_none_or(|(_, used)| used.elapsed() >= IDLE_MAX) {
+                break slot.take();
             }
         };
         tokio::task::spawn_blocking(move || drop(idle));
+    }
+
+    /// Discards the judge of a request that panicked, since it may be half updated.
+    fn reset<'a>(&self, poisoned: PoisonError<MutexGuard<'a, Slot>>) -> MutexGuard<'a, Slot> {
+        self.0.clear_poison();
+        let mut slot = poisoned.into_inner();
+        *slot = None;
+        slot
     }
 }
 
@@ -47,7 +59,8 @@ struct Use<'a> {
 impl Placement for Use<'_> {
     fn verdicts(&self, pod: &Key) -> Option<Arc<Verdicts>> {
         let mut locked = self.locked.borrow_mut();
-        let slot = locked.get_or_insert_with(|| self.shared.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let slot =
+            locked.get_or_insert_with(|| self.shared.0.lock().unwrap_or_else(|poisoned| self.shared.reset(poisoned)));
         let (judge, used) = slot.get_or_insert_with(|| {
             tokio::spawn(self.shared.clone().free_when_idle());
             (Judge::new(self.state), Instant::now())

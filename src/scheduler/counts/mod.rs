@@ -121,10 +121,14 @@ impl Counts {
     pub fn obstacle(&self, node: usize, snapshot: &Snapshot) -> Option<Obstacle> {
         let (violated, Counter { rule, topology, .. }) = self.violation(node)?;
         let domain = topology.domain_of(node).filter(|_| violated != TopologyRule::Affinity);
-        let nodes = snapshot.nodes.iter().enumerate();
-        let nodes = nodes.filter(|(index, _)| domain.is_some() && topology.domain_of(*index) == domain);
-        let mut pods = nodes.flat_map(|(_, node)| &node.pods);
-        let pod = pods.find(|other| rule.selects(&self.template, &other.template, &snapshot.namespaces));
+        let mut nodes =
+            snapshot.indexes_by_name().filter(|index| domain.is_some() && topology.domain_of(*index) == domain);
+        // The first by name, so that all masters name the same pod.
+        let pod = nodes.find_map(|index| {
+            let pods = snapshot.nodes[index].pods.iter();
+            let counted = pods.filter(|other| rule.selects(&self.template, &other.template, &snapshot.namespaces));
+            counted.min_by_key(|other| (&other.template.namespace, &other.name))
+        });
         let key = rule.topology_key(&self.template).unwrap_or_default().to_owned();
         Some(Obstacle::Topology(violated, key, pod.map(|pod| (pod.template.namespace.clone(), pod.name.clone()))))
     }

@@ -39,10 +39,12 @@ pub(crate) fn obstacles(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     obstacles.extend(taint_toleration::obstacles(pod, node));
     obstacles.dedup();
     obstacles.extend((!matches_node_affinity(pod, node)).then_some(Obstacle::NodeSelector));
-    obstacles.extend(node.pods.iter().find_map(|other| {
+    let conflicts = node.pods.iter().filter_map(|other| {
         let port = fit::port_conflict(&pod.template.host_ports, &other.template.host_ports)?;
-        Some(Obstacle::HostPort(port.clone(), (other.template.namespace.clone(), other.name.clone())))
-    }));
+        Some((port, (other.template.namespace.clone(), other.name.clone())))
+    });
+    let first = conflicts.min_by(|left, right| left.1.cmp(&right.1));
+    obstacles.extend(first.map(|(port, holder)| Obstacle::HostPort(port.clone(), holder)));
     let missing = pod.template.requests.insufficient(&node.requested, &node.allocatable);
     obstacles.extend(missing.into_iter().map(Obstacle::Insufficient));
     obstacles

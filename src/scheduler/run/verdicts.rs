@@ -74,3 +74,63 @@ impl Judge {
         Verdicts { claims: None, storage: demand.explain(snapshot).trim().to_owned(), nodes }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use state::{Change, Command};
+
+    use super::super::engine_tests::on;
+    use super::super::tests::{node, pod, put, world};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_judge_that_follows_agrees_with_a_new_one() {
+        let (store, direct, _) = world();
+        let mut seed = 7_u64;
+        let mut draw = |below: u64| {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (seed >> 33) % below
+        };
+        let term = json!({"labelSelector": {"matchLabels": {"app": "a0"}}, "topologyKey": "zone"});
+        let (mut following, mut obstacles) = (Judge::new(&store.current()), 0);
+        for step in 0..400 {
+            let (node_name, pod_name) = (format!("n{}", draw(4)), format!("p{}", draw(8)));
+            let keys = [Key::new("nodes", "", &node_name), Key::new("pods", "d", &pod_name)];
+            match draw(8) {
+                0 | 1 => {
+                    let mut node = node(&node_name, &(1 + draw(2)).to_string());
+                    node["metadata"]["labels"]["zone"] = json!(format!("z{}", draw(2)));
+                    put(&store, node).await;
+                }
+                choice @ (2 | 3) if store.current().get(&keys[choice as usize - 2]).is_some() => {
+                    direct.write(vec![Change::Delete { key: keys[choice as usize - 2].clone() }]);
+                }
+                _ => {
+                    let mut pod = pod(&pod_name, &format!("{}m", 300 * (1 + draw(4))));
+                    pod["metadata"]["uid"] = json!(step.to_string());
+                    pod["metadata"]["labels"] = json!({"app": format!("a{}", draw(2))});
+                    if let Some(rule) = ["podAffinity", "podAntiAffinity"].get(draw(4) as usize) {
+                        pod["spec"]["affinity"][rule] =
+                            json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+                    }
+                    put(&store, if draw(2) == 0 { on(&node_name, pod) } else { pod }).await;
+                }
+            }
+            match draw(40) {
+                0 => drop(direct.apply(&Command::Compact { until: store.current().revision() })),
+                1..20 => continue,
+                _ => {}
+            }
+            let state = store.current();
+            following.follow(&state);
+            let mut new = Judge::new(&state);
+            for pod in state.list(&"pods".into()) {
+                let verdicts = new.verdicts(&pod.key);
+                assert_eq!(following.verdicts(&pod.key), verdicts, "step {step}, {}", pod.key);
+                obstacles += verdicts.iter().flat_map(|it| &it.nodes).filter(|(_, found)| !found.is_empty()).count();
+            }
+        }
+        assert!(obstacles > 100, "only {obstacles} obstacles were compared");
+    }
+}
