@@ -1,4 +1,4 @@
-//! Causes that a cluster on one machine cannot stage, and the cost of a survey. `tests/insight/` stages the others.
+//! Corner cases of causes, and the cost of a survey. `tests/insight/` stages the causes in real clusters.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -100,13 +100,12 @@ fn service() -> Value {
 
 #[test]
 fn held_evictions_are_read_from_the_taints() {
-    for (effects, is_held) in [(&["NoSchedule"][..], true), (&["NoSchedule", "NoExecute"], false)] {
+    for (effects, held) in [(&["NoSchedule"][..], ", and evictions are held"), (&["NoSchedule", "NoExecute"], "")] {
         let taints: Vec<Value> =
             effects.iter().map(|it| json!({"key": "node.kubernetes.io/unreachable", "effect": it})).collect();
         let objects = [node("a", &json!({"taints": taints}), &[("Ready", "Unknown")]), pod("p", None, "a", &ready())];
         let report = report(objects, Some("pod/p"));
-        assert_eq!(report.summary, "Node a is not Ready: it has stopped reporting.");
-        assert_eq!(report.render().contains("Evictions are held"), is_held);
+        assert_eq!(report.summary, format!("Node a is not Ready: it has stopped reporting{held}."));
     }
 }
 
@@ -135,13 +134,19 @@ fn routes_are_probed_only_for_a_named_service_and_a_failed_probe_is_told() {
 }
 
 #[test]
-fn a_failed_mount_without_its_event_is_called_unknown() {
+fn a_failed_mount_is_read_from_the_pod_or_else_from_its_event() {
     let stuck = [ready_node("a"), pod("p", None, "a", &json!({"phase": "Pending"}))];
     let about = json!({"kind": "Pod", "namespace": "default", "name": "p", "uid": "p"});
     let event =
         object("v1", "Event", "e", None, json!({"involvedObject": about, "reason": "FailedMount", "message": "m"}));
     assert_eq!(causes(&report(stuck.clone(), None)), [(Cause::Unknown, Severity::Problem)]);
     assert_eq!(causes(&report(stuck.into_iter().chain([event]), None)), [(Cause::MountFailed, Severity::Problem)]);
+    for (reason, cause) in [("FailedMount", Cause::MountFailed), ("FailedCreatePodSandBox", Cause::StartFailed)] {
+        let condition =
+            json!({"type": "PodReadyToStartContainers", "status": "False", "reason": reason, "message": "m"});
+        let failing = pod("p", None, "a", &json!({"phase": "Pending", "conditions": [condition]}));
+        assert_eq!(causes(&report([ready_node("a"), failing], None)), [(cause, Severity::Problem)]);
+    }
 }
 
 #[test]

@@ -141,13 +141,14 @@ fn event_name(event: &AgentEvent, suffix: &str) -> String {
     format!("{}.{suffix}", name.get(..200).unwrap_or(name))
 }
 
+/// As much of a message as an event holds. A driver's or a program's error may be of any length.
+pub fn bounded(message: &str) -> &str {
+    &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
+}
+
 /// The Event object to create.
 fn event_object(event: &AgentEvent, node: &str, suffix: &str, at: Timestamp) -> Value {
     let Involved { kind, namespace, name, uid } = &event.object;
-    let mut end = event.message.len().min(MESSAGE_BYTES_MAX);
-    while !event.message.is_char_boundary(end) {
-        end -= 1;
-    }
     let mut object = json!({
         "apiVersion": "v1",
         "kind": "Event",
@@ -155,7 +156,7 @@ fn event_object(event: &AgentEvent, node: &str, suffix: &str, at: Timestamp) -> 
         "involvedObject": {"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": name, "uid": uid},
         "type": if event.warning { "Warning" } else { "Normal" },
         "reason": event.reason,
-        "message": &event.message[..end],
+        "message": bounded(&event.message),
         "source": {"component": "kubelet", "host": node},
         "reportingComponent": "kubelet",
         "reportingInstance": node,

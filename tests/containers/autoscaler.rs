@@ -1,5 +1,8 @@
 //! A HorizontalPodAutoscaler scales real containers by the CPU usage that their agents measure.
 
+use std::path::Path;
+
+use chaos::fixture::wait_for_cause;
 use chaos::{Cluster, Error};
 use serde_json::{Value, json};
 use testkit::require;
@@ -67,4 +70,6 @@ fn busy_containers_get_more_replicas() {
     assert!(percent > 80, "{percent}");
     let managers = "get deployment busy --show-managed-fields -o jsonpath={.metadata.managedFields[*].subresource}";
     prints(&cluster, managers, &["scale"]);
+    let program = Path::new(env!("CARGO_BIN_EXE_barque"));
+    wait_for_cause(program, &cluster.kubeconfig(), "hpa/busy", "wants more than its maximum of 2 replicas").unwrap();
 }

@@ -1,20 +1,24 @@
-//! Stages each cause on Docker. The first line of `barque why` must name it, also without events.
+//! Stages each cause in a real cluster. The first line of `barque why` must name it, also without events.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::{Wait, require};
 
-use crate::site::{Site, ingress, merged, object, script, service, why, with, workload};
+use crate::site::{BARQUE, Site, ingress, merged, object, script, service, why, with, workload};
 use crate::webhook::Webhook;
 
 /// The arguments of `barque why`, and what its first line must contain.
 type Case = (&'static str, &'static str);
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
+/// How many nodes get a pod CIDR in a cluster of `barque up`.
+const POD_RANGES: usize = 256;
 /// It covers two back-offs of a container on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -111,6 +115,7 @@ fn the_first_line_names_each_staged_cause() {
     assert_eq!((healthy.code, healthy.text.as_str()), (0, "No problems found in the cluster.\n"));
 
     site.apply_text(include_str!("rules.yaml"));
+    site.apply_text(include_str!("without_events.yaml"));
     let webhook = Webhook::start();
     site.apply(&[webhook.configuration("denied")]);
     site.kubectl("taint node node-2 team=data:NoSchedule");
@@ -120,8 +125,6 @@ fn the_first_line_names_each_staged_cause() {
     let (objects, cases): (Vec<_>, Vec<_>) =
         [refused(), unscheduled(), volumes(), containers(), workloads(), unreached()].into_iter().unzip();
     stage.site.apply(&objects.concat());
-    // Only an event has this fact. Without one the cause is called unknown.
-    stage.shows("pod/unmounted", "A volume of Pod default/unmounted does not mount");
     stage.expect(&cases.concat());
     stage.shows("deployment/crash", "| no database");
     stage.shows("pod/big", "is closest to fitting");
@@ -132,6 +135,27 @@ fn the_first_line_names_each_staged_cause() {
 
     preemption_and_deletions(&stage);
     a_node_is_drained_and_dies(&stage);
+    the_node_returns_without_a_router(&stage);
+}
+
+#[test]
+fn held_evictions_and_a_full_pod_range_are_named() {
+    let site = Site::start(1, 3, "sim");
+    site.apply_text(include_str!("without_events.yaml"));
+    let stage = Stage { blind: site.user("blind", "--role without-events"), site };
+    let site = &stage.site;
+    site.apply(&[pod("stranded", &on("node-2"))]);
+    site.kubectl("wait --for=condition=Ready pod/stranded --timeout=60s");
+    for node in site.cluster.nodes().expect("nodes").iter().filter(|node| node.name != "node-1") {
+        site.cluster.signal(node.pid, Signal::SIGKILL).expect("a signal");
+    }
+    stage.expect(&[("pod/stranded", "Node node-2 is not Ready: it has stopped reporting, and evictions are held")]);
+
+    // Other Nodes take all ranges before its agent registers again.
+    site.kubectl("delete node node-3");
+    site.apply(&(0..POD_RANGES).map(|index| object("Node", &format!("gone-{index}"), &json!({}))).collect::<Vec<_>>());
+    site.cluster.up().expect("the agents");
+    stage.expect(&[("node/node-3", "Node node-3 has no addresses for pods")]);
 }
 
 fn refused() -> (Vec<Value>, Vec<Case>) {
@@ -216,6 +240,7 @@ fn volumes() -> (Vec<Value>, Vec<Case>) {
     ];
     let cases = vec![
         ("pod/claimless", "PersistentVolumeClaim default/absent does not exist"),
+        ("pod/unmounted", "A volume of Pod default/unmounted does not mount"),
         ("pod/classless", "StorageClass gp3 does not exist"),
         ("pod/huge", "No node has enough disk space"),
         ("deployment/exclusive", "No problem found with Deployment default/exclusive: 1 of 1 pod ready"),
@@ -339,10 +364,18 @@ fn preemption_and_deletions(stage: &Stage) {
     site.apply(&[
         workload("Pod", "victim", &merged(on("node-1"), &slow), &port),
         pod("leaving", &merged(on("node-1"), &slow)),
+        workload(
+            "Deployment",
+            "turn",
+            &merged(on("node-1"), &slow),
+            &json!({"ports": [{"containerPort": 80, "hostPort": 28_085}]}),
+        ),
     ]);
     site.kubectl("wait --for=condition=Ready pod/victim pod/leaving --timeout=60s");
     site.apply(&[workload("Pod", "urgent", &merged(on("node-1"), &json!({"priorityClassName": "urgent"})), &port)]);
     site.kubectl("scale deployment/exclusive --replicas=2");
+    site.kubectl("rollout status deployment/turn --timeout=60s");
+    site.kubectl("delete --wait=false pods -l app=turn");
     site.kubectl("delete --wait=false pod/leaving namespace/doomed");
     stage.expect(&[
         ("pod/victim", "was preempted by one of higher priority"),
@@ -352,6 +385,7 @@ fn preemption_and_deletions(stage: &Stage) {
         ("configmap/held", "The finalizer example.com/backup blocks"),
         ("namespace/doomed", "The finalizer example.com/backup blocks the deletion of ConfigMap doomed/held"),
     ]);
+    stage.shows("deployment/turn", "A new pod of Deployment default/turn waits for an old one to stop");
     stage.shows("configmap/held", "It was set by \"kubectl-client-side-apply\"");
     let web = site.kubectl("get pods -l app=web -o name");
     stage.shows(web.trim(), "if it is deleted, Deployment default/web replaces it");
@@ -391,4 +425,12 @@ fn a_node_is_drained_and_dies(stage: &Stage) {
     let all = why(&site.admin, "");
     println!("{}", all.text);
     assert_eq!((all.code, all.text.matches("ResourceQuota quota/small is used up").count()), (3, 1), "{}", all.text);
+}
+
+fn the_node_returns_without_a_router(stage: &Stage) {
+    let no_programs = tempfile::tempdir().expect("a folder");
+    let mut up = Command::new(BARQUE);
+    up.args(["up", "--detach", "--dir"]).arg(stage.site.cluster.dir()).env("PATH", no_programs.path());
+    chaos::fixture::run(&mut up).expect("an agent that finds neither ip nor nft");
+    stage.expect(&[("node/node-3", "Node node-3 has no router")]);
 }

@@ -43,15 +43,3 @@ spec: {policyName: strict, validationActions: [Deny]}
 {apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {color: blue}}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: held, namespace: doomed, finalizers: [example.com/backup]}}
----
-# Everything that `barque why` reads, except events.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata: {name: without-events}
-rules:
-  - apiGroups: [""]
-    verbs: [get, list, create]
-    resources: [pods, pods/log, nodes, nodes/proxy, namespaces, services, configmaps, secrets, persistentvolumeclaims]
-  - apiGroups: [apps, batch, autoscaling, policy, networking.k8s.io, storage.k8s.io, admissionregistration.k8s.io, apiregistration.k8s.io]
-    verbs: [get, list]
-    resources: ["*"]

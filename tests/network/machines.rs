@@ -118,11 +118,14 @@ fn why_names_a_closed_port(site: &Site) {
     let firewall =
         "table inet closed {\n chain input {\n type filter hook input priority -10; udp dport 4789 drop\n }\n}";
     nft(&Machines::place(2), firewall).expect("a firewall");
-    testkit::until("a finding", || {
+    let finding = || {
         let output = site.machines.tool(Path::new(BARQUE)).args(["why", "service/web"]).output().expect("the program");
         let text = String::from_utf8_lossy(&output.stdout);
         if text.starts_with("There is no route for pod traffic") { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    };
+    testkit::until("a finding", finding);
+    site.run_kubectl(&["delete", "events", "--all", "-A", "--wait=false"]).expect("no events");
+    testkit::until("the finding without events", finding);
 }
 
 #[test]

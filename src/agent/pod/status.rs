@@ -8,6 +8,7 @@ use super::sync;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod, VolumeMount};
 use objects::time;
+use pods::events::bounded;
 use pods::observed::ObservedPod;
 use pods::view::{self, RestartPolicy};
 use runtime::{Container, State};
@@ -183,9 +184,17 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
         "Failed" => ("PodFailed", String::new()),
         _ => ("ContainersNotReady", format!("containers with unready status: {}", names(&all))),
     };
-    type Condition = (&'static str, bool, Option<(&'static str, String)>);
-    let mut own: [Condition; 4] = [
-        ("PodReadyToStartContainers", !completed && observed.sandbox().is_some() && record.volumes_ready, None),
+    type Condition<'a> = (&'static str, bool, Option<(&'a str, String)>);
+    let is_prepared = !completed && observed.sandbox().is_some() && record.volumes_ready;
+    // The kubelet gives no reason here. Events expire, and `barque why` must know it without them.
+    let failure = if record.volumes_ready { &record.sandbox_retry } else { &record.volumes_retry };
+    let failure = failure.as_ref().filter(|_| !completed && !is_prepared);
+    let mut own: [Condition<'_>; 4] = [
+        (
+            "PodReadyToStartContainers",
+            is_prepared,
+            failure.map(|it| (it.reason.as_str(), bounded(&it.message).to_owned())),
+        ),
         (
             "Initialized",
             initialized,

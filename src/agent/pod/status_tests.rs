@@ -117,6 +117,28 @@ fn a_running_pod_is_reported_in_full() {
 }
 
 #[test]
+fn a_failed_mount_or_sandbox_is_the_reason_of_a_condition() {
+    let pod = pod(json!({"containers": [{"name": "a", "image": "img"}]}));
+    let retry = |reason: &str| {
+        Some(RetryState { reason: reason.into(), message: format!("{reason}!"), attempts: 1, retry_at: at(200) })
+    };
+    // The message has one byte more, which is cut off.
+    let long = "x".repeat(1024);
+    let failing = || PodRecord { volumes_retry: retry("Mount"), sandbox_retry: retry("Sandbox"), ..admitted() };
+    for (record, sandboxes, expected) in [
+        (PodRecord { volumes_ready: false, ..failing() }, Vec::new(), json!(["False", "Mount", "Mount!"])),
+        (failing(), Vec::new(), json!(["False", "Sandbox", "Sandbox!"])),
+        (PodRecord { sandbox_retry: retry(&long), ..admitted() }, Vec::new(), json!(["False", long, long])),
+        (failing(), up(), json!(["True", null, null])),
+        (admitted(), Vec::new(), json!(["False", null, null])),
+    ] {
+        let status = status_of(&pod, &observed(sandboxes, Vec::new()), &record, &[]);
+        let found = objects::conditions::find(&status, "PodReadyToStartContainers").unwrap();
+        assert_eq!(json!([found["status"], found["reason"], found["message"]]), expected);
+    }
+}
+
+#[test]
 fn probes_gate_readiness() {
     let pod = pod(json!({"containers": [
         {"name": "a", "readinessProbe": {"exec": {"command": ["x"]}}, "startupProbe": {"exec": {"command": ["x"]}}},

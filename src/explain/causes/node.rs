@@ -61,13 +61,12 @@ fn not_ready(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
     let has_taint = |effect: &str| node.spec.taints.iter().any(|one| one.key == UNREACHABLE && one.effect == effect);
     let is_silent = ![AGENT_RESTARTING, AGENT_UNREACHABLE].contains(&ready.reason.as_str());
     let held = (is_silent && has_taint("NoSchedule") && !has_taint("NoExecute")).then(|| {
-        "Evictions are held, so its pods are not replaced: so many nodes are silent that the network or the masters \
-         are the likelier fault."
+        "Its pods are not replaced: so many nodes are silent that the network or the masters are the likelier fault."
             .to_owned()
     });
     let since = view.age(ready.last_transition_time);
     let finding = Cause::NodeNotReady
-        .problem(format!("{name} is not Ready: {why}."))
+        .problem(format!("{name} is not Ready: {why}{}.", if held.is_some() { ", and evictions are held" } else { "" }))
         .because(format!("Its condition Ready has been {} for {since}: {}", ready.status, ready.reason))
         .because_of(held);
     Some(finding.fix(remedy))

@@ -14,6 +14,8 @@ use crate::views::{self, Basic, PodHealth};
 const REPLACED_SECONDS: i64 = 600;
 /// How long pulling images and init containers may take before the pod counts as stuck.
 const START_SECONDS: i64 = 600;
+/// The reasons for which a node cannot prepare a pod for its containers.
+const PREPARATION_FAILURES: [&str; 3] = ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"];
 
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
     let (health, node) = (PodHealth::of(stored), stored.meta().field("spec.nodeName"));
@@ -97,30 +99,34 @@ fn failed(subject: &Subject<'_, '_>) -> Vec<Finding> {
 /// A bound pod whose containers have not started, for no reason that they report.
 fn not_started(subject: &Subject<'_, '_>) -> Finding {
     let Subject { view, stored, pod, owner } = subject;
-    let is_prepared = condition(pod, "PodReadyToStartContainers").is_some_and(|one| one.status == "True");
-    if is_prepared {
+    let prepared = condition(pod, "PodReadyToStartContainers");
+    if prepared.is_some_and(|one| one.status == "True") {
         return starting(subject);
     }
     let node = view.get("nodes", "", stored.meta().field("spec.nodeName")).found();
     let range = node.and_then(|node| node::without_network(view, node)).filter(|it| it.cause == Cause::NoPodRange);
-    let event = view.event(&stored.key, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"]);
+    let reported = prepared.and_then(|one| one.reason.clone().zip(one.message.clone()));
+    // Agents of earlier releases report a failure only as an event.
+    let failure = reported
+        .filter(|(reason, _)| PREPARATION_FAILURES.contains(&reason.as_str()))
+        .or_else(|| view.event(&stored.key, &PREPARATION_FAILURES).map(|event| (event.reason, event.message)));
     let is_stuck = seconds_on_node(subject) > PATIENCE_SECONDS;
-    match (range, event) {
+    match (range, failure) {
         (Some(finding), _) => finding,
-        (_, Some(event)) if event.reason == "FailedCreatePodSandBox" => Cause::StartFailed
+        (_, Some((reason, message))) if reason == "FailedCreatePodSandBox" => Cause::StartFailed
             .problem(format!("The node fails to create the sandbox for a pod of {owner}."))
-            .because(event.message)
+            .because(message)
             .fix("Remove that cause; the node retries by itself."),
-        (_, Some(event)) => Cause::MountFailed
+        (_, Some((_, message))) => Cause::MountFailed
             .problem(format!("A volume of {owner} does not mount."))
-            .because(event.message)
+            .because(message)
             .fix("Correct the volume, or what it refers to; the node retries by itself.")
             .run(owner.kubectl("edit")),
         (None, None) if is_stuck => Cause::Unknown
             .problem(format!(
                 "The node has not prepared the volumes and network for a pod of {owner}; the cause is unknown."
             ))
-            .because("No event says why.")
+            .because("Neither its conditions nor its events say why.")
             .fix("See the agent's log on that node: `journalctl -u barque-node`."),
         (None, None) => starting(subject),
     }
