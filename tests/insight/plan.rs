@@ -337,6 +337,20 @@ fn only_present_webhooks_are_called_and_as_dry_runs(site: &Site) {
 }
 
 #[test]
+fn a_plan_that_reaches_its_time_limit_says_so() {
+    let site = Site::start(1, 1, "sim");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mut configuration = Webhook::start().configuration("slow");
+    let webhook = &mut configuration["webhooks"][0];
+    webhook["clientConfig"]["url"] = json!(format!("https://{}/", silent.local_addr().expect("an address")));
+    (webhook["timeoutSeconds"], webhook["failurePolicy"]) = (json!(30), json!("Ignore"));
+    site.apply(&[configuration]);
+    let slow = with(workload("StatefulSet", "slow", &json!({}), &json!({})), &json!({"replicas": 100}));
+    let answer = barque(&site.admin, "plan -f -", slow.to_string().as_bytes());
+    assert!(answer.code == 3 && answer.first_line().contains("this plan is incomplete"), "{answer:?}");
+}
+
+#[test]
 fn a_loss_counts_the_masters_that_are_left() {
     let site = Site::start(3, 0, "sim");
     let masters = site.cluster.masters().expect("masters");
