@@ -17,9 +17,8 @@ use crate::insight_args::{HistoryArgs, UndeleteArgs};
 use crate::{Error, insight, quorum};
 
 const MANAGER: &str = "fieldManager=barque-undelete";
-/// How often a restored CRD is looked at until its kind is served.
-const ESTABLISHED_ATTEMPTS: u32 = 100;
-const ESTABLISHED_PAUSE: Duration = Duration::from_millis(100);
+/// How long a restored CRD may take until its kind is served.
+const ESTABLISHED_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Shows who changed what.
 pub async fn run(args: HistoryArgs) -> Result<(), Error> {
@@ -150,7 +149,7 @@ impl Restorer<'_> {
         if result == "restored" {
             self.has_new_namespace |= step.object.kind == "Namespace";
             if step.object.kind == "CustomResourceDefinition" {
-                self.wait_until_established(&own).await?;
+                self.wait_until_established(step).await;
             }
         }
         // An earlier attempt may have created it.
@@ -162,14 +161,14 @@ impl Restorer<'_> {
     }
 
     /// Gives up silently: the creation of the definition's objects then fails, and says why.
-    async fn wait_until_established(&self, path: &str) -> Result<(), client::Error> {
-        for _ in 0..ESTABLISHED_ATTEMPTS {
-            if objects::conditions::is_true(&self.client.get(path).await?["status"], "Established") {
-                break;
-            }
-            tokio::time::sleep(ESTABLISHED_PAUSE).await;
-        }
-        Ok(())
+    async fn wait_until_established(&self, step: &Step) {
+        let path = format!("{}?fieldSelector={}", step.path, encode(&format!("metadata.name={}", step.object.name)));
+        let established = async {
+            let mut watch = self.client.watch(&path, None).await.ok()?;
+            while !objects::conditions::is_true(&watch.next().await?.ok()?.object["status"], "Established") {}
+            Some(())
+        };
+        let _ = tokio::time::timeout(ESTABLISHED_DEADLINE, established).await;
     }
 
     /// Adds the references to owners that were restored after this dependent, unless a controller has done so.
