@@ -108,7 +108,7 @@ pub fn render(report: &Report, subject: &str) -> String {
             head { meta charset="utf-8"; title { (verdict) " · Barque campaign" } style { (PreEscaped(STYLE)) } }
             body {
                 h1.(class) { (verdict) }
-                p.muted { (subject) ". Operations: " (timeline.points.len()) ". Faults: " (timeline.faults.len()) ". Terms: " (report.terms) "." }
+                p.muted { (subject) ". Operations: " (timeline.points.len()) ". Faults: " (timeline.faults.len()) ". New terms: " (report.terms) "." }
                 @if let Verdict::Undecided(why) = &report.verdict { p { (why) } }
                 h2 { "Latency, faults and leaders" }
                 (chart(timeline))

@@ -24,7 +24,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Markup, Stat
     let rows: Vec<(&Stored, Vec<(String, String)>)> =
         shown.iter().map(|one| (*one, fields(view, kind, one, false))).collect();
     Ok(html! {
-        (list_heading(view, route, &kind.kind, kind.namespaced))
+        (list_heading(view, route, &plural_title(&kind.kind, &kind.plural), kind.namespaced))
         section.card {
             @if let Some((_, first)) = rows.first() {
                 .scroll { table {
@@ -50,6 +50,14 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Markup, Stat
         }
         (pager)
     })
+}
+
+/// The plural of a kind, with the capitals of the singular.
+fn plural_title(kind: &str, plural: &str) -> String {
+    let capitals = kind.chars().map(Some).chain(std::iter::repeat(None));
+    let letter =
+        |(own, singular): (char, Option<char>)| singular.filter(|it| it.eq_ignore_ascii_case(&own)).unwrap_or(own);
+    plural.chars().zip(capitals).map(letter).collect()
 }
 
 /// The columns of `kubectl get` besides the name, as headings and texts.
@@ -93,5 +101,16 @@ fn kinds(view: &Inspector<'_>, route: &Route) -> Markup {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_titled_in_the_plural() {
+        assert_eq!(plural_title("NetworkPolicy", "networkpolicies"), "NetworkPolicies");
+        assert_eq!(plural_title("Endpoints", "endpoints"), "Endpoints");
     }
 }
