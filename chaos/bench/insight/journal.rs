@@ -18,7 +18,7 @@ use http::Method;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{Arguments, SHAPE, Site};
+use super::{Arguments, PATIENCE, SHAPE, Site};
 use crate::usage;
 
 const WRITERS: usize = 64;
@@ -91,6 +91,10 @@ struct Side {
 impl Side {
     async fn new(cluster: &Cluster) -> Result<Self, Error> {
         let pids: Vec<i32> = cluster.masters()?.iter().map(|master| master.pid).collect();
+        // The nodes report their pods' events for a while after the pods are ready.
+        if !usage::wait_until_idle(&pids, IDLE_WINDOW, PATIENCE).await {
+            return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
+        }
         let idle_cores = usage::cores(&pids, IDLE_WINDOW).await;
         Ok(Self {
             idle_cores,
@@ -155,13 +159,18 @@ async fn compare(sites: &[Site; 2], load: Load, what: &str) -> Result<[f64; 2], 
 /// Measures in new clusters for each run, and prints the table.
 pub fn measure(runtime: &Runtime, program: &Path, earlier: &Path, arguments: &Arguments) -> Result<(), Error> {
     let mut ratios = Load::ALL.map(|_| Vec::new());
-    for _ in 0..arguments.runs {
+    for run in 0..arguments.runs {
         let without = Cluster::for_failover(earlier, SHAPE)?;
         without.barque(&["down"])?;
         let without = without.with_program(program);
         without.up()?;
         let fill = |cluster| Site::start(cluster, program.to_owned(), arguments.pods);
-        let sites = [fill(without)?, fill(Cluster::for_failover(program, SHAPE)?)?];
+        let mut clusters = [without, Cluster::for_failover(program, SHAPE)?];
+        // Neither is always the older one.
+        clusters.rotate_left(usize::from(run % 2));
+        let [first, second] = clusters;
+        let mut sites = [fill(first)?, fill(second)?];
+        sites.rotate_left(usize::from(run % 2));
         for ((load, what), ratios) in Load::ALL.into_iter().zip(&mut ratios) {
             ratios.push(runtime.block_on(compare(&sites, load, what))?);
         }
@@ -178,5 +187,7 @@ pub fn measure(runtime: &Runtime, program: &Path, earlier: &Path, arguments: &Ar
 /// The median, and the range.
 fn summary(mut ratios: Vec<f64>) -> String {
     ratios.sort_by(f64::total_cmp);
-    format!("{:.3} ({:.3} to {:.3})", ratios[ratios.len() / 2], ratios[0], ratios[ratios.len() - 1])
+    let last = ratios.len() - 1;
+    let median = ratios[last / 2].midpoint(ratios[last.div_ceil(2)]);
+    format!("{median:.3} ({:.3} to {:.3})", ratios[0], ratios[last])
 }
