@@ -428,9 +428,11 @@ fn a_node_is_drained_and_dies(stage: &Stage) {
 }
 
 fn the_node_returns_without_a_router(stage: &Stage) {
-    let no_programs = tempfile::tempdir().expect("a folder");
+    let programs = tempfile::tempdir().expect("a folder");
+    std::os::unix::fs::symlink("/bin/false", programs.path().join("nft")).expect("a link");
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").expect("a PATH"));
     let mut up = Command::new(BARQUE);
-    up.args(["up", "--detach", "--dir"]).arg(stage.site.cluster.dir()).env("PATH", no_programs.path());
-    chaos::fixture::run(&mut up).expect("an agent that finds neither ip nor nft");
+    up.args(["up", "--detach", "--dir"]).arg(stage.site.cluster.dir()).env("PATH", path);
+    chaos::fixture::run(&mut up).expect("an agent whose nft fails");
     stage.expect(&[("node/node-3", "Node node-3 has no router")]);
 }
