@@ -2,8 +2,8 @@
 //! release and so has no journal.
 //!
 //! The speed of a shared machine drifts by more than the journal costs, so the clusters take short turns. Work that a
-//! master does after its turn slows both; the masters' CPU time per write, less what they use when idle, charges it to
-//! the right one.
+//! master does after its turn slows both; the masters' CPU time per write charges it to the right one, but includes what they
+//! use when idle.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const WRITERS: usize = 64;
 const TURN: Duration = Duration::from_millis(400);
 /// The turns of each cluster, for each load.
 const TURNS: usize = 30;
-/// How long the CPU usage of idle masters is measured.
+/// How long masters must be idle before a load begins.
 const IDLE_WINDOW: Duration = Duration::from_secs(3);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -82,8 +82,6 @@ struct Side {
     client: Client,
     pids: Vec<i32>,
     sent: Vec<Arc<AtomicU64>>,
-    idle_cores: f64,
-    began: Instant,
     cpu_before: f64,
     busy: Duration,
 }
@@ -95,10 +93,7 @@ impl Side {
         if !usage::wait_until_idle(&pids, IDLE_WINDOW, PATIENCE).await {
             return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
         }
-        let idle_cores = usage::cores(&pids, IDLE_WINDOW).await;
         Ok(Self {
-            idle_cores,
-            began: Instant::now(),
             client: cluster.master_client(&cluster.leader()?.name)?,
             cpu_before: usage::cpu_seconds(&pids),
             pids,
@@ -127,8 +122,7 @@ impl Side {
     /// Writes per second, and per second of the masters' CPU time.
     fn rates(&self) -> [f64; 2] {
         let writes = self.sent.iter().map(|sent| sent.load(Ordering::Relaxed)).sum::<u64>() as f64;
-        let idle = self.idle_cores * self.began.elapsed().as_secs_f64();
-        [writes / self.busy.as_secs_f64(), writes / (usage::cpu_seconds(&self.pids) - self.cpu_before - idle)]
+        [writes / self.busy.as_secs_f64(), writes / (usage::cpu_seconds(&self.pids) - self.cpu_before)]
     }
 
     async fn has_journal(&self) -> Result<bool, Error> {
