@@ -331,11 +331,11 @@ fn a_list_of_files_that_ends_early_is_no_crash() {
 fn a_missing_part_of_the_log_is_noticed() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(&folder.path().join("live")).unwrap();
-    // Enough for several files of the write-ahead log, the older ones closed and recorded.
-    for index in 1..=40 {
-        synced(&storage, |batch| batch.append(index, vec![7; 1 << 20]));
-        synced(&storage, |batch| batch.put(Table::Machine, vec![1], vec![2]));
-    }
+    // A flush closes the file of the write-ahead log, which the row of the other column family still needs.
+    synced(&storage, |batch| batch.put(Table::Machine, vec![1], vec![2]));
+    synced(&storage, |batch| batch.append(1, vec![7; 1000]));
+    storage.inner.db.flush_cf(storage.family(LOG).unwrap()).unwrap();
+    synced(&storage, |batch| batch.append(2, vec![7; 1000]));
     let holed = folder.path().join("holed");
     crashed(&storage, &holed);
     let wals = wals(&holed);
