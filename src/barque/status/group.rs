@@ -1,6 +1,7 @@
 //! The Raft group as the dashboard draws it. Pure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dashboard::raft::{Election, Group, Member, Report, Warning};
 
@@ -53,6 +54,13 @@ pub fn down(seen: &Observation) -> impl Iterator<Item = &ObservedMaster> {
     seen.masters.iter().filter(|master| master.facts.is_err()).filter(is_silent)
 }
 
+/// Whether a master that does not answer this machine is not yet [`down`], but has been silent to the others for all of `window`.
+pub fn has_undecided(seen: &Observation, window: Duration) -> bool {
+    let unreachable = seen.masters.iter().filter(|master| master.facts.is_err());
+    let connected = unreachable.filter_map(|master| master.member.as_ref()).filter(|member| member.is_connected());
+    connected.filter_map(|member| member.last_contact_ms).any(|ms| Duration::from_millis(ms) >= window)
+}
+
 /// Those that any master remembers. One that has restarted learns of a term late, so the earliest time counts.
 fn elections(seen: &Observation) -> Vec<Election> {
     let mut by_term = BTreeMap::<u64, Election>::new();
@@ -63,4 +71,27 @@ fn elections(seen: &Observation) -> Vec<Election> {
     }
     let older = by_term.len().saturating_sub(ELECTIONS_MAX);
     by_term.into_values().skip(older).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::status::samples::observed;
+
+    #[test]
+    fn an_unreachable_master_is_undecided_until_the_others_hear_from_it_or_lose_contact() {
+        assert!(!has_undecided(&observed(|_| {}), Duration::ZERO));
+        for (contact_ms, window_ms, is_undecided, dead) in
+            [(0, 0, true, 0), (900, 800, true, 0), (20, 200, false, 0), (1_999, 2_000, false, 0), (2_000, 0, false, 1)]
+        {
+            let seen = observed(|views| {
+                views[2] = json!("refused");
+                views[0]["members"][2]["last_contact_ms"] = json!(contact_ms);
+            });
+            let found = (has_undecided(&seen, Duration::from_millis(window_ms)), down(&seen).count());
+            assert_eq!(found, (is_undecided, dead), "contact {contact_ms} ms ago, window of {window_ms} ms");
+        }
+    }
 }

@@ -13,7 +13,7 @@ mod survey;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Address, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, tls};
@@ -34,6 +34,8 @@ pub use survey::{View, best, masters};
 const DIR: &str = ".barque";
 /// Interval between updates of the live status.
 const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+/// Interval between surveys while a master may have just died.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows the status once.
 pub async fn run(args: StatusArgs) -> Result<(), Error> {
@@ -124,16 +126,35 @@ pub async fn group(client: &Client) -> Option<dashboard::raft::Group> {
 
 /// What has failed among the masters, each with its remedy; nothing if none of them tells.
 pub async fn faults(client: &Client) -> Vec<(String, String)> {
-    let seen = observation_of(masters(client).await);
+    let seen = settled_observation(client).await;
     let faults = group::of(&seen).warnings.into_iter().filter(|one| one.is_fault && seen.answering().next().is_some());
     faults.map(|one| (one.message, one.remedy)).collect()
 }
 
 /// The names of the masters that are down; `None` if no master tells.
 pub async fn dead_masters(client: &Client) -> Option<Vec<String>> {
-    let seen = observation_of(masters(client).await);
+    let seen = settled_observation(client).await;
     seen.answering().next()?;
     Some(group::down(&seen).map(|master| master.name.clone()).collect())
+}
+
+/// An observation in which a master that has just died is already down. If one does not answer, this waits until the others
+/// have either heard from it again or lost contact, which takes at most two seconds.
+async fn settled_observation(client: &Client) -> Observation {
+    let first = observation_of(masters(client).await);
+    let began = Instant::now();
+    let mut is_undecided = group::has_undecided(&first, Duration::ZERO);
+    while is_undecided {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        let waited = began.elapsed();
+        let later = observation_of(survey::masters_quickly(client).await);
+        is_undecided = group::has_undecided(&later, waited);
+        if !is_undecided && group::down(&later).next().is_some() {
+            // A quick survey also takes slow masters for unreachable.
+            return observation_of(masters(client).await);
+        }
+    }
+    first
 }
 
 fn observation_of(masters: Vec<survey::View>) -> Observation {
