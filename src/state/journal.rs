@@ -7,10 +7,10 @@
 mod entry;
 mod rows;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque, hash_map};
 use std::sync::Arc;
 
-use imbl::{HashMap, OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet};
 use objects::{Key, sealing};
 
 pub(crate) use self::entry::Note;
@@ -29,7 +29,7 @@ pub const AGE_MAX_MS: u64 = 7 * DAY_MS;
 const SECRET_AGE_MAX_MS: u64 = DAY_MS;
 /// The size of all entries together.
 pub const BYTES_MAX: u64 = 64 << 20;
-/// The most entries of one object.
+/// The most entries of one object, besides its [first](Entry::is_first).
 pub const ENTRIES_PER_OBJECT_MAX: usize = 100;
 /// The size of one object's entries, so that it cannot push out those of all others. Its newest entry always stays.
 const BYTES_PER_OBJECT_MAX: u64 = 4 << 20;
@@ -38,7 +38,7 @@ const OWNER_SEARCH_MAX: usize = 256;
 /// The resource of CRDs, whose deletion takes their objects with it.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 
-/// The entries of one name.
+/// The entries that count against the limits of one name.
 #[derive(Clone, Default)]
 struct Past {
     /// The oldest first.
@@ -59,7 +59,10 @@ impl Past {
 pub struct Journal {
     entries: OrdMap<Revision, Arc<Entry>>,
     /// Only for `apply`. Readers' copies lack it, so that it is changed in place.
-    by_key: HashMap<Arc<Key>, Past>,
+    /// A flat table, because the cache misses of a persistent map would double the journal's cost. Never iterated.
+    by_key: Arc<HashMap<Key, Past>>,
+    /// The user and manager of the last edit, so that a series of entries shares one copy.
+    last_editor: (Arc<str>, Arc<str>),
     /// The entries that have the content of a Secret.
     secrets: OrdSet<Revision>,
     bytes: u64,
@@ -88,7 +91,7 @@ impl Journal {
 
     /// A copy for readers.
     pub(crate) fn reader_copy(&self) -> Self {
-        Self { entries: self.entries.clone(), by_key: HashMap::new(), secrets: self.secrets.clone(), ..*self }
+        Self { by_key: Arc::default(), ..self.clone() }
     }
 
     /// The newest entry that [`Journal::trim`] has dropped.
@@ -96,11 +99,10 @@ impl Journal {
         self.trimmed
     }
 
-    /// Adds an event of `key` if it matters, and returns the note for its row. `editor` is the origin of its transaction,
+    /// Adds an event if it matters, and returns the note for its row. `editor` is the origin of its transaction,
     /// if it is that one's last change. `is_deleting` is asked only for deletions.
     pub(crate) fn record(
         &mut self,
-        key: &Arc<Key>,
         event: &Event,
         editor: Option<&Origin>,
         is_deleting: impl Fn(&Key) -> bool,
@@ -114,7 +116,10 @@ impl Journal {
         }
         let editor = match editor {
             Some(Origin::Editor { user, manager, wall_ms }) => {
-                Some(((Arc::clone(user), Arc::clone(manager)), *wall_ms))
+                if (user, manager) != (&self.last_editor.0, &self.last_editor.1) {
+                    self.last_editor = (Arc::clone(user), Arc::clone(manager));
+                }
+                Some((self.last_editor.clone(), *wall_ms))
             }
             _ => None,
         };
@@ -125,12 +130,13 @@ impl Journal {
         let cause = (verb == Verb::Deleted && editor.is_none()).then(|| self.cause(event, is_deleting)).flatten();
         let is_cascade = cause.is_some();
         let (user, manager) = editor.or(cause).unwrap_or_default();
-        let entry = Entry::new(event, Note { wall_ms, verb, user, manager, is_cascade });
+        let is_first = verb == Verb::Created && !self.by_key.contains_key(event.key());
+        let entry = Entry::new(event, Note { wall_ms, verb, user, manager, is_cascade, is_first });
         let note = entry.note();
         if note.is_none() {
             writes.push(Write::Put(rows::of_entry(&entry)?));
         }
-        self.insert(Arc::clone(key), entry, writes);
+        self.insert(entry, writes);
         Ok(note)
     }
 
@@ -180,20 +186,23 @@ impl Journal {
         let Some(entry) = self.take(revision) else { return Ok(()) };
         let entry = Entry { before: None, after: None, ..Entry::clone(&entry) };
         writes.push(Write::Put(rows::of_entry(&entry)?));
-        self.insert(Arc::new(entry.key.clone()), entry, writes);
+        self.insert(entry, writes);
         Ok(())
     }
 
-    /// Adds an entry of `key`, and drops the oldest ones of that name that are beyond its limits.
-    fn insert(&mut self, key: Arc<Key>, entry: Entry, writes: &mut Vec<Write>) {
+    /// Adds an entry, and drops the oldest ones of its name that are beyond the limits.
+    fn insert(&mut self, entry: Entry, writes: &mut Vec<Write>) {
         let (revision, bytes) = (entry.revision, entry.bytes());
         self.bytes += bytes;
         if entry.has_secret() {
             self.secrets.insert(revision);
         }
+        let key = (!entry.is_first).then(|| entry.key.clone());
         self.entries.insert(revision, Arc::new(entry));
-        let past = self.by_key.entry(key).or_default();
-        past.revisions.insert(past.revisions.partition_point(|earlier| *earlier < revision), revision);
+        let Some(key) = key else { return };
+        let past = Arc::make_mut(&mut self.by_key).entry(key).or_default();
+        let later = past.revisions.iter().rev().take_while(|other| **other > revision).count();
+        past.revisions.insert(past.revisions.len() - later, revision);
         past.bytes += bytes;
         let mut dropped = Vec::new();
         while past.is_over_limit()
@@ -213,13 +222,15 @@ impl Journal {
         let entry = self.entries.remove(&revision)?;
         self.subtract(&entry);
         // A plan applies commands to a reader's copy, whose index lacks the older entries.
-        if let Some(past) = self.by_key.get_mut(&entry.key)
-            && let Ok(position) = past.revisions.binary_search(&revision)
+        if !entry.is_first
+            && let hash_map::Entry::Occupied(mut slot) = Arc::make_mut(&mut self.by_key).entry(entry.key.clone())
+            && let Ok(position) = slot.get().revisions.binary_search(&revision)
         {
+            let past = slot.get_mut();
             past.revisions.remove(position);
             past.bytes -= entry.bytes();
             if past.revisions.is_empty() {
-                self.by_key.remove(&entry.key);
+                slot.remove();
             }
         }
         Some(entry)

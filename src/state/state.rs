@@ -285,6 +285,9 @@ impl State {
                     };
                     applied.answers.push(answer);
                 }
+                if let Some(last) = transactions.last() {
+                    self.journal.trim(last.at_ms, &mut applied.writes)?;
+                }
             }
             Command::Lead { master, incarnation } => {
                 self.tenure = Some(Tenure { token: Token(index), master: *master, incarnation: *incarnation });
@@ -338,7 +341,6 @@ impl State {
             let editor = (position + 1 == transaction.changes.len()).then_some(&transaction.origin);
             revisions.push(self.change(change, transaction.at_ms, editor, applied)?);
         }
-        self.journal.trim(transaction.at_ms, &mut applied.writes)?;
         Ok(Ok(Committed { revisions }))
     }
 
@@ -411,7 +413,7 @@ impl State {
         let event = Arc::new(Event::new(kind, at_ms, current, previous));
         let note = if self.level >= crate::level::JOURNAL {
             let is_deleting = |key: &Key| self.objects.get(key).is_some_and(|stored| stored.meta().deleting);
-            self.journal.record(key, &event, editor, is_deleting, &mut applied.writes)?
+            self.journal.record(&event, editor, is_deleting, &mut applied.writes)?
         } else {
             None
         };

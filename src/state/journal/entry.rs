@@ -45,7 +45,7 @@ pub struct Entry {
     pub wall_ms: u64,
     /// The object.
     pub key: Key,
-    /// Its uid.
+    /// Its uid if it was deleted; otherwise empty.
     pub uid: Box<str>,
     /// What happened.
     pub verb: Verb,
@@ -55,6 +55,9 @@ pub struct Entry {
     pub manager: Arc<str>,
     /// Whether it follows from the deletion of its namespace, definition or owner; `user` is the one who asked for that.
     pub is_cascade: bool,
+    /// Whether it is the creation of a name that had no change or deletion in the journal. The limits of one object leave
+    /// it out, so the creator stays known, and a create needs no index.
+    pub is_first: bool,
     /// The object before the change; of a Secret, sealed and only for a while.
     pub before: Option<Arc<Object>>,
     /// The object after a change, likewise.
@@ -69,21 +72,23 @@ pub(crate) struct Note {
     pub user: Arc<str>,
     pub manager: Arc<str>,
     pub is_cascade: bool,
+    pub is_first: bool,
 }
 
 impl Entry {
     pub(super) fn new(event: &Event, note: Note) -> Self {
-        let Note { wall_ms, verb, user, manager, is_cascade } = note;
+        let Note { wall_ms, verb, user, manager, is_cascade, is_first } = note;
         Self {
             revision: event.revision(),
             at_ms: event.at_ms,
             wall_ms,
             key: event.key().clone(),
-            uid: event.current.meta().uid.clone(),
+            uid: if verb == Verb::Deleted { event.current.meta().uid.clone() } else { Box::default() },
             verb,
             user,
             manager,
             is_cascade,
+            is_first,
             before: event.previous.as_ref().map(|stored| Arc::clone(&stored.object)),
             after: (verb == Verb::Changed).then(|| Arc::clone(&event.current.object)),
         }
@@ -114,6 +119,7 @@ impl Entry {
             user: Arc::clone(&self.user),
             manager: Arc::clone(&self.manager),
             is_cascade: self.is_cascade,
+            is_first: self.is_first,
         })
     }
 }

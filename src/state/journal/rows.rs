@@ -88,13 +88,12 @@ impl Journal {
             if row.key == [PREFIX] {
                 journal.trimmed = command::decode(WHAT, &row.value)?;
             } else {
-                let entry: Entry = command::decode(WHAT, &row.value)?;
-                journal.insert(Arc::new(entry.key.clone()), entry, &mut Vec::new());
+                journal.insert(command::decode(WHAT, &row.value)?, &mut Vec::new());
             }
         }
         let trimmed = journal.trimmed;
         for (event, note) in notes.filter(|(event, _)| event.revision() > trimmed) {
-            journal.insert(Arc::new(event.key().clone()), Entry::new(&event, note), &mut Vec::new());
+            journal.insert(Entry::new(&event, note), &mut Vec::new());
         }
         Ok(journal)
     }

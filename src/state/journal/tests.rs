@@ -249,7 +249,17 @@ fn a_large_object_does_not_push_out_others() {
         let metadata = json!({"annotations": {count.to_string(): "x".repeat(1 << 20)}});
         world.write(editor("flood"), vec![put("configmaps", "large", metadata)]);
     }
-    assert_eq!(world.lines(), ["Created quiet ann", "Changed large flood"]);
+    assert_eq!(world.lines(), ["Created quiet ann", "Created large flood", "Changed large flood"]);
+}
+
+#[test]
+fn a_name_that_is_created_and_deleted_in_a_loop_stays_within_its_limit() {
+    let mut world = World::at_level(2);
+    for _ in 0..ENTRIES_PER_OBJECT_MAX {
+        world.write(editor("flood"), vec![put("configmaps", "a", json!({}))]);
+        world.write(editor("flood"), vec![delete("configmaps", "a")]);
+    }
+    assert_eq!(world.lines().len(), ENTRIES_PER_OBJECT_MAX + 1);
 }
 
 #[test]
@@ -259,7 +269,9 @@ fn limits_drop_the_oldest_entries_and_refuse_no_write() {
     for count in 0..ENTRIES_PER_OBJECT_MAX + 5 {
         world.write(editor("flood"), vec![put("configmaps", "busy", json!({"labels": {"count": count.to_string()}}))]);
     }
-    assert_eq!((world.lines().len(), &*world.lines()[0]), (ENTRIES_PER_OBJECT_MAX + 1, "Created quiet ann"));
+    let lines = world.lines();
+    assert_eq!(lines.len(), ENTRIES_PER_OBJECT_MAX + 2);
+    assert_eq!(lines[..3], ["Created quiet ann", "Created busy flood", "Changed busy flood"]);
 
     world.now_ms += AGE_MAX_MS + 1;
     world.write(agent(), vec![put("leases.coordination.k8s.io", "lease", json!({}))]);
