@@ -3,7 +3,7 @@
 //!
 //! The speed of a shared machine drifts by more than the journal costs, so the clusters take short turns. Work that a
 //! master does after its turn slows both; the masters' CPU time per write charges it to the right one, but includes what they
-//! use when idle.
+//! use when idle. Both clusters get the same number of writes, so that they compact and flush equally often.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use super::{Arguments, PATIENCE, SHAPE, Site};
 use crate::usage;
 
 const WRITERS: usize = 64;
-const TURN: Duration = Duration::from_millis(400);
-/// The turns of each cluster, for each load.
-const TURNS: usize = 30;
+const TURN: Duration = Duration::from_millis(200);
+/// The measured writes to each cluster, for each load.
+const WRITES: u64 = 200_000;
 /// How long masters must be idle before a load begins.
 const IDLE_WINDOW: Duration = Duration::from_secs(3);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -40,8 +40,17 @@ enum Load {
 }
 
 impl Load {
-    /// Creates come last, when the journal is full and has to drop an entry for each new one.
+    /// Creates come last, because their objects stay.
     const ALL: [(Self, &str); 3] = [(Self::Updates, "updates"), (Self::Mixed, "mixed"), (Self::Creates, "creates")];
+
+    /// The writes before the measurement. After them the journal drops an entry of this load for each new one, and the
+    /// work that the load before has deferred is done.
+    fn warm_up(self) -> u64 {
+        match self {
+            Self::Updates | Self::Mixed => 50_000,
+            Self::Creates => 130_000,
+        }
+    }
 }
 
 struct Writer {
@@ -82,7 +91,6 @@ struct Side {
     client: Client,
     pids: Vec<i32>,
     sent: Vec<Arc<AtomicU64>>,
-    cpu_before: f64,
     busy: Duration,
 }
 
@@ -95,7 +103,6 @@ impl Side {
         }
         Ok(Self {
             client: cluster.master_client(&cluster.leader()?.name)?,
-            cpu_before: usage::cpu_seconds(&pids),
             pids,
             sent: (0..WRITERS).map(|_| Arc::default()).collect(),
             busy: Duration::ZERO,
@@ -119,10 +126,12 @@ impl Side {
         }
     }
 
-    /// Writes per second, and per second of the masters' CPU time.
-    fn rates(&self) -> [f64; 2] {
-        let writes = self.sent.iter().map(|sent| sent.load(Ordering::Relaxed)).sum::<u64>() as f64;
-        [writes / self.busy.as_secs_f64(), writes / (usage::cpu_seconds(&self.pids) - self.cpu_before)]
+    fn writes(&self) -> u64 {
+        self.sent.iter().map(|sent| sent.load(Ordering::Relaxed)).sum()
+    }
+
+    fn totals(&self) -> Totals {
+        Totals { writes: self.writes(), busy: self.busy, cpu_seconds: usage::cpu_seconds(&self.pids) }
     }
 
     async fn has_journal(&self) -> Result<bool, Error> {
@@ -133,20 +142,42 @@ impl Side {
     }
 }
 
-/// The [`Side::rates`] of the second site, relative to those of the first.
+/// What a [`Side`] has done and used so far.
+struct Totals {
+    writes: u64,
+    busy: Duration,
+    cpu_seconds: f64,
+}
+
+impl Totals {
+    /// Writes per second, and per second of the masters' CPU time.
+    fn rates_since(&self, earlier: &Self) -> [f64; 2] {
+        let seconds = [(self.busy - earlier.busy).as_secs_f64(), self.cpu_seconds - earlier.cpu_seconds];
+        seconds.map(|seconds| (self.writes - earlier.writes) as f64 / seconds)
+    }
+}
+
+/// Gives each turn to the side that is behind, until both have reached `writes`.
+async fn alternate(sides: &mut [Side; 2], load: Load, what: &str, writes: u64) -> Result<[Totals; 2], Error> {
+    while let Some(behind) = sides.iter_mut().filter(|side| side.writes() < writes).min_by_key(|side| side.writes()) {
+        behind.turn(load, what).await?;
+    }
+    Ok(sides.each_ref().map(Side::totals))
+}
+
+/// The rates of the second site, relative to those of the first.
 async fn compare(sites: &[Site; 2], load: Load, what: &str) -> Result<[f64; 2], Error> {
     let mut sides: [Side; 2] = tokio::try_join!(Side::new(&sites[0].cluster), Side::new(&sites[1].cluster))?.into();
     if sides[0].has_journal().await? || !sides[1].has_journal().await? {
         return Err(Error::Answer("only the second cluster may have a journal: name a release without one".into()));
     }
-    for turn in 0..TURNS {
-        for index in [turn % 2, 1 - turn % 2] {
-            sides[index].turn(load, what).await?;
-        }
-    }
-    sites.iter().try_for_each(|site| site.cluster.settle())?;
-    let [without, with] = [sides[0].rates(), sides[1].rates()];
-    eprintln!("{what} per second: {:.0} without the journal, {:.0} with it", without[0], with[0]);
+    let before = alternate(&mut sides, load, what, load.warm_up()).await?;
+    let after = alternate(&mut sides, load, what, load.warm_up() + WRITES).await?;
+    let [without, with] = [0, 1].map(|side| after[side].rates_since(&before[side]));
+    eprintln!(
+        "{what} without and with the journal: {:.0} and {:.0} per second, {:.0} and {:.0} per CPU second",
+        without[0], with[0], without[1], with[1]
+    );
     Ok([with[0] / without[0], with[1] / without[1]])
 }
 
