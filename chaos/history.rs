@@ -216,7 +216,11 @@ impl fmt::Display for Operation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, master, key, call, invoked, returned, answer } = self;
         let (invoked, returned) = (Milliseconds(*invoked), Milliseconds(*returned));
-        write!(formatter, "{invoked} to {returned} ms, client {client}, master {master}: {call} of {key}: {answer}")
+        write!(
+            formatter,
+            "{invoked} to {returned} ms, client {client}, master {}: {call} of {key}: {answer}",
+            master + 1
+        )
     }
 }
 
@@ -226,7 +230,8 @@ impl fmt::Display for Listing {
         let (invoked, returned, count) = (Milliseconds(*invoked), Milliseconds(*returned), items.len());
         write!(
             formatter,
-            "{invoked} to {returned} ms, client {client}, master {master}: list: {count} keys at revision {revision}"
+            "{invoked} to {returned} ms, client {client}, master {}: list: {count} keys at revision {revision}",
+            master + 1
         )
     }
 }
@@ -281,6 +286,6 @@ mod tests {
         let text = serde_json::to_string(&history).unwrap();
         assert_eq!(serde_json::from_str::<History>(&text).unwrap(), history);
         let shown = history.operations[1].to_string();
-        assert_eq!(shown, "1.500 to 2.000 ms, client 1, master 2: compare 1 and write 2 of a: unknown");
+        assert_eq!(shown, "1.500 to 2.000 ms, client 1, master 3: compare 1 and write 2 of a: unknown");
     }
 }

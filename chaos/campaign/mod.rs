@@ -164,7 +164,8 @@ pub async fn run(plan: &Plan) -> Result<Report, Error> {
         operations: check::summary(&total),
         faults: log.rows(),
         terms: last_term.saturating_sub(first_term),
-        verdict: verdict.and(check::coverage(&total, &wanted(plan)).into()),
+        // A violation ends the campaign early, which is no lack of coverage.
+        verdict: if verdict.holds() { check::coverage(&total, &wanted(plan)).into() } else { verdict },
         kept,
         timeline,
     };

@@ -197,7 +197,7 @@ fn chart(timeline: &Timeline) -> Markup {
             @for (outcome, name) in OUTCOMES { path.(name) d=(dots(outcome)) {} }
             @for host in 0..timeline.masters {
                 @let top = lanes + LANE * host as f64;
-                text x=(LEFT - 8.0) y=(top + 11.0) text-anchor="end" { "master " (host) }
+                text x=(LEFT - 8.0) y=(top + 11.0) text-anchor="end" { "master " (host + 1) }
                 line.grid x1=(LEFT) x2=(LEFT + WIDTH) y1=(top + 7.0) y2=(top + 7.0) {}
                 @for tenure in timeline.tenures.iter().filter(|tenure| tenure.host == host) {
                     rect.tenure x=(x(tenure.from)) y=(top) width=(width(tenure.from, tenure.to)) height="14" rx="2" {

@@ -295,17 +295,17 @@ mod tests {
             finding.to_string(),
             "linearizability: no order of the operations on a explains all answers: 5 of 8 fit and leave the value 3, then \
              this cannot: \
-             10.000 to 11.000 ms, client 6, master 0: read of a: found 2 at revision 2\
+             10.000 to 11.000 ms, client 6, master 1: read of a: found 2 at revision 2\
              \n    these 3 of its 8 operations contradict each other:\
-             \n    6.000 to 7.000 ms, client 4, master 0: compare 1 and write 2 of a: done at revision 2\
-             \n    8.000 to 9.000 ms, client 5, master 0: write 3 of a: done at revision 3\
-             \n    10.000 to 11.000 ms, client 6, master 0: read of a: found 2 at revision 2\
+             \n    6.000 to 7.000 ms, client 4, master 1: compare 1 and write 2 of a: done at revision 2\
+             \n    8.000 to 9.000 ms, client 5, master 1: write 3 of a: done at revision 3\
+             \n    10.000 to 11.000 ms, client 6, master 1: read of a: found 2 at revision 2\
              \n    the longest order that fits ends with:\
-             \n    0.000 to 1.000 ms, client 1, master 0: read of a: absent\
-             \n    2.000 to 3.000 ms, client 2, master 0: create 1 of a: done at revision 1\
-             \n    4.000 to 5.000 ms, client 3, master 0: read of a: found 1 at revision 1\
-             \n    6.000 to 7.000 ms, client 4, master 0: compare 1 and write 2 of a: done at revision 2\
-             \n    8.000 to 9.000 ms, client 5, master 0: write 3 of a: done at revision 3"
+             \n    0.000 to 1.000 ms, client 1, master 1: read of a: absent\
+             \n    2.000 to 3.000 ms, client 2, master 1: create 1 of a: done at revision 1\
+             \n    4.000 to 5.000 ms, client 3, master 1: read of a: found 1 at revision 1\
+             \n    6.000 to 7.000 ms, client 4, master 1: compare 1 and write 2 of a: done at revision 2\
+             \n    8.000 to 9.000 ms, client 5, master 1: write 3 of a: done at revision 3"
         );
     }
 
