@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use base::Backoff;
 use base::percent::encode;
 use client::{Client, PatchKind};
 use explain::ObjectRef;
@@ -163,10 +164,17 @@ impl Restorer<'_> {
     /// Gives up silently: the creation of the definition's objects then fails, and says why.
     async fn wait_until_established(&self, step: &Step) {
         let path = format!("{}?fieldSelector={}", step.path, encode(&format!("metadata.name={}", step.object.name)));
-        let established = async {
+        let watch_once = async || {
             let mut watch = self.client.watch(&path, None).await.ok()?;
             while !objects::conditions::is_true(&watch.next().await?.ok()?.object["status"], "Established") {}
             Some(())
+        };
+        let established = async {
+            // A watch ends with its master.
+            let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
+            while watch_once().await.is_none() {
+                backoff.wait().await;
+            }
         };
         let _ = tokio::time::timeout(ESTABLISHED_DEADLINE, established).await;
     }
