@@ -114,6 +114,9 @@ mod tests {
                         pod["spec"]["affinity"][rule] =
                             json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
                     }
+                    if draw(2) == 0 {
+                        pod["spec"]["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": 80}]);
+                    }
                     put(&store, if draw(2) == 0 { on(&node_name, pod) } else { pod }).await;
                 }
             }
