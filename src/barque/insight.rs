@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use client::{Call, Client, Kubeconfig};
-use explain::text::printable;
+use explain::text::{printable, printable_json};
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,7 +44,7 @@ pub async fn ask<T: DeserializeOwned>(client: &Client, path: &str, question: &im
 /// Prints an answer. A reader that has gone, as `head` does, is no error.
 pub fn show(output: Output, answer: &impl Serialize, text: impl FnOnce() -> String) {
     let text = match output {
-        Output::Json => format!("{:#}\n", json!(answer)),
+        Output::Json => printable_json(&json!(answer)),
         Output::Text => text(),
     };
     let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());

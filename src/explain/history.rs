@@ -1,5 +1,6 @@
 //! `barque history`: the entries of the journal that a caller may read, as diffs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -13,7 +14,7 @@ use state::{Stored, level};
 use crate::diff;
 use crate::finding::ObjectRef;
 use crate::inspector::{Inspector, Lookup};
-use crate::target::{find_kind, resolve};
+use crate::target::{find_kind, resolve, suggestions};
 use crate::text::{counted, names, printable};
 
 /// The path to which a [`Query`] is posted.
@@ -159,11 +160,21 @@ pub(crate) fn locate(
     if journal.of(&key).any(|entry| is_wanted(entry) && is_readable(view, entry, false)) {
         return Ok(key);
     }
-    let same = journal.entries().filter(|entry| entry.key.resource == key.resource && entry.key.name == key.name);
-    let same = same.filter(|entry| namespace.is_none() && is_wanted(entry) && is_readable(view, entry, true));
-    let namespaces: std::collections::BTreeSet<&str> = same.map(|entry| &*entry.key.namespace).collect();
+    let of_kind = || journal.entries().filter(|entry| entry.key.resource == key.resource && is_wanted(entry));
+    let is_listed = |entry: &&Arc<Entry>| is_readable(view, entry, true);
+    let same = of_kind().filter(|entry| namespace.is_none() && entry.key.name == key.name).filter(is_listed);
+    let namespaces: BTreeSet<&str> = same.map(|entry| &*entry.key.namespace).collect();
+    let with_past_names = |mut status: Status| {
+        if status.code == 404 {
+            let past = of_kind().filter(is_listed).map(|entry| &entry.key);
+            let present = view.list(key.resource.as_str(), "").into_iter().map(|stored| &stored.key);
+            let hint = suggestions(view, past.chain(present), name, namespace);
+            status.message = printable(&format!("{} was not found.{hint}", view.name(&key)));
+        }
+        status
+    };
     match Vec::from_iter(namespaces)[..] {
-        [] => existing(),
+        [] => existing().map_err(with_past_names),
         _ if view.lookup(&key).found().is_some() => Ok(key),
         [only] => Ok(Key::new(key.resource, only, name)),
         ref several => Err(Status::bad_request(format!("{text:?} is known in {}: choose one with -n", names(several)))),
@@ -173,7 +184,7 @@ pub(crate) fn locate(
 /// The changes that match.
 ///
 /// # Errors
-/// As [`resolve`] for an object without a past; 409 before the cluster's level has a journal.
+/// As [`resolve`] for an object or namespace without a past; 409 before the cluster's level has a journal.
 pub fn history(view: &Inspector<'_>, query: &Query) -> Result<History, Status> {
     require_level(view)?;
     let (journal, namespace) = (view.state.journal(), query.namespace.as_deref().filter(|name| !name.is_empty()));
@@ -186,7 +197,16 @@ pub fn history(view: &Inspector<'_>, query: &Query) -> Result<History, Status> {
         let age = u64::try_from(view.seconds_since(Some(time_of(entry)))).unwrap_or(0);
         query.since_seconds.is_none_or(|seconds| age <= seconds)
     };
-    let mut entries = entries.filter(|entry| is_recent(entry) && is_readable(view, entry, key.is_none()));
+    let entries = entries.filter(|entry| is_recent(entry) && is_readable(view, entry, key.is_none()));
+    // A name's first creation outlasts its deletion in the journal, and must not pass for that of the present object.
+    let mut deleted = BTreeSet::new();
+    let mut entries = entries.filter(|&entry| {
+        if entry.verb == Verb::Deleted {
+            deleted.insert(&entry.key);
+        }
+        let is_replaced = || view.state.get(&entry.key).is_some_and(|stored| stored.created > entry.revision);
+        !entry.is_first || deleted.contains(&entry.key) || !is_replaced()
+    });
     let mut budget = DIFFED_BYTES_MAX;
     let change = |entry: &Arc<Entry>| {
         let bytes = entry.before.iter().chain(&entry.after).map(|object| object.bytes().len()).sum::<usize>();
@@ -214,6 +234,9 @@ pub fn history(view: &Inspector<'_>, query: &Query) -> Result<History, Status> {
     };
     let mut changes: Vec<Change> = entries.by_ref().take(query.limit.min(CHANGES_MAX)).map(change).collect();
     changes.reverse();
+    if let Some(name) = namespace.filter(|name| changes.is_empty() && view.get("namespaces", "", name).is_missing()) {
+        locate(view, &format!("namespace/{name}"), None, |_| true)?;
+    }
     Ok(History {
         begins: journal.entries().next().map(|entry| time_of(entry)),
         changes,

@@ -52,7 +52,7 @@ pub fn resolve<'a>(view: &Inspector<'a>, text: &str, namespace: Option<&str>) ->
         [kind] => view.name(&key(kind)).to_string(),
         _ => format!("An object named {name:?} in namespace {}", namespace.unwrap_or("default")),
     };
-    let hint = suggestions(view, &all, name, namespace);
+    let hint = suggestions(view, all.iter().map(|one| &one.key), name, namespace);
     if kinds.iter().all(|kind| matches!(view.lookup(&key(kind)), Lookup::Hidden)) {
         let message = format!("{wanted} is not readable with your roles: check the namespace (-n).{hint}");
         return Err(Status::new(403, "Forbidden", printable(&message)));
@@ -85,16 +85,21 @@ pub(crate) fn find_kind<'a>(view: &Inspector<'a>, typed: &str) -> Result<&'a Arc
 }
 
 /// The same name elsewhere, misspellings, and names that begin alike, as those of a workload's pods do.
-fn suggestions(view: &Inspector<'_>, all: &[&Stored], typed: &str, namespace: Option<&str>) -> String {
+pub(crate) fn suggestions<'k>(
+    view: &Inspector<'_>,
+    all: impl Iterator<Item = &'k Key>,
+    typed: &str,
+    namespace: Option<&str>,
+) -> String {
     let stem = typed.rsplit_once('-').map_or(typed, |(stem, _)| stem);
     let score = |name: &str| {
         let by_prefix = [typed, stem].iter().position(|prefix| name.starts_with(prefix));
         typo_distance(typed, name).or(by_prefix.map(|position| NAME_MAX + position))
     };
     let is_elsewhere = |key: &Key| *key.namespace != *namespace.unwrap_or("default");
-    let mut near: Vec<_> =
-        all.iter().filter_map(|one| Some((score(&one.key.name)?, is_elsewhere(&one.key), &one.key))).collect();
+    let mut near: Vec<_> = all.filter_map(|key| Some((score(&key.name)?, is_elsewhere(key), key))).collect();
     near.sort_unstable();
+    near.dedup();
     let near: Vec<String> = near.iter().take(SUGGESTIONS_MAX).map(|(.., key)| view.name(key).arguments()).collect();
     if near.is_empty() { String::new() } else { format!(" Did you mean: {}?", near.join(", or ")) }
 }

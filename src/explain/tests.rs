@@ -189,6 +189,27 @@ fn a_name_stays_one_word_of_its_command() {
 }
 
 #[test]
+fn a_clean_exit_is_blamed_on_a_probe_only_at_its_time_and_without_events() {
+    let about = json!({"kind": "Pod", "namespace": "default", "name": "p", "uid": "p"});
+    let event = object("v1", "Event", "e", None, json!({"involvedObject": about, "reason": "Started"}));
+    for (lifetime, event, cause) in [
+        ("00:25", None, Cause::ProbeKills),
+        ("00:25", Some(event), Cause::ContainerExits),
+        ("00:05", None, Cause::ContainerExits),
+        ("05:00", None, Cause::ContainerExits),
+    ] {
+        let exit = json!({"exitCode": 0, "startedAt": LONG_AGO, "finishedAt": format!("2026-01-01T00:{lifetime}Z")});
+        let status =
+            json!({"phase": "Running", "containerStatuses": [{"name": "main", "state": {"terminated": exit}}]});
+        let mut probed = pod("p", None, "a", &status);
+        probed["spec"]["restartPolicy"] = json!("Always");
+        probed["spec"]["containers"][0]["livenessProbe"] = json!({"tcpSocket": {"port": 80}});
+        let report = report([ready_node("a"), probed].into_iter().chain(event), Some("pod/p"));
+        assert_eq!(causes(&report), [(cause, Severity::Problem)], "{lifetime}");
+    }
+}
+
+#[test]
 fn a_stopped_sidecar_is_not_blamed() {
     let ended = |name: &str, code: i32| json!([{"name": name, "state": {"terminated": {"exitCode": code}}}]);
     let status =

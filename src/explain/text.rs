@@ -11,14 +11,28 @@ pub fn printable(text: &str) -> String {
     for letter in text.chars() {
         match letter {
             '\t' | '\n' | '\r' => out.push(' '),
-            '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{2028}' | '\u{2029}' => {
-                out.extend(letter.escape_unicode());
-            }
-            _ if letter.is_control() => out.extend(letter.escape_unicode()),
+            _ if is_control(letter) => out.extend(letter.escape_unicode()),
             _ => out.push(letter),
         }
     }
     out
+}
+
+/// Indented JSON that is safe for a terminal. `serde_json` escapes only the control characters below U+0020.
+pub fn printable_json(value: &serde_json::Value) -> String {
+    let mut out = String::new();
+    for letter in format!("{value:#}\n").chars() {
+        if letter != '\n' && is_control(letter) {
+            out += &format!("\\u{:04x}", u32::from(letter));
+        } else {
+            out.push(letter);
+        }
+    }
+    out
+}
+
+fn is_control(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// The first `most` characters of a text, with an ellipsis if it is longer.
@@ -106,6 +120,14 @@ mod tests {
     fn escape_codes_stay_text() {
         let shown = paragraph("", "a\u{1b}[2Jb\u{9b}c\u{7f}\u{202e}d\r\nü");
         assert_eq!(shown, "a\\u{1b}[2Jb\\u{9b}c\\u{7f}\\u{202e}d ü\n");
+    }
+
+    #[test]
+    fn json_escapes_all_control_characters_and_keeps_its_value() {
+        let value = serde_json::json!(["\u{1b}\u{9b}\\\u{202e}\nü"]);
+        let shown = printable_json(&value);
+        assert_eq!(shown, "[\n  \"\\u001b\\u009b\\\\\\u202e\\nü\"\n]\n");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&shown).unwrap(), value);
     }
 
     #[test]

@@ -135,6 +135,11 @@ impl Workload {
         Some((status.ready_replicas + status.number_ready, self.spec.replicas.or(status.desired_number_scheduled)?))
     }
 
+    /// Whether fewer pods are ready than it wants or, as in a rollout, than it has.
+    pub fn has_unready_replicas(&self) -> bool {
+        self.readiness().is_some_and(|(ready, wanted)| ready < wanted.max(self.status.replicas))
+    }
+
     /// Whether a Deployment is paused.
     pub fn is_paused(&self) -> bool {
         self.spec.paused

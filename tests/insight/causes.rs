@@ -158,6 +158,50 @@ fn held_evictions_and_a_full_pod_range_are_named() {
     stage.expect(&[("node/node-3", "Node node-3 has no addresses for pods")]);
 }
 
+/// Most of these are problems only after half a minute.
+#[test]
+fn refused_jobs_and_stuck_claims_and_deletions_are_named() {
+    let site = Site::start(1, 0, "sim");
+    site.apply_text(include_str!("without_events.yaml"));
+    let stage = Stage { blind: site.user("blind", "--role without-events"), site };
+    let site = &stage.site;
+    let hard = json!({"spec": {"hard": {"count/pods": "1", "count/jobs.batch": "1"}}});
+    site.apply(&[object("Namespace", "quota", &json!({})), object("ResourceQuota", "quota/one", &hard)]);
+    let uid = site.kubectl("create configmap owner -o jsonpath={.metadata.uid}");
+    site.cluster.settle().expect("idle controllers");
+    let owner =
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid, "blockOwnerDeletion": true});
+    let held = json!({"metadata": {"ownerReferences": [owner], "finalizers": ["example.com/backup"]}});
+    let job = with(plain("Job", "quota/twice"), &json!({"completions": 2}));
+    let nightly = json!({"spec": {"schedule": "0 0 * * *", "jobTemplate": {"spec": job["spec"]}}});
+    site.apply(&[
+        job,
+        object("CronJob", "quota/nightly", &nightly),
+        object("ConfigMap", "dependent", &held),
+        claim("unmatched", &json!({"storageClassName": ""})),
+        object("Service", "outside", &json!({"spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}})),
+    ]);
+    site.kubectl("delete configmap/owner --cascade=foreground --wait=false");
+    stage.expect(&[("job/twice", "There are no nodes for pods")]);
+
+    let set_status = |name: &str, status: Value| {
+        site.kubectl(&format!(
+            "-n quota patch {name} --subresource=status --type=merge -p {}",
+            json!({"status": status})
+        ))
+    };
+    set_status(site.kubectl("-n quota get pods -o name").trim(), json!({"phase": "Succeeded"}));
+    set_status("cronjob/nightly", json!({"lastScheduleTime": "2026-01-01T00:00:00Z"}));
+    stage.shows("cronjob/nightly", "The Jobs of CronJob quota/nightly are refused: exceeded quota: one");
+    stage.expect(&[
+        ("job/twice", "ResourceQuota quota/one is used up"),
+        ("configmap/owner", "The finalizer example.com/backup blocks the deletion of ConfigMap default/dependent"),
+        ("persistentvolumeclaim/unmatched", "No PersistentVolume matches"),
+        ("service/outside", "has no external address"),
+    ]);
+    stage.shows("configmap/owner", "ConfigMap default/owner waits for its dependents to be deleted");
+}
+
 fn refused() -> (Vec<Value>, Vec<Case>) {
     let large = json!({"resources": {"limits": {"memory": "1Gi"}}});
     let objects = vec![
@@ -261,6 +305,7 @@ fn containers() -> (Vec<Value>, Vec<Case>) {
     let objects = vec![
         container("tag", &json!({"image": registry("404 Not Found")})),
         container("login", &json!({"image": registry("401 Unauthorized")})),
+        container("offline", &json!({"image": "127.0.0.1:1/shop:1"})),
         container("name", &json!({"image": "Shop:1"})),
         container("secret", &variable(json!({"secretKeyRef": {"name": "password", "key": "size"}}))),
         container("key", &variable(json!({"configMapKeyRef": {"name": "settings", "key": "size"}}))),
@@ -270,6 +315,10 @@ fn containers() -> (Vec<Value>, Vec<Case>) {
         pod("init", &json!({"initContainers": [init]})),
         workload("Pod", "hog", &json!({"restartPolicy": "Never"}), &hog),
         container("probed", &json!({"livenessProbe": probe})),
+        container(
+            "polite",
+            &merged(script("trap 'exit 0' TERM; sleep 1000000 & wait"), &json!({"startupProbe": probe})),
+        ),
         container("unready", &json!({"readinessProbe": probe})),
         pod("gate", &json!({"readinessGates": [{"conditionType": "example.com/registered"}]})),
         workload("Pod", "filler", &scratch, &fill),
@@ -277,6 +326,7 @@ fn containers() -> (Vec<Value>, Vec<Case>) {
     let cases = vec![
         ("pod/tag", "the registry has no such name or tag"),
         ("pod/login", "the registry refuses the login"),
+        ("pod/offline", "the registry is unreachable"),
         ("pod/name", "its name is invalid"),
         ("pod/secret", "Secret default/password does not exist"),
         ("pod/key", "ConfigMap default/settings has no key \"size\""),
@@ -286,6 +336,7 @@ fn containers() -> (Vec<Value>, Vec<Case>) {
         ("pod/init", "Init container \"migrate\" of Pod default/init exits with code 4"),
         ("pod/hog", "exceeds its memory limit of 16Mi"),
         ("pod/probed", "killed because its liveness probe fails"),
+        ("pod/polite", "killed because its startup probe fails"),
         ("pod/unready", "its readiness probe fails"),
         ("pod/gate", "readiness gate example.com/registered"),
         ("pod/filler", "evicted for lack of disk space"),
@@ -386,6 +437,7 @@ fn preemption_and_deletions(stage: &Stage) {
         ("namespace/doomed", "The finalizer example.com/backup blocks the deletion of ConfigMap doomed/held"),
     ]);
     stage.shows("deployment/turn", "A new pod of Deployment default/turn waits for an old one to stop");
+    stage.shows("namespace/doomed", "Namespace doomed waits for its content to be deleted");
     stage.shows("configmap/held", "It was set by \"kubectl-client-side-apply\"");
     let web = site.kubectl("get pods -l app=web -o name");
     stage.shows(web.trim(), "if it is deleted, Deployment default/web replaces it");

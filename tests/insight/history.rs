@@ -60,14 +60,21 @@ fn the_journal_says_who_changed_what_and_brings_a_namespace_back() {
 
     site.kubectl("delete namespace shop");
     assert_has(&history(&site, "service/web"), &["deleted with its namespace or owner by "]);
+    for line in ["undelete namespace/shpo", "history -n shpo"] {
+        assert_has(&barque(&site.admin, line, b"").text, &["Did you mean: namespace/shop?"]);
+    }
     all_masters_have_one_journal_after_a_restart(&site);
 
     // The next tenant of this name.
     site.apply(&[object("Namespace", "shop", &json!({}))]);
     let bob = site.user("bob", "--role admin -n shop");
-    for line in
-        ["history", "history secret/database -n shop", "undelete secret/database -n shop", "undelete namespace/shop"]
-    {
+    for line in [
+        "history",
+        "history service/wbe",
+        "history secret/database -n shop",
+        "undelete secret/database -n shop",
+        "undelete namespace/shop",
+    ] {
         let text = barque(&bob, line, b"").text;
         assert!(
             ["web", "ann", "deleted by", "restored"].iter().all(|word| !text.replace("cannot", "").contains(word)),
@@ -106,6 +113,20 @@ fn the_journal_says_who_changed_what_and_brings_a_namespace_back() {
         uid("configmap/parent")
     );
     a_definition_is_restored_with_its_objects(&site);
+}
+
+#[test]
+fn a_much_changed_object_keeps_its_creation_but_not_that_of_an_earlier_one() {
+    let site = Site::start(1, 0, "sim");
+    let flood = || {
+        let version = |count: usize| object("ConfigMap", "busy", &json!({"data": {"count": count.to_string()}}));
+        site.apply(&(0..state::journal::ENTRIES_PER_OBJECT_MAX + 5).map(version).collect::<Vec<_>>());
+        history(&site, "configmap/busy --no-diff --limit 500")
+    };
+    assert_has(&flood(), &["created by", "101 changes"]);
+    site.kubectl("delete configmap/busy");
+    let second = flood();
+    assert!(second.contains("100 changes") && !second.contains("created by"), "{second}");
 }
 
 fn a_definition_is_restored_with_its_objects(site: &Site) {

@@ -29,7 +29,9 @@ impl Answer {
 
 impl Site {
     pub fn start(masters: u8, nodes: u8, runtime: &'static str) -> Self {
-        let cluster = Cluster::for_failover(Path::new(BARQUE), Shape { masters, nodes, runtime }).expect("a cluster");
+        // Only failovers need short timers, with which a loaded machine loses nodes.
+        let start = if masters > 1 { Cluster::for_failover } else { Cluster::start };
+        let cluster = start(Path::new(BARQUE), Shape { masters, nodes, runtime }).expect("a cluster");
         Self { admin: cluster.kubeconfig(), cluster }
     }
 

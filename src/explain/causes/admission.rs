@@ -52,6 +52,11 @@ fn between<'t>(text: &'t str, start: &str, end: &str) -> Option<&'t str> {
     Some(rest.split_once(end).map_or(rest, |(inside, _)| inside))
 }
 
+/// A refusal without the name of the object, which differs with each attempt.
+pub(super) fn reason(message: &str) -> &str {
+    message.split_once("forbidden: ").map_or(message, |(_, reason)| reason)
+}
+
 /// Reads the refusal of a workload's pod. Its words are those of Kubernetes' admission plugins.
 pub(super) fn refusal<'a>(view: &Inspector<'a>, owner: &ObjectRef, message: &str) -> Diagnosis<'a> {
     let (namespace, edit) = (&owner.namespace, owner.kubectl("edit"));
@@ -81,7 +86,7 @@ pub(super) fn refusal<'a>(view: &Inspector<'a>, owner: &ObjectRef, message: &str
         let finding = Cause::PodRefused.problem(format!("ServiceAccount {namespace}/{account} does not exist."));
         finding.fix("Create it, or correct serviceAccountName.").run(edit)
     } else {
-        let reason = message.split_once("forbidden: ").map_or(message, |(_, reason)| reason);
+        let reason = reason(message);
         let finding = Cause::PodRefused.problem(format!("The pods of {owner} are refused: {reason}"));
         return finding.fix("Correct the pod template.").run(edit).into();
     };

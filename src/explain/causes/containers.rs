@@ -13,6 +13,8 @@ use crate::inspector::Inspector;
 const RECENT_SECONDS: i64 = 120;
 /// The exit codes of SIGKILL and SIGTERM.
 const SIGNALLED: [i32; 2] = [137, 143];
+/// How long after its probe has failed a program that handles SIGTERM is expected to exit.
+const STOP_SECONDS: i64 = 10;
 
 /// The pod that is examined.
 pub(super) struct Subject<'v, 'a> {
@@ -165,7 +167,7 @@ impl Examined<'_, '_, '_> {
     }
 
     /// The status does not say who stopped a container. Without an event, a signal is the sign: a node sends one to a
-    /// running pod only for a failed probe.
+    /// running pod only for a failed probe. For a program that handles SIGTERM, only the time of its exit is.
     fn probe_kill(&self, exit: &ContainerStateTerminated) -> Option<Finding> {
         let probes = [("Startup", &self.spec.startup_probe), ("Liveness", &self.spec.liveness_probe)];
         let probes: Vec<(&str, &Probe)> =
@@ -177,18 +179,27 @@ impl Examined<'_, '_, '_> {
             || probes.iter().filter(|(_, probe)| lifetime + 1 >= seconds_until_failure(probe) - period(probe));
         let reported = possible().find_map(|(name, probe)| Some((*name, *probe, self.probe_event(name, started)?)));
         let is_signalled = SIGNALLED.contains(&exit.exit_code);
-        let (name, probe, evidence) = match reported.filter(|_| is_signalled || exit.exit_code == 0) {
+        let verb = if is_signalled || reported.is_some() { "is killed" } else { "is probably killed" };
+        let (name, probe, evidence) = match reported {
+            _ if !is_signalled && exit.exit_code != 0 => return None,
             Some(reported) => reported,
+            // The pod has its events, and none is about a probe.
+            None if !is_signalled && !self.subject.view.events(&self.subject.stored.key).is_empty() => return None,
             None => {
-                let (name, probe) = possible().next().filter(|_| is_signalled)?;
-                let name = if possible().count() > 1 { "Startup or liveness" } else { name };
-                let inferred =
-                    format!("No event shows it, but a signal stopped it after {lifetime} s, as a probe does.");
-                (name, *probe, inferred)
+                let is_on_time = |probe| lifetime <= seconds_until_failure(probe) + period(probe) + STOP_SECONDS;
+                let mut suspects = possible().filter(|(_, probe)| is_signalled || is_on_time(probe));
+                let (name, probe) = suspects.next()?;
+                let name = if suspects.next().is_some() { "Startup or liveness" } else { name };
+                let sign = if is_signalled {
+                    format!("a signal stopped it after {lifetime} s, as a probe does")
+                } else {
+                    format!("it exited with code 0 after {lifetime} s, when a failed probe would have stopped it")
+                };
+                (name, *probe, format!("No event shows it, but {sign}."))
             }
         };
         let finding = Cause::ProbeKills
-            .problem(format!("{} is killed because its {} probe fails.", self.title, name.to_lowercase()))
+            .problem(format!("{} {verb} because its {} probe fails.", self.title, name.to_lowercase()))
             .because(evidence)
             .because(describe(probe))
             .fix("Correct the probe, or allow more time with a startupProbe or a higher failureThreshold.");

@@ -12,6 +12,9 @@ use crate::inspector::Inspector;
 use crate::text::counted;
 use crate::views::{self, PodHealth, Workload};
 
+/// The events of a controller's attempts to create a dependent.
+const CREATIONS: [&str; 2] = ["FailedCreate", "SuccessfulCreate"];
+
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
     let (workload, name) = (views::of::<Workload>(stored), view.name(&stored.key));
     let mut dependents = view.dependents(stored);
@@ -21,7 +24,7 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosi
         "cronjobs.batch" => {
             // Only the last run says whether it works.
             dependents = dependents.into_iter().max_by_key(|job| job.created).into_iter().collect();
-            workload.spec.suspend.then(|| suspended(&name)).into()
+            workload.spec.suspend.then(|| suspended(&name)).or_else(|| refused_job(view, stored, &name)).into()
         }
         "jobs.batch" => match workload.ending() {
             Some(ending) if ending.r#type == "Complete" => return Diagnosis::default(),
@@ -60,6 +63,14 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosi
 fn suspended(name: &ObjectRef) -> Finding {
     let command = format!(r#"{} -p '{{"spec":{{"suspend":false}}}}'"#, name.kubectl("patch"));
     Cause::Suspended.notice(format!("{name} is suspended.")).fix("Resume it.").run(command)
+}
+
+/// A CronJob has no condition for a refusal.
+fn refused_job(view: &Inspector<'_>, stored: &Stored, name: &ObjectRef) -> Option<Finding> {
+    let event = view.event(&stored.key, &CREATIONS).filter(|event| event.reason == "FailedCreate")?;
+    let reason = admission::reason(event.message.trim_start_matches("Error creating job: "));
+    let finding = Cause::PodRefused.problem(format!("The Jobs of {name} are refused: {reason}"));
+    Some(finding.fix("Correct the Job template, or the quota or policy that refuses it.").run(name.kubectl("edit")))
 }
 
 fn deployment<'a>(view: &Inspector<'a>, workload: &Workload, name: &ObjectRef) -> Diagnosis<'a> {
@@ -105,15 +116,15 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
     let is_active = |pod: &&&Stored| !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed");
     let active = pods.iter().filter(is_active).count();
     let is_job = stored.key.resource.as_str() == "jobs.batch";
-    // A Job pauses between failures, and has fewer pods near its end.
-    let of_job = || usize::from(pods.is_empty() && workload.spec.parallelism != Some(0));
+    // A Job has fewer pods near its end.
+    let of_job = || usize::from(workload.spec.parallelism != Some(0));
     let wanted = if is_job { of_job() } else { workload.readiness().map_or(0, |(_, wanted)| wanted) };
     if active >= wanted || !view.may_list("pods", &stored.key.namespace) {
         return Diagnosis::default();
     }
     let owner = view.name(&view.top_owner(stored).key);
     let condition = workload.status.conditions.with("ReplicaFailure", "True").map(|one| one.message.clone());
-    let recorded = match view.event(&stored.key, &["FailedCreate", "SuccessfulCreate"]) {
+    let recorded = match view.event(&stored.key, &CREATIONS) {
         Some(event) if event.reason == "FailedCreate" => Some(event.message),
         _ => condition,
     };
