@@ -1,5 +1,6 @@
 //! The stand-in for the agents of Ready nodes: a pod that is bound becomes ready if what it refers to exists, and one
-//! that is deleted is gone at once. Pods that were starting or stopping before the simulation stay as they are.
+//! that is deleted is gone at once. Pods that were starting or stopping before the simulation stay as they are,
+//! unless the change creates what they lacked.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +43,16 @@ pub(crate) fn is_up(state: &State, node: &str) -> bool {
 impl Agents {
     pub fn new(position: Revision) -> Self {
         Self { position, ..Self::default() }
+    }
+
+    /// Lets the pods start that have waited for a ConfigMap, Secret or claim which only `after` has.
+    pub fn unblock<'a>(&mut self, before: &Inspector<'a>, after: &Inspector<'a>) {
+        let is_waiting = |pod: &&Stored| {
+            pod.meta().field("status.phase") == "Pending" && place(pod).is_some() && !pod.meta().deleting
+        };
+        let waiting = after.list("pods", "").into_iter().filter(is_waiting);
+        let unblocked = waiting.filter(|pod| !explain::can_start(before, pod) && explain::can_start(after, pod));
+        self.starting.extend(unblocked.map(|pod| pod.key.clone()));
     }
 
     fn follow(&mut self, state: &State) {

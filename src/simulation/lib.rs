@@ -3,6 +3,7 @@
 
 mod agents;
 mod manifests;
+mod merge;
 mod nodes;
 mod outcome;
 mod plan;

@@ -4,20 +4,18 @@ use std::sync::Arc;
 
 use base::percent::encode;
 use explain::ObjectRef;
-use explain::diff::{self, LAST_APPLIED};
+use explain::diff;
 use explain::text::{printable, shortened};
 use http::Method;
-use objects::{Kind, Status, kind, patch};
+use objects::{Kind, Status, kind};
 use serde_json::{Value, json};
 
+use crate::merge::merge;
 use crate::plan::{Action, File, ObjectChange, Plan};
 use crate::world::World;
 
 /// kubectl refuses unknown fields too.
 const OPTIONS: &str = "fieldManager=barque-plan&fieldValidation=Strict";
-const MANAGER: &str = "barque-plan";
-/// The field managers whose fields a manifest replaces, where `kubectl apply` has left no copy of the last one.
-const APPLIERS: [&str; 2] = ["kubectl", "helm"];
 /// Kinds whose controllers have to run before the next object can be admitted.
 const FOUNDATIONS: [&str; 3] = ["Namespace", "CustomResourceDefinition", "ResourceQuota"];
 const MESSAGE_MAX: usize = 2000;
@@ -104,6 +102,7 @@ pub(crate) async fn apply(
     if plan.objects.iter().any(|one| one.action != Action::Keep && one.object.kind.ends_with("WebhookConfiguration")) {
         plan.notes.push("Webhooks are called as they are configured now, not as the files configure them.".to_owned());
     }
+    world.unblock_pods();
     world.settle().await
 }
 
@@ -131,44 +130,4 @@ async fn apply_one(
     let (changed, warnings) = world.api.send(Method::PATCH, &format!("{path}?{OPTIONS}"), &patch).await?;
     let diff = diff::between(&live, &changed);
     Ok((if diff.is_empty() { Action::Keep } else { Action::Change }, diff, warnings))
-}
-
-/// kubectl's three-way merge: the manifest's fields are set, and those that only the last manifest had are removed.
-/// Server-side apply does just that for an object whose only owner has the fields of the last manifest.
-fn merge(kind: &Kind, live: &Value, manifest: &Value) -> Result<Value, Status> {
-    let now = registry::now();
-    let apply = |live: Option<&Value>, manifest: &Value| {
-        let mut manifest = manifest.clone();
-        // Exported objects have them.
-        if let Some(metadata) = manifest.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.retain(|key, _| {
-                !["managedFields", "resourceVersion", "uid", "creationTimestamp"].contains(&key.as_str())
-            });
-        }
-        patch::apply(kind, live, &manifest, MANAGER, true, &now, None)
-    };
-    let last = live["metadata"]["annotations"][LAST_APPLIED]
-        .as_str()
-        .and_then(|text| objects::json::parse(text.as_bytes()).ok());
-    let mut entries = live["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let owned = match last.and_then(|last| apply(None, &last).ok()) {
-        Some(last) => Some(last["metadata"]["managedFields"][0].clone()),
-        None => entries
-            .find(|it| APPLIERS.iter().any(|name| it["manager"] == *name) && it["subresource"].is_null())
-            .cloned(),
-    };
-    let mut base = live.clone();
-    base["metadata"]["managedFields"] = json!([{
-        "manager": MANAGER, "operation": "Apply", "apiVersion": kind.api_version(), "fieldsType": "FieldsV1",
-        "fieldsV1": owned.map_or(json!({}), |entry| entry["fieldsV1"].clone()),
-    }]);
-    let mut merged = apply(Some(&base), manifest)?;
-    merged["metadata"]["managedFields"] = live["metadata"]["managedFields"].clone();
-    // kubectl replaces this field as a whole, so the defaults of the former strategy go.
-    if let Some(strategy) =
-        manifest.pointer("/spec/strategy").filter(|it| kind.kind == "Deployment" && it["type"] == "Recreate")
-    {
-        merged["spec"]["strategy"] = strategy.clone();
-    }
-    Ok(merged)
 }

@@ -72,20 +72,22 @@ pub(crate) fn describe(world: &World<'_>, request: &Request, plan: &mut Plan) ->
     plan.nodes =
         counts.into_iter().map(|(node, pods)| NodeChange { node: node.to_owned(), pods: groups(pods) }).collect();
 
-    let known = explain::why(&before, &Question::default())?.findings;
-    let is_new =
-        |one: &Finding| !known.iter().any(|old| old.summary == one.summary && old.affected_count >= one.affected_count);
-    plan.findings = explain::why(&after, &Question::default())?.findings;
+    let present = Inspector::new(new, &kinds, world.basis.access, &judges[1], base::clock::now());
+    plan.findings = findings([&before, &after, &present], &declared)?;
     // That a lost node is not Ready is the question, not the answer.
-    plan.findings.retain(|one| is_new(one) && (is_apply || one.cause != Cause::NodeNotReady));
+    plan.findings.retain(|one| is_apply || one.cause != Cause::NodeNotReady);
+    // Addresses depend on endpoints and on agents, which the copy lacks.
+    if plan.findings.extract_if(.., |one| one.cause == Cause::NoAddress).count() > 0 {
+        plan.notes.push("LoadBalancer Services are assumed to get their addresses.".to_owned());
+    }
 
     plan.peak = world.agents.peak;
     if is_apply && plan.peak > starts.saturating_sub(stops) {
         plan.notes.push(format!("At its peak the rollout has {} than now.", counted(plan.peak, "more pod")));
     }
     plan.notes.push(
-        "New pods are assumed to pull their images and become ready; pods that are starting now stay unready. \
-         Operators and autoscalers do not run."
+        "New pods are assumed to pull their images and become ready; pods that are starting now stay unready, \
+         unless they get what they wait for. Operators and autoscalers do not run."
             .to_owned(),
     );
     if world.is_cut_short {
@@ -95,6 +97,29 @@ pub(crate) fn describe(world: &World<'_>, request: &Request, plan: &mut Plan) ->
     plan.obstacles = plan.obstacles.iter().map(|text| printable(text)).collect();
     conclude(plan, starts, stops, world.is_cut_short);
     Ok(())
+}
+
+/// The problems that the change causes, and those of changed workloads that it does not solve. `present` is `after`
+/// without the time skipped, so that a pod that is only starting now is no unsolved problem.
+fn findings([before, after, present]: [&Inspector<'_>; 3], declared: &[Key]) -> Result<Vec<Finding>, Status> {
+    let survey = |view: &Inspector<'_>| explain::why(view, &Question::default()).map(|report| report.findings);
+    let known = survey(before)?;
+    let is_new =
+        |one: &Finding| !known.iter().any(|old| old.summary == one.summary && old.affected_count >= one.affected_count);
+    let is_changed = |it: &ObjectRef| declared.contains(&it.key()) && is_unfinished(after, &it.key());
+    let mut findings = survey(after)?;
+    findings.retain(|one| is_new(one) || one.affected.iter().any(is_changed));
+    if !findings.iter().all(is_new) {
+        let unsolved = survey(present)?;
+        findings.retain(|one| is_new(one) || unsolved.iter().any(|other| other.summary == one.summary));
+    }
+    Ok(findings)
+}
+
+/// Whether a workload lacks ready pods. Never for a CronJob, whose next Job is not simulated.
+fn is_unfinished(view: &Inspector<'_>, key: &Key) -> bool {
+    let workload = view.lookup(key).found().filter(|_| Workload::RESOURCES.contains(&key.resource.as_str()));
+    workload.is_some_and(|stored| views::of::<Workload>(stored).has_unready_replicas())
 }
 
 /// A pod that runs on a Ready node, with that node.

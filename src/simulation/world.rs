@@ -49,6 +49,10 @@ impl Placement for Unrestricted {
     }
 }
 
+fn unrestricted(state: &State) -> Inspector<'_> {
+    Inspector::new(state, &[], &Unrestricted, &Unrestricted, base::clock::now())
+}
+
 pub(crate) struct World<'a> {
     pub basis: &'a Basis<'a>,
     pub api: Box<dyn Sandbox>,
@@ -86,6 +90,12 @@ impl<'a> World<'a> {
         self.api.registry().custom_kinds.current().all().to_vec()
     }
 
+    /// See [`Agents::unblock`].
+    pub fn unblock_pods(&mut self) {
+        let state = self.state();
+        self.agents.unblock(&unrestricted(self.basis.state), &unrestricted(&state));
+    }
+
     /// Whether the simulation has to stop.
     pub fn is_over(&mut self) -> bool {
         let (state, size) = (self.state(), |state: &State| state.bytes() + state.history_size().1);
@@ -107,8 +117,7 @@ impl<'a> World<'a> {
                 continue;
             }
             let state = self.state();
-            let view = Inspector::new(&state, &[], &Unrestricted, &Unrestricted, base::clock::now());
-            self.agents.step(&self.store, &state, &view).await.map_err(Status::internal)?;
+            self.agents.step(&self.store, &state, &unrestricted(&state)).await.map_err(Status::internal)?;
             if self.state().revision() == before {
                 if woken_at.replace(before) == Some(before) {
                     break;

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use testkit::require;
 
-use crate::site::{Site, barque, merged, object, with, workload};
+use crate::site::{Site, barque, merged, object, script, service, why, with, workload};
 use crate::webhook::Webhook;
 
 const NODES: u8 = 4;
@@ -127,6 +127,8 @@ fn plans_agree_with_what_happens_on_random_clusters() {
             site.apply(std::slice::from_ref(&manifest));
             places = settled(&site, "-");
             assert_eq!(places, expected, "seed {seed}, round {round}: {manifest}\n{plan:#}");
+            let pending = site.kubectl(&format!("get pods -l app=app-{round} --field-selector spec.nodeName= -o name"));
+            assert_eq!(plan["ok"], pending.is_empty(), "seed {seed}, round {round}: {pending}\n{plan:#}");
             verdicts.push(plan["ok"] == true);
         }
         a_random_drain(&site, &format!("node-{}", 1 + random.below(NODES.into())), &places);
@@ -203,6 +205,9 @@ fn rollouts_drains_and_losses(site: &Site, unit: u64) {
     let kill = || site.cluster.signal(node.pid, nix::sys::signal::Signal::SIGKILL).expect("a signal");
     let lost = compare("--lose node-4", &Value::Null, "node-4", false, &kill);
     assert_eq!(lost["shortfalls"][0]["workload"]["name"], "db", "{lost:#}");
+    // A pod that stays Terminating on the dead node does not hold up a rollout.
+    let later = plan(site, "-f -", web(1).to_string().as_bytes());
+    assert_eq!(later["ok"], true, "{later:#}");
 }
 
 const MANIFESTS: &str = "---
@@ -337,6 +342,88 @@ fn only_present_webhooks_are_called_and_as_dry_runs(site: &Site) {
 }
 
 #[test]
+fn a_plan_tells_a_fix_from_a_change_that_still_hangs() {
+    let site = Site::start(1, 1, "sim");
+    let needy = |image: &str| {
+        let container = json!({"image": image, "envFrom": [{"secretRef": {"name": "key"}}]});
+        workload("Deployment", "web", &json!({}), &container)
+    };
+    let of = |manifest: &Value| plan(&site, "-f -", manifest.to_string().as_bytes());
+    site.apply(&[workload("Deployment", "web", &json!({}), &json!({}))]);
+    site.kubectl("rollout status deployment/web --timeout=60s");
+    site.apply(&[needy("web:2")]);
+    testkit::until("a stuck rollout", || site.kubectl("get pods").contains("CreateContainerConfigError"));
+
+    assert_eq!(of(&needy("web:3"))["summary"], "The plan has problems: Secret default/key does not exist.");
+    assert_eq!(of(&object("ConfigMap", "unrelated", &json!({})))["ok"], true);
+    let secret = object("Secret", "key", &json!({}));
+    let expected = "The plan succeeds: 1 object to create, 0 to change; 1 pod to start, 1 to stop.";
+    assert_eq!(of(&secret)["summary"], expected);
+    site.apply(&[secret]);
+    site.kubectl("rollout status deployment/web --timeout=60s");
+
+    // Its failed Job stays until the next run.
+    let nightly = |command: &str| {
+        let job = with(workload("Job", "nightly", &json!({}), &script(command)), &json!({"backoffLimit": 0}));
+        object("CronJob", "nightly", &json!({"spec": {"schedule": "0 0 29 2 *", "jobTemplate": {"spec": job["spec"]}}}))
+    };
+    site.apply(&[nightly("exit 1")]);
+    site.kubectl("create job last --from=cronjob/nightly");
+    site.kubectl("wait --for=condition=Failed job/last --timeout=60s");
+    assert_eq!(why(&site.admin, "cronjob/nightly").code, 3);
+    assert_eq!(of(&nightly("exit 0"))["ok"], true);
+}
+
+#[test]
+fn a_load_balancer_is_a_problem_only_if_its_port_is_taken() {
+    let site = Site::start(1, 1, "sim");
+    let web = workload("Deployment", "web", &json!({}), &json!({}));
+    let [first, second] =
+        ["first", "second"].map(|name| with(service(name, "web", &json!(80)), &json!({"type": "LoadBalancer"})));
+    let alone = plan(&site, "-f -", format!("{web}{first}").as_bytes());
+    assert_eq!(alone["ok"], true, "{alone:#}");
+    assert_eq!(plan(&site, "-f -", format!("{web}{first}{second}").as_bytes())["findings"][0]["cause"], "port-in-use");
+}
+
+#[test]
+fn repeated_variables_and_ports_are_planned_as_kubectl_applies_them() {
+    let site = Site::start(1, 1, "sim");
+    let web = |image: &str| {
+        let env = json!([{"name": "MODE", "value": "default"}, {"name": "MODE", "value": "custom"}]);
+        let ports = json!([{"name": "http", "containerPort": 80}, {"name": "metrics", "containerPort": 80}]);
+        workload("Deployment", "web", &json!({}), &json!({"image": image, "env": env, "ports": ports}))
+    };
+    let planned = |image| plan(&site, "-f -", web(image).to_string().as_bytes())["objects"][0].take();
+    site.apply(&[web("web:1")]);
+    let (same, changed) = (planned("web:1"), planned("web:2"));
+    assert_eq!(same["action"], "keep", "{same:#}");
+    site.apply(&[web("web:2")]);
+    let history = barque(&site.admin, "history deployment/web -o json", b"").text;
+    assert_eq!(changed["diff"], serde_json::from_str::<Value>(&history).expect("JSON")["changes"][1]["diff"]);
+}
+
+#[test]
+fn a_tenant_sees_the_pods_that_it_would_preempt_only_as_a_count() {
+    let site = Site::start(1, 1, "sim");
+    let port = json!({"ports": [{"containerPort": 80, "hostPort": 28_086}]});
+    site.apply(&[
+        object("Namespace", "bank", &json!({})),
+        object("PriorityClass", "urgent", &json!({"apiVersion": "scheduling.k8s.io/v1", "value": 1000})),
+        workload("Deployment", "bank/teller", &json!({}), &port),
+    ]);
+    site.kubectl("-n bank rollout status deployment/teller --timeout=60s");
+    let tenant = site.user("tenant", "--role edit -n default");
+    for (spec, words) in [(json!({}), "Host port 28086"), (json!({"priorityClassName": "urgent"}), "1 to stop")] {
+        let manifest = workload("Deployment", "web", &spec, &port).to_string();
+        for line in ["plan -f -", "plan -f - -o json"] {
+            let [all, own] = [&site.admin, &tenant].map(|user| barque(user, line, manifest.as_bytes()).text);
+            assert!(all.contains("teller"), "{all}");
+            assert!(own.contains(words) && !own.contains("bank") && !own.contains("teller"), "{own}");
+        }
+    }
+}
+
+#[test]
 fn a_plan_that_reaches_its_time_limit_says_so() {
     let site = Site::start(1, 1, "sim");
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -360,5 +447,8 @@ fn a_loss_counts_the_masters_that_are_left() {
     assert!(lose("master-1,master-2").contains("The quorum is lost"));
     let third = masters.iter().find(|master| master.name == "master-3").expect("a master");
     site.cluster.signal(third.pid, nix::sys::signal::Signal::SIGKILL).expect("a signal");
-    testkit::until("a lost quorum", || lose("master-1").contains("The quorum is lost"));
+    site.cluster.ended(third.pid).expect("its end");
+    // At once, before the other masters have given up on it.
+    let answer = lose("master-1");
+    assert!(answer.contains("The quorum is lost"), "{answer}");
 }
