@@ -86,15 +86,20 @@ pub async fn log(
     client: &Client,
     container: [&String; 3],
     previous: bool,
-    (lines, bytes): (usize, usize),
+    (mut lines, bytes): (usize, usize),
 ) -> Result<String, client::Error> {
     let [namespace, pod, container] = container.map(|part| encode(part));
-    let query = format!("container={container}&previous={previous}&tailLines={lines}&limitBytes={bytes}");
-    let call = Call::get(format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?{query}"));
-    let response = client.request(call.deadline(CHECK_DEADLINE)).await?;
-    if response.status.is_success() {
-        Ok(String::from_utf8_lossy(&response.body).into_owned())
-    } else {
-        Err(response.refusal())
+    loop {
+        let query = format!("container={container}&previous={previous}&tailLines={lines}&limitBytes={bytes}");
+        let call = Call::get(format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?{query}"));
+        let response = client.request(call.deadline(CHECK_DEADLINE)).await?;
+        if !response.status.is_success() {
+            return Err(response.refusal());
+        }
+        if response.body.len() < bytes || lines <= 1 {
+            return Ok(String::from_utf8_lossy(&response.body).into_owned());
+        }
+        // `limitBytes` has cut off the newest lines.
+        lines = lines.div_ceil(4);
     }
 }

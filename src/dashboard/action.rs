@@ -1,5 +1,8 @@
 //! What users can do to an object, and the buttons for it. The dashboard has no rights of its own: the API decides again.
 
+use std::collections::BTreeMap;
+
+use explain::diff::LAST_APPLIED;
 use explain::views::{self, Node, Workload};
 use explain::{Inspector, ObjectRef};
 use maud::{Markup, html};
@@ -8,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use state::Stored;
 
+const REVISION: &str = "deployment.kubernetes.io/revision";
 const ROLLING: [&str; 3] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
 const SCALABLE: [&str; 4] = ["deployments.apps", "statefulsets.apps", "replicasets.apps", "replicationcontrollers"];
 
@@ -93,8 +97,17 @@ fn words(operation: Operation, name: &ObjectRef) -> (&'static str, Option<&'stat
             "Drain",
             Some("It is cordoned and its pods are evicted. Pods without a controller and data in emptyDir are lost."),
         ),
-        Operation::Delete if name.kind == "Namespace" => ("Delete", Some("Everything in it is deleted too.")),
-        Operation::Delete => ("Delete", Some("The objects that it owns are deleted too.")),
+        Operation::Delete => {
+            let warning = match name.kind.as_str() {
+                "Namespace" => "Everything in it is deleted too.",
+                "CustomResourceDefinition" => "All objects of its kind are deleted too, in every namespace.",
+                "PersistentVolumeClaim" | "PersistentVolume" => {
+                    "Its data is deleted too, unless the reclaim policy is Retain."
+                }
+                _ => "The objects that it owns are deleted too.",
+            };
+            ("Delete", Some(warning))
+        }
     }
 }
 
@@ -122,11 +135,12 @@ pub(crate) fn buttons(view: &Inspector<'_>, stored: &Stored) -> Markup {
     }
 }
 
-/// The patch that returns a workload to its previous revision, given the ReplicaSets or ControllerRevisions of its
-/// namespace: a JSON patch (a list) for a Deployment, else a strategic merge patch. `None` without such a revision.
-pub fn rollback_patch(uid: &str, revisions: &[Value]) -> Option<Value> {
+/// The patch that returns a workload to its previous revision, given its annotations and the ReplicaSets or
+/// ControllerRevisions of its namespace: a JSON patch (a list) for a Deployment, else a strategic merge patch.
+/// `None` without such a revision.
+pub fn rollback_patch(uid: &str, annotations: &Value, revisions: &[Value]) -> Option<Value> {
     let number = |one: &Value| {
-        let annotated = || one["metadata"]["annotations"]["deployment.kubernetes.io/revision"].as_str()?.parse().ok();
+        let annotated = || one["metadata"]["annotations"][REVISION].as_str()?.parse().ok();
         one["revision"].as_i64().or_else(annotated)
     };
     let is_own = |one: &&Value| {
@@ -140,7 +154,16 @@ pub fn rollback_patch(uid: &str, revisions: &[Value]) -> Option<Value> {
     }
     let mut template = previous["spec"]["template"].clone();
     template.pointer_mut("/metadata/labels")?.as_object_mut()?.remove("pod-template-hash");
-    Some(json!([{"op": "replace", "path": "/spec/template", "value": template}]))
+    // As kubectl does; otherwise the restored revision would get the change cause of the present one.
+    let is_bookkeeping = |key: &str| key == LAST_APPLIED || key.starts_with("deployment.kubernetes.io/");
+    let [present, former] =
+        [annotations, &previous["metadata"]["annotations"]].map(|all| all.as_object().into_iter().flatten());
+    let annotations: BTreeMap<_, _> =
+        present.filter(|(key, _)| is_bookkeeping(key)).chain(former.filter(|(key, _)| !is_bookkeeping(key))).collect();
+    Some(json!([
+        {"op": "replace", "path": "/spec/template", "value": template},
+        {"op": "add", "path": "/metadata/annotations", "value": annotations},
+    ]))
 }
 
 #[cfg(test)]
@@ -151,14 +174,17 @@ mod tests {
     fn a_rollback_takes_the_second_newest_revision_of_its_owner() {
         let set = |owner: &str, revision: &str| {
             json!({
-                "metadata": {"ownerReferences": [{"uid": owner}], "annotations": {"deployment.kubernetes.io/revision": revision}},
+                "metadata": {"ownerReferences": [{"uid": owner}], "annotations": {REVISION: revision, "cause": revision}},
                 "spec": {"template": {"metadata": {"labels": {"pod-template-hash": "x", "revision": revision}}}},
             })
         };
         let sets = [set("a", "10"), set("a", "2"), set("a", "9"), set("b", "11")];
-        assert_eq!(rollback_patch("a", &sets).unwrap()[0]["value"], json!({"metadata": {"labels": {"revision": "9"}}}));
-        assert_eq!(rollback_patch("b", &sets), None);
+        let present = json!({REVISION: "10", "cause": "10", "new": ""});
+        let patch = rollback_patch("a", &present, &sets).unwrap();
+        assert_eq!(patch[1]["value"], json!({REVISION: "10", "cause": "9"}));
+        assert_eq!(patch[0]["value"], json!({"metadata": {"labels": {"revision": "9"}}}));
+        assert_eq!(rollback_patch("b", &present, &sets), None);
         let revision = |number: u32| json!({"metadata": {"ownerReferences": [{"uid": "a"}]}, "revision": number, "data": {"n": number}});
-        assert_eq!(rollback_patch("a", &[revision(3), revision(1), revision(2)]), Some(json!({"n": 2})));
+        assert_eq!(rollback_patch("a", &present, &[revision(3), revision(1), revision(2)]), Some(json!({"n": 2})));
     }
 }

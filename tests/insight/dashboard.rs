@@ -68,6 +68,7 @@ fn the_dashboard_shows_and_changes_the_cluster_with_its_users_rights() {
     fill(&site);
     pages(&site, &browser, &dashboard);
     markup_stays_text_and_secrets_stay_hidden(&site, &browser, &dashboard);
+    a_log_of_long_lines_shows_its_end(&site, &browser, &dashboard);
     actions(&site, &browser, &dashboard);
     assert_eq!(browser.errors(), [] as [serde_json::Value; 0]);
     strangers_are_refused(&browser, &dashboard);
@@ -96,6 +97,7 @@ fn fill(site: &Site) {
         workload("DaemonSet", "bank/audit", &json!({}), &json!({})),
     ]);
     site.kubectl("-n shop rollout status deployment/web --timeout=60s");
+    site.cluster.settle().expect("idle controllers");
 }
 
 fn pages(site: &Site, browser: &Browser, dashboard: &Dashboard) {
@@ -155,6 +157,15 @@ fn markup_stays_text_and_secrets_stay_hidden(site: &Site, browser: &Browser, das
         let html = browser.run("return document.body.innerHTML").to_string();
         assert!(PASSWORD.iter().all(|form| !html.contains(form)), "{html}");
     }
+}
+
+fn a_log_of_long_lines_shows_its_end(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    let program = script(&format!("{}echo the newest line; sleep 1000000", "echo $(LINE); ".repeat(300)));
+    let container = merged(program, &json!({"env": [{"name": "LINE", "value": "x".repeat(2000)}]}));
+    site.apply(&[workload("Pod", "verbose", &json!({"nodeName": "node-2"}), &container)]);
+    testkit::until("a long log", || site.cluster.kubectl(&["logs", "verbose"]).is_ok_and(|log| log.len() > 600_000));
+    browser.open(&format!("{}&tab=logs", dashboard.object("pods", "default", "verbose")));
+    browser.wait_for("the newest line");
 }
 
 fn actions(site: &Site, browser: &Browser, dashboard: &Dashboard) {
@@ -236,6 +247,8 @@ fn strangers_are_refused(browser: &Browser, Dashboard { address, link, .. }: &Da
 fn a_restricted_user_sees_one_namespace(site: &Site, browser: &Browser) {
     let dashboard = Dashboard::start(&site.user("tenant", "--role view -n shop"));
     browser.open(&dashboard.link);
+    // Leaving the page earlier would abort the login.
+    browser.wait_for("Deployment shop/checkout");
     for (query, words) in [
         ("page=overview", "Deployment shop/checkout"),
         ("page=masters", "Raft group"),
@@ -267,10 +280,16 @@ fn a_restricted_user_sees_one_namespace(site: &Site, browser: &Browser) {
 }
 
 fn masters_die(site: &Site, browser: &Browser, dashboard: &Dashboard) {
-    let first = site.cluster.leader().expect("a leader");
+    // On loaded cores there can be further elections.
+    let shown_leader = || {
+        testkit::until("the leader on the page", || {
+            let leader = site.cluster.leader().expect("a leader");
+            browser.wait_for("Leader master-").contains(&format!("Leader {}", leader.name)).then_some(leader)
+        })
+    };
     browser.open(&dashboard.page("page=masters"));
-    browser.wait_for(&format!("Leader {}", first.name));
     browser.wait_for("applied");
+    let first = shown_leader();
     // As a dead machine, it refuses no connection.
     site.cluster.signal(first.pid, Signal::SIGSTOP).expect("a signal");
     let killed = Instant::now();
@@ -279,8 +298,7 @@ fn masters_die(site: &Site, browser: &Browser, dashboard: &Dashboard) {
     });
     println!("The page showed the new leader {:?} after the death of the old one.", killed.elapsed());
     site.cluster.signal(first.pid, Signal::SIGKILL).expect("a signal");
-    let second = site.cluster.leader().expect("a leader");
-    browser.wait_for(&format!("Leader {}", second.name));
+    let second = shown_leader();
     browser.wait_for("It does not answer.");
     testkit::until("both terms", || {
         browser.run("return document.querySelectorAll('.lane .term').length").as_u64() >= Some(2)

@@ -45,7 +45,9 @@ pub async fn perform(client: &Client, Action { operation, target, replicas }: &A
         Operation::Rollback => {
             let plural = if target.plural == "deployments" { "replicasets" } else { "controllerrevisions" };
             let list = client.list(&collection(target, plural)).await?;
-            let patch = dashboard::rollback_patch(&target.uid, list["items"].as_array().map_or(&[], Vec::as_slice));
+            let (workload, revisions) =
+                (client.get(&path).await?, list["items"].as_array().map_or(&[][..], Vec::as_slice));
+            let patch = dashboard::rollback_patch(&target.uid, &workload["metadata"]["annotations"], revisions);
             let patch = patch.ok_or_else(|| Error::Usage("it has no earlier revision".to_owned()))?;
             (if patch.is_array() { PatchKind::Json } else { PatchKind::Strategic }, patch)
         }

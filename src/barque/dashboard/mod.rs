@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use gate::{Gate, LINK_LIFETIME};
+use nix::sys::signal::{SigSet, Signal};
 use server::Server;
 use tokio::net::TcpListener;
 
@@ -35,7 +36,12 @@ pub async fn run(args: DashboardArgs) -> Result<(), Error> {
     eprintln!("From another computer, first run there: ssh -L {port}:{address} THIS_MACHINE\n");
     print_link();
     // Not on tokio's pool: a read of the terminal would delay the end of the process.
-    std::thread::spawn(move || std::io::stdin().lines().map_while(Result::ok).for_each(|_| print_link()));
+    std::thread::spawn(move || {
+        // In a background job the read then fails, instead of stopping the process.
+        if SigSet::from(Signal::SIGTTIN).thread_block().is_ok() {
+            std::io::stdin().lines().map_while(Result::ok).for_each(|_| print_link());
+        }
+    });
     tokio::select! {
         _ = signals.next() => {}
         () = server.serve(listener) => {}
