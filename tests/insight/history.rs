@@ -1,6 +1,6 @@
 //! `barque history` and `barque undelete`.
 
-use client::Call;
+use client::{Call, PatchKind};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::require;
@@ -119,8 +119,15 @@ fn the_journal_says_who_changed_what_and_brings_a_namespace_back() {
 fn a_much_changed_object_keeps_its_creation_but_not_that_of_an_earlier_one() {
     let site = Site::start(1, 0, "sim");
     let flood = || {
-        let version = |count: usize| object("ConfigMap", "busy", &json!({"data": {"count": count.to_string()}}));
-        site.apply(&(0..state::journal::ENTRIES_PER_OBJECT_MAX + 5).map(version).collect::<Vec<_>>());
+        site.kubectl("create configmap busy");
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+            let client = site.cluster.masters_client().expect("a client");
+            for count in 0..state::journal::ENTRIES_PER_OBJECT_MAX + 5 {
+                let patch = json!({"data": {"count": count.to_string()}});
+                let path = "/api/v1/namespaces/default/configmaps/busy";
+                client.patch(path, PatchKind::Merge, &patch).await.expect("a change");
+            }
+        });
         history(&site, "configmap/busy --no-diff --limit 500")
     };
     assert_has(&flood(), &["created by", "101 changes"]);
