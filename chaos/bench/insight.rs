@@ -26,6 +26,8 @@ const TABS: usize = 10;
 const BADGE_PAUSE: Duration = Duration::from_millis(500);
 /// How long the masters' CPU time is measured, with tabs and without.
 const WINDOW: Duration = Duration::from_secs(30);
+/// How long masters must be idle before their CPU time is measured.
+const IDLE_WINDOW: Duration = Duration::from_secs(3);
 const PLAN_DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
@@ -50,9 +52,20 @@ pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     }
     let site = Site::start(Cluster::for_failover(&program, SHAPE)?, program, arguments.pods)?;
     site.answers(arguments.runs)?;
+    runtime.block_on(idle_masters(&site.cluster))?;
     site.tabs()?;
     site.new_leader(arguments.runs)?;
     runtime.block_on(site.failover(arguments.runs))
+}
+
+/// The process ids of the masters, once they are idle.
+async fn idle_masters(cluster: &Cluster) -> Result<Vec<i32>, Error> {
+    let pids: Vec<i32> = cluster.masters()?.iter().map(|master| master.pid).collect();
+    // The nodes report their pods' events for a while after the pods are ready.
+    if !usage::wait_until_idle(&pids, IDLE_WINDOW, PATIENCE).await {
+        return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
+    }
+    Ok(pids)
 }
 
 fn deployment(name: &str, image: &str, memory: &str) -> Value {
@@ -177,10 +190,6 @@ impl Site {
 
     fn tabs(&self) -> Result<(), Error> {
         let dashboard = &Dashboard::start(self)?;
-        let idle = self.cpu_during(|| {
-            std::thread::sleep(WINDOW);
-            Ok(())
-        })?;
         let mut rows = Vec::new();
         for (what, pages) in [("the overview", &Dashboard::PAGES[..1]), ("all pages in turn", &Dashboard::PAGES[..])] {
             let paths =
@@ -192,6 +201,11 @@ impl Site {
                         .into_iter()
                         .try_for_each(|one| one.join().unwrap_or_else(|_| Err(Error::Answer("a tab failed".into()))))
                 })
+            })?;
+            // Afterwards, so that work left over from the start counts against the tabs.
+            let idle = self.cpu_during(|| {
+                std::thread::sleep(WINDOW);
+                Ok(())
             })?;
             let added = busy.iter().zip(&idle).map(|(busy, idle)| busy - idle).fold(0.0, f64::max);
             rows.push(vec![what.to_owned(), format!("{added:.1}"), "5".to_owned()]);

@@ -18,15 +18,13 @@ use http::Method;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{Arguments, PATIENCE, SHAPE, Site};
+use super::{Arguments, SHAPE, Site, idle_masters};
 use crate::usage;
 
 const WRITERS: usize = 64;
 const TURN: Duration = Duration::from_millis(200);
 /// The measured writes to each cluster, for each load.
 const WRITES: u64 = 200_000;
-/// How long masters must be idle before a load begins.
-const IDLE_WINDOW: Duration = Duration::from_secs(3);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// What the writers do with ConfigMaps of 1 KiB.
@@ -96,11 +94,7 @@ struct Side {
 
 impl Side {
     async fn new(cluster: &Cluster) -> Result<Self, Error> {
-        let pids: Vec<i32> = cluster.masters()?.iter().map(|master| master.pid).collect();
-        // The nodes report their pods' events for a while after the pods are ready.
-        if !usage::wait_until_idle(&pids, IDLE_WINDOW, PATIENCE).await {
-            return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
-        }
+        let pids = idle_masters(cluster).await?;
         Ok(Self {
             client: cluster.master_client(&cluster.leader()?.name)?,
             pids,
