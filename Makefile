@@ -129,7 +129,7 @@ tools-test:
 tools-bench:
 	@tests/tools.sh bench
 
-# Writes the table of fields, src/objects/fields.tsv, from Kubernetes' type definitions and prints what changed: for a new API level,
+# Writes the table of fields, src/model/objects/fields.tsv, from Kubernetes' type definitions and prints what changed: for a new API level,
 # with FROM=FOLDER, below which are the repositories api, apimachinery, apiextensions-apiserver and kube-aggregator of k8s.io.
 .PHONY: fields
 fields:

@@ -449,7 +449,7 @@ fn tests_poll_with_testkit() {
 #[test]
 fn no_test_passes_without_running() {
     // Each has a test that runs itself again as a child process.
-    let allowed = ["src/volumes/tests.rs", "src/base/telemetry.rs"];
+    let allowed = ["src/worker/volumes/tests.rs", "src/base/telemetry.rs"];
     let found = in_test_code(silent_skips, &allowed);
     assert!(found.is_empty(), "use testkit's require!: {found:#?}");
 }

@@ -13,7 +13,7 @@ mod protobuf;
 mod reads;
 // Written for unit tests, which may unwrap.
 #[allow(clippy::unwrap_used)]
-#[path = "../../src/objects/kinds/tests/samples.rs"]
+#[path = "../../src/model/objects/kinds/tests/samples.rs"]
 mod samples;
 mod socket;
 mod subresources;

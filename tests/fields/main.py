@@ -1,10 +1,10 @@
 #!/usr/bin/env -S python3 -B
-"""Writes the table of fields, src/objects/fields.tsv, from Kubernetes' type definitions, and prints what changed.
+"""Writes the table of fields, src/model/objects/fields.tsv, from Kubernetes' type definitions, and prints what changed.
 
 usage: main.py FOLDER [TABLE]
 
 FOLDER holds the repositories k8s.io/api, apimachinery, apiextensions-apiserver and kube-aggregator at one API level, at
-any depth: a checkout of kubernetes has them in staging/src/k8s.io. src/objects/fields.rs says what the columns mean.
+any depth: a checkout of kubernetes has them in staging/src/k8s.io. src/model/objects/fields.rs says what the columns mean.
 """
 
 import pathlib
@@ -14,7 +14,7 @@ import typing
 
 import definitions
 
-OBJECTS = pathlib.Path(__file__).parents[2] / "src/objects"
+OBJECTS = pathlib.Path(__file__).parents[2] / "src/model/objects"
 TABLE = OBJECTS / "fields.tsv"
 # Names the messages that are atomic wherever they stand, for which the table has no column.
 SHAPES = OBJECTS / "patch/schema.rs"

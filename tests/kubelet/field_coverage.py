@@ -7,7 +7,7 @@ from typing import Any
 
 from harness import Json
 
-FIELDS = pathlib.Path(__file__).resolve().parents[2] / "src/objects/fields.tsv"
+FIELDS = pathlib.Path(__file__).resolve().parents[2] / "src/model/objects/fields.tsv"
 CORE = "k8s.io.api.core.v1."
 # Ephemeral containers repeat the fields of containers, and a claim's spec is the subject of the tests of volumes.
 NOT_ENTERED = ("EphemeralContainer", "PersistentVolumeClaimSpec")

@@ -12,7 +12,7 @@ use super::{code_list, inline};
 const HEAD: &str = "\
 # Configuration reference
 
-<!-- Generated from the types in src/configuration/ by `make reference`. Do not edit. -->
+<!-- Generated from the types in src/roles/configuration/ by `make reference`. Do not edit. -->
 
 A master reads `/etc/barque/master.yaml` and a node agent reads `/etc/barque/node.yaml`, once at startup: restart the service after a
 change. `barque init` and `barque join` write both files, and you can also [write them yourself](deployment.md). Unknown keys are errors.

@@ -246,17 +246,19 @@ fn words(folder: &Path) -> BTreeSet<String> {
 /// A necessary condition only. The behaviour is tested where it is implemented, and against a kubelet.
 #[test]
 fn implemented_fields_are_read_by_their_component() {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let (mut known, mut unread) = (BTreeMap::new(), Vec::new());
     for (folder, message, fields) in IMPLEMENTED {
         let words = known.entry(folder).or_insert_with(|| {
             // The agent's code for pods is spread over several crates.
             let libraries: &[&str] = if *folder == "agent" { &["pods", "pod_network", "volumes"] } else { &[] };
-            let folders = std::iter::once(*folder).chain(libraries.iter().copied());
-            folders.flat_map(|folder| words(&sources.join(folder))).collect::<BTreeSet<_>>()
+            let crates = std::iter::once(*folder).chain(libraries.iter().copied());
+            let in_any_group = |name| sources.read_dir().unwrap().map(move |group| group.unwrap().path().join(name));
+            let folders = crates.flat_map(in_any_group).filter(|folder| folder.is_dir());
+            folders.flat_map(|folder| words(&folder)).collect::<BTreeSet<_>>()
         });
         let missing = fields.split(' ').filter(|field| !words.contains(&field.to_lowercase()));
-        unread.extend(missing.map(|field| format!("{message}.{field} in src/{folder}")));
+        unread.extend(missing.map(|field| format!("{message}.{field} in {folder}")));
     }
     assert!(unread.is_empty(), "listed as implemented, but never read: {unread:#?}");
 }

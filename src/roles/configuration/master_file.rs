@@ -408,7 +408,7 @@ mod tests {
 
     #[test]
     fn the_samples_are_what_the_program_reads() {
-        let master = parsed::<MasterFile>(include_str!("../../config/master.yaml"));
+        let master = parsed::<MasterFile>(include_str!("../../../config/master.yaml"));
         let options = master.options().expect("the sample is complete");
         assert_eq!((options.peers.advertise.as_str(), options.join), ("10.0.0.1:6444", None));
         let defaults = TimersFile::default();
@@ -419,11 +419,11 @@ mod tests {
         assert_eq!((master.pod_range.is_some(), options.network), (true, Network::DEFAULT), "here too");
         assert_eq!(options.audit, audit::Options::in_folder(&master.dir), "here too");
         // What the sample explains in comments is right too.
-        let text = include_str!("../../config/master.yaml");
+        let text = include_str!("../../../config/master.yaml");
         let named = text
             .replace(
                 "  # policyFile: /etc/barque/",
-                concat!("  policyFile: ", env!("CARGO_MANIFEST_DIR"), "/../../config/"),
+                concat!("  policyFile: ", env!("CARGO_MANIFEST_DIR"), "/../../../config/"),
             )
             .replace("  # path:", "  path:");
         let audited = parsed::<MasterFile>(&named).options().expect("the commented keys are right").audit;
@@ -434,7 +434,7 @@ mod tests {
         assert_eq!((&*join.masters[0], join.token_file.to_str()), ("10.0.0.1:6443", Some("/etc/barque/token")));
         let both = text.replace("# podRangeIPv6", "podRangeIPv6").replace("# serviceRangeIPv6", "serviceRangeIPv6");
         assert!(parsed::<MasterFile>(&both).options().expect("the ranges are right").network.ipv6.is_some());
-        let node = parsed::<NodeFile>(include_str!("../../config/node.yaml"));
+        let node = parsed::<NodeFile>(include_str!("../../../config/node.yaml"));
         assert_eq!((node.masters.len(), node.port, node.runtime), (3, Some(10_250), Some(RuntimeChoice::Docker)));
     }
 
