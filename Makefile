@@ -2,9 +2,9 @@
 
 # One target folder outside the checkout, so that a clean checkout does not pay for RocksDB again.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
-# RocksDB, built once for each version, whatever the profile or the folder: see tests/rocksdb.sh.
+# RocksDB, built once for each version, whatever the profile or the folder: see tests/tools/rocksdb.sh.
 ifndef ROCKSDB_LIB_DIR
-export ROCKSDB_LIB_DIR := $(shell tests/rocksdb.sh folder)
+export ROCKSDB_LIB_DIR := $(shell tests/tools/rocksdb.sh folder)
 endif
 export ROCKSDB_STATIC ?= 1
 # Where `make env` finds barque, and kubectl where the machine has none.
@@ -39,7 +39,7 @@ build: tools-build
 
 # The images that config/web.yaml names, made of Debian's packages and loaded into the local engine.
 images: tools-images
-	tests/images.sh busybox nginx
+	tests/tools/images.sh busybox nginx
 
 # Regenerates docs/commands.md and docs/configuration.md from the code.
 .PHONY: reference
@@ -49,18 +49,18 @@ reference: tools-build
 test: tools-build tools-test lint
 	cargo build --locked --workspace --all-targets
 	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
-	cargo nextest run --locked --workspace --config-file config/nextest.toml -E '$(RUNNABLE)'
+	cargo nextest run --locked --workspace --config-file tests/nextest.toml -E '$(RUNNABLE)'
 
 # The tests that were added or touched since BASE (default: where this branch left main), TIMES times on loaded cores.
 stress: tools-build tools-test
-	tests/stress.py --times $(or $(TIMES),20) --among '$(RUNNABLE)' $(if $(BASE),--base '$(BASE)')
+	tests/tools/stress.py --times $(or $(TIMES),20) --among '$(RUNNABLE)' $(if $(BASE),--base '$(BASE)')
 
 # What is said about the code without running it.
 lint: tools-build tools-lint
 	cargo fmt --all --check
 	shellcheck --severity=warning $$(git ls-files '*.sh') .ci/run
 	$(RUFF) check . && $(RUFF) format --check --line-length 120 .
-	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/stress.py tests/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
+	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/tools/stress.py tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
 	$(CLIENTS)/mypy/bin/mypy --strict --cache-dir /dev/null tests/machines
 	cargo clippy --locked --workspace --all-targets -- -D warnings -D clippy::large_futures
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
@@ -87,50 +87,50 @@ bench: tools-build tools-bench
 # The scenarios of tests/kubelet on a real Kubernetes and on Barque, as root. SCENARIOS=hooks selects; RECORD=1 rewrites the answers.
 .PHONY: differential
 differential: tools-build
-	@tests/tools.sh kubernetes
+	@tests/tools/install.sh kubernetes
 	tests/kubelet/images.sh $(CLIENTS)/kubernetes/images.tar
 	PATH="$(CLIENTS)/kubernetes/bin:$$PATH" tests/kubelet/kubernetes.sh $(CLIENTS)/kubernetes/bin $(CLIENTS)/kubernetes/images.tar \
 		python3 -B tests/kubelet/run.py kubernetes '$(SCENARIOS)' $(if $(RECORD),--record)
-	CI=true SCENARIOS='$(SCENARIOS)' cargo test --locked --features shared-build --test kubelet -- --nocapture
+	CI=true SCENARIOS='$(SCENARIOS)' cargo test --locked --features shared-build --test docker kubelet:: -- --nocapture
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 .PHONY: package test-package
 package: tools-build
-	@tests/tools.sh package
+	@tests/tools/install.sh package
 	$(RELEASE) --bin barque
 	@tests/package/build.sh $(CARGO_TARGET_DIR)/release/barque $(CARGO_TARGET_DIR)/package
 
 # The packages on machines without a checkout: clean Debians in containers, with systemd.
 test-package: package
-	@tests/tools.sh test-package
+	@tests/tools/install.sh test-package
 	@tests/package/test.sh $(CARGO_TARGET_DIR)/package
 
 # The package on Debian 13 machines, as root: installation, restarts, reboots, power cuts, upgrades. CASES="reboot leave" selects.
 .PHONY: test-machines
 test-machines: package
-	@tests/tools.sh test-machines
+	@tests/tools/install.sh test-machines
 	tests/machines/run.py --cases '$(CASES)' $(CARGO_TARGET_DIR)/package/barque_*.deb
 
 tools-build:
-	@tests/tools.sh build
+	@tests/tools/install.sh build
 
 tools-up:
-	@tests/tools.sh up
+	@tests/tools/install.sh up
 
 tools-images:
-	@tests/tools.sh images
+	@tests/tools/install.sh images
 
 tools-lint:
-	@tests/tools.sh lint
+	@tests/tools/install.sh lint
 
 tools-test:
-	@tests/tools.sh test
+	@tests/tools/install.sh test
 
 tools-bench:
-	@tests/tools.sh bench
+	@tests/tools/install.sh bench
 
 # Writes the table of fields, src/model/objects/fields.tsv, from Kubernetes' type definitions and prints what changed: for a new API level,
 # with FROM=FOLDER, below which are the repositories api, apimachinery, apiextensions-apiserver and kube-aggregator of k8s.io.
 .PHONY: fields
 fields:
-	@tests/fields/main.py "$(or $(FROM),$(error name the folder with the type definitions: make fields FROM=FOLDER))"
+	@tests/tools/fields/main.py "$(or $(FROM),$(error name the folder with the type definitions: make fields FROM=FOLDER))"

@@ -1,4 +1,4 @@
-//! The container images of the tests. `tests/images.sh` builds them from packages, without a registry.
+//! The container images of the tests. `tests/tools/images.sh` builds them from packages, without a registry.
 
 use std::process::Command;
 
@@ -20,7 +20,7 @@ pub const TRAEFIK_IMAGE: &str = "barque-test/traefik:3.7.1";
 /// Loads [`IMAGE`] unless the engine has it.
 ///
 /// # Errors
-/// [`Error::Command`] without an engine, or without the packages that `tests/tools.sh test` downloads.
+/// [`Error::Command`] without an engine, or without the packages that `tests/tools/install.sh test` downloads.
 pub fn ensure_image() -> Result<(), Error> {
     ensure("busybox")
 }
@@ -50,5 +50,5 @@ pub fn ensure_traefik_image() -> Result<(), Error> {
 }
 
 fn ensure(name: &str) -> Result<(), Error> {
-    run(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/images.sh")).arg(name)).map(drop)
+    run(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/tools/images.sh")).arg(name)).map(drop)
 }

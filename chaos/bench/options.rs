@@ -53,7 +53,7 @@ pub struct Options {
     /// Compare with another build of `barque` instead of Kubernetes and etcd
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["alone", "systems"])]
     beside: Option<PathBuf>,
-    /// Directory with Kubernetes' programs [default: where `tests/tools.sh bench` installs them]
+    /// Directory with Kubernetes' programs [default: where `tests/tools/install.sh bench` installs them]
     #[arg(long, value_name = "DIR")]
     kubernetes: Option<PathBuf>,
     /// Directory for results, tables and plots
@@ -104,7 +104,7 @@ impl Options {
                 continue;
             };
             let reason =
-                format!("{} cannot be measured: {program} is missing; run tests/tools.sh bench", system.name());
+                format!("{} cannot be measured: {program} is missing; run tests/tools/install.sh bench", system.name());
             if named {
                 return Err(Error::Aborted(reason));
             }

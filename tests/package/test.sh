@@ -59,7 +59,7 @@ trap 'exit 1' INT TERM
 # Of the release that the program was built on, with what the package asks for and systemd.
 clean_debian() {
   local release mirror
-  mirror=$("$(dirname "$0")/../debian_mirror.sh")
+  mirror=$("$(dirname "$0")/../tools/debian_mirror.sh")
   # Its names would replace ours.
   # shellcheck source=/dev/null
   release=$(. /etc/os-release && printf '%s' "$VERSION_CODENAME")

@@ -30,7 +30,7 @@ struct Case {
 /// Runs the cases on both systems, and fails if a decision differs.
 pub async fn compare(options: &Options, count: u64) -> Result<(), Error> {
     let [first, second] = options.planes()?[..] else {
-        return Err(Error::Aborted("--cases needs two systems: run tests/tools.sh bench, or use --beside".into()));
+        return Err(Error::Aborted("--cases needs two systems: run tests/tools/install.sh bench, or use --beside".into()));
     };
     let cases: Vec<Case> = (0..count).map(generate).collect();
     let mut decisions = Vec::new();

@@ -1,4 +1,4 @@
-//! Corner cases of causes, and the cost of a survey. `tests/insight/` stages the causes in real clusters.
+//! Corner cases of causes, and the cost of a survey. `tests/api/insight/` stages the causes in real clusters.
 
 use std::cell::Cell;
 use std::sync::Arc;

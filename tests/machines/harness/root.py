@@ -48,8 +48,8 @@ def debian() -> Path:
 
 def _bootstrap(target: Path) -> None:
     if not shutil.which("mmdebstrap"):
-        raise SystemExit("mmdebstrap is missing: run tests/tools.sh test-machines")
-    mirror = subprocess.run([CHECKOUT / "tests/debian_mirror.sh"], check=True, stdout=subprocess.PIPE, text=True)
+        raise SystemExit("mmdebstrap is missing: run tests/tools/install.sh test-machines")
+    mirror = subprocess.run([CHECKOUT / "tests/tools/debian_mirror.sh"], check=True, stdout=subprocess.PIPE, text=True)
     log = CACHE / "root.log"
     print(f"Building Debian {SUITE}; this happens once and takes a few minutes (log: {log})", flush=True)
     # The mount namespace takes mmdebstrap's mounts with it if the build is interrupted. The guest has its own initramfs.

@@ -1,0 +1,315 @@
+//! The dashboard in Chromium. With `BARQUE_SCREENSHOTS=FOLDER`, each page is saved in light, dark and narrow.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use chaos::fixture::Process;
+use nix::sys::signal::Signal;
+use serde_json::json;
+use testkit::require;
+
+use crate::insight::browser::{Browser, exchange};
+use crate::insight::site::{BARQUE, Site, ingress, merged, object, script, service, why, with, workload};
+
+const MARKUP: &str =
+    r#""><img src=x onerror="document.title='owned'"><div data-slot="log" data-container="main"></div>"#;
+const PASSWORD: [&str; 2] = ["correct-horse", "Y29ycmVjdC1ob3JzZQ"];
+
+/// A running `barque dashboard`.
+struct Dashboard {
+    link: String,
+    address: String,
+    _process: Process,
+}
+
+impl Dashboard {
+    fn start(kubeconfig: &Path) -> Self {
+        let mut command = Command::new(BARQUE);
+        command.arg("dashboard").arg("--kubeconfig").arg(kubeconfig);
+        let process = Process::start(&mut command, &kubeconfig.with_extension("log")).expect("the program");
+        let link =
+            testkit::until("a link", || process.log().lines().find(|it| it.starts_with("http")).map(str::to_owned));
+        Self { address: link.split('/').nth(2).expect("an address").to_owned(), link, _process: process }
+    }
+
+    fn page(&self, query: &str) -> String {
+        format!("http://{}/#{query}", self.address)
+    }
+
+    fn object(&self, resource: &str, namespace: &str, name: &str) -> String {
+        self.page(&format!("page=object&resource={resource}&namespace={namespace}&name={name}"))
+    }
+}
+
+/// Checks that the page fits a phone, and saves it if that is wanted.
+fn review(browser: &Browser, name: &str) {
+    let folder = std::env::var_os("BARQUE_SCREENSHOTS");
+    for (look, width, is_dark) in [("narrow", 400, false), ("dark", 1280, true), ("light", 1280, false)] {
+        browser.look(width, is_dark);
+        assert_eq!(browser.run("return document.documentElement.scrollWidth"), width, "{name} scrolls sideways");
+        if let Some(folder) = &folder {
+            std::fs::write(Path::new(folder).join(format!("{name}-{look}.png")), browser.screenshot()).expect("a file");
+        }
+    }
+}
+
+#[test]
+fn the_dashboard_shows_and_changes_the_cluster_with_its_users_rights() {
+    require!(let Some(driver) = testkit::precondition::program("chromedriver"), "chromedriver");
+    let site = Site::start(3, 3, "sim");
+    let folder = tempfile::tempdir().expect("a folder");
+    let (browser, dashboard) = (Browser::start(&driver, folder.path()), Dashboard::start(&site.admin));
+    browser.open(&dashboard.link);
+    browser.wait_for("No problems with workloads or nodes");
+    browser.wait_for("Tolerates 1 failure");
+    review(&browser, "empty");
+
+    fill(&site);
+    pages(&site, &browser, &dashboard);
+    markup_stays_text_and_secrets_stay_hidden(&site, &browser, &dashboard);
+    a_log_of_long_lines_shows_its_end(&site, &browser, &dashboard);
+    actions(&site, &browser, &dashboard);
+    assert_eq!(browser.errors(), [] as [serde_json::Value; 0]);
+    strangers_are_refused(&browser, &dashboard);
+    a_restricted_user_sees_one_namespace(&site, &browser);
+    masters_die(&site, &browser, &dashboard);
+}
+
+fn fill(site: &Site) {
+    let requests = json!({"image": "nginx:1.29", "resources": {"requests": {"cpu": "250m", "memory": "1Gi"}}});
+    let deployment = |name, replicas: u32, container| {
+        with(
+            workload("Deployment", name, &json!({}), &merged(requests.clone(), &container)),
+            &json!({"replicas": replicas}),
+        )
+    };
+    let class = json!({"apiVersion": "networking.k8s.io/v1", "spec": {"controller": "example.com/edge"}});
+    site.apply(&[
+        object("Namespace", "shop", &json!({})),
+        object("Namespace", "bank", &json!({})),
+        object("IngressClass", "edge", &class),
+        deployment("shop/web", 3, script("echo listening on port 8080; sleep 1000000")),
+        service("shop/web", "web", &json!(8080)),
+        ingress("shop/web", "web", &json!({})),
+        deployment("shop/checkout", 2, json!({"envFrom": [{"secretRef": {"name": "payments"}}]})),
+        deployment("bank/ledger", 1, json!({"resources": {"requests": {"memory": "4Ti"}}})),
+        workload("DaemonSet", "bank/audit", &json!({}), &json!({})),
+    ]);
+    site.kubectl("-n shop rollout status deployment/web --timeout=60s");
+    site.cluster.settle().expect("idle controllers");
+}
+
+fn pages(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    // An open page follows the cluster, in the words of the command.
+    browser.wait_for(why(&site.admin, "deployment/ledger").first_line());
+    browser.wait_for("Secret shop/payments does not exist.");
+    review(browser, "overview");
+    browser.click("aside", "Nodes");
+    browser.wait_for("requested of");
+    review(browser, "nodes");
+    browser.click("aside", "Workloads");
+    assert!(!browser.wait_for("0/2 ready").contains("shop.example.com"), "healthy workloads are folded");
+    browser.run("[...document.querySelectorAll('summary')].find((one) => one.innerText.includes('3/3 ready') && one.innerText.includes('web')).click()");
+    browser.wait_for("shop.example.com");
+    review(browser, "workloads");
+    browser.enter("search", "web");
+    testkit::until("a shorter list", || !browser.wait_for("shop.example.com").contains("checkout"));
+    browser.click("main", "Logs");
+    browser.wait_for("listening on port 8080");
+    review(browser, "logs");
+    browser.click("aside", "All objects");
+    browser.wait_for("networking.k8s.io");
+    review(browser, "kinds");
+    browser.click("aside", "Pods");
+    browser.wait_for("CreateContainerConfigError");
+    review(browser, "pods");
+    browser.open(&dashboard.object("deployments.apps", "shop", "checkout"));
+    browser.wait_for("needs it for the environment");
+    review(browser, "object");
+    browser.click("main", "YAML");
+    browser.wait_for("secretRef:");
+    review(browser, "yaml");
+    browser.click("main", "Events");
+    browser.wait_for("ScalingReplicaSet");
+    browser.open(&dashboard.object("deployments.apps", "shop", "wbe"));
+    browser.wait_for("Did you mean: -n shop deployment/web");
+}
+
+fn markup_stays_text_and_secrets_stay_hidden(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    let about = json!({"kind": "Pod", "namespace": "shop", "name": "markup"});
+    let place = json!({"nodeName": "node-2"});
+    let pod = workload("Pod", "shop/markup", &place, &script("echo '<img src=x>'; sleep 1000000"));
+    site.apply(&[
+        merged(pod, &json!({"metadata": {"annotations": {"note": MARKUP}}})),
+        object("Event", "shop/markup", &json!({"involvedObject": about, "reason": "Note", "message": MARKUP})),
+        object("Secret", "shop/database", &json!({"stringData": {"password": PASSWORD[0]}})),
+    ]);
+    for (tab, heading) in [("", "Annotations"), ("yaml", "apiVersion"), ("events", "Last seen"), ("logs", "Previous")] {
+        browser.open(&format!("{}&tab={tab}", dashboard.object("pods", "shop", "markup")));
+        browser.wait_for(heading);
+        browser.wait_for("<img src=x");
+        assert_eq!(browser.run("return document.querySelectorAll('main img').length"), 0, "{tab}");
+    }
+    for (tab, words) in [("", "Opaque"), ("yaml", "password:"), ("history", "created by")] {
+        browser.open(&format!("{}&tab={tab}", dashboard.object("secrets", "shop", "database")));
+        browser.wait_for(words);
+        let html = browser.run("return document.body.innerHTML").to_string();
+        assert!(PASSWORD.iter().all(|form| !html.contains(form)), "{html}");
+    }
+}
+
+fn a_log_of_long_lines_shows_its_end(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    let program = script(&format!("{}echo the newest line; sleep 1000000", "echo $(LINE); ".repeat(300)));
+    let container = merged(program, &json!({"env": [{"name": "LINE", "value": "x".repeat(2000)}]}));
+    site.apply(&[workload("Pod", "verbose", &json!({"nodeName": "node-2"}), &container)]);
+    testkit::until("a long log", || site.cluster.kubectl(&["logs", "verbose"]).is_ok_and(|log| log.len() > 600_000));
+    browser.open(&format!("{}&tab=logs", dashboard.object("pods", "default", "verbose")));
+    browser.wait_for("the newest line");
+}
+
+fn actions(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    let confirmed = |label: &str| {
+        browser.click("main", label);
+        browser.click("dialog", label);
+    };
+    let until = |line: &str, is_wanted: &dyn Fn(&str) -> bool| {
+        testkit::until(line, || Some(site.kubectl(line)).filter(|text| is_wanted(text)));
+    };
+    browser.open(&dashboard.object("deployments.apps", "shop", "web"));
+    browser.wait_for("3/3 ready");
+    browser.click("main", "Scale");
+    browser.enter("number", "4");
+    review(browser, "dialog");
+    browser.click("dialog", "Scale");
+    browser.wait_for("4/4 ready");
+    for (resource, namespace, name) in [("deployments.apps", "shop", "web"), ("daemonsets.apps", "bank", "audit")] {
+        browser.open(&dashboard.object(resource, namespace, name));
+        let annotations =
+            format!("-n {namespace} get {resource}/{name} -o jsonpath={{.spec.template.metadata.annotations}}");
+        testkit::until("the object's page", || browser.run("return document.title") == format!("{name} · Barque"));
+        confirmed("Restart");
+        until(&annotations, &|text| text.contains("restartedAt"));
+        site.kubectl(&format!("-n {namespace} rollout status {resource}/{name} --timeout=60s"));
+        confirmed("Roll back");
+        until(&annotations, &|text| !text.contains("restartedAt"));
+    }
+
+    browser.open(&format!("{}&tab=history", dashboard.object("deployments.apps", "shop", "web")));
+    assert!(browser.wait_for("+   replicas: 4").contains("(barque-dashboard)"));
+    review(browser, "history");
+
+    browser.open(&dashboard.object("nodes", "", "node-1"));
+    browser.click("main", "Cordon");
+    browser.click("main", "Uncordon");
+    until("get node node-1 -o jsonpath={.spec.unschedulable}", &str::is_empty);
+    let pods = "-n shop get pods --field-selector spec.nodeName=node-1 -o name";
+    assert!(!site.kubectl(pods).is_empty());
+    confirmed("Drain");
+    until(pods, &str::is_empty);
+    browser.click("main", "Uncordon");
+
+    browser.open(&dashboard.object("secrets", "shop", "database"));
+    browser.wait_for("Opaque");
+    browser.click("main", "Delete");
+    browser.click("dialog", "Cancel");
+    site.kubectl("-n shop get secret database");
+    confirmed("Delete");
+    browser.wait_for("Nothing here");
+    assert_eq!(site.kubectl("-n shop get secrets -o name"), "");
+}
+
+fn token(browser: &Browser) -> String {
+    format!("Authorization: Bearer {}", browser.run("return localStorage.token").as_str().expect("a token"))
+}
+
+fn strangers_are_refused(browser: &Browser, Dashboard { address, link, .. }: &Dashboard) {
+    let (token, secret) = (token(browser), link.split_once("login=").expect("a secret").1);
+    for (head, body, status) in [
+        (format!("GET /page HTTP/1.1\r\nHost: {address}\r\n{token}"), "", 200),
+        (format!("GET /page HTTP/1.1\r\nHost: {address}"), "", 401),
+        (format!("POST /action HTTP/1.1\r\nHost: {address}"), "{}", 401),
+        (format!("POST /login HTTP/1.1\r\nHost: {address}"), secret, 401),
+        (format!("GET /page HTTP/1.1\r\nHost: example.com\r\n{token}"), "", 403),
+        (format!("GET /page HTTP/1.1\r\nHost: {address}\r\nOrigin: http://127.0.0.1:1\r\n{token}"), "", 403),
+        (format!("GET /api/v1/secrets HTTP/1.1\r\nHost: {address}\r\n{token}"), "", 404),
+    ] {
+        let (response, _) = exchange(address, &head, body);
+        assert!(response.starts_with(&format!("http/1.1 {status}")), "{head}\n{response}");
+        assert!(response.contains("default-src 'none'") && !response.contains("access-control"), "{response}");
+    }
+    let saved = browser.run("const token = localStorage.token; localStorage.clear(); return token");
+    browser.open(link);
+    browser.wait_for("This link has expired or was used");
+    browser.run(&format!("localStorage.token = {saved}"));
+}
+
+fn a_restricted_user_sees_one_namespace(site: &Site, browser: &Browser) {
+    let dashboard = Dashboard::start(&site.user("tenant", "--role view -n shop"));
+    browser.open(&dashboard.link);
+    // Leaving the page earlier would abort the login.
+    browser.wait_for("Deployment shop/checkout");
+    for (query, words) in [
+        ("page=overview", "Deployment shop/checkout"),
+        ("page=masters", "Raft group"),
+        ("page=nodes", "Nodes are hidden"),
+        ("page=workloads", "0/2 ready"),
+        ("page=objects", "ReplicaSet"),
+        ("page=objects&resource=pods", "checkout-"),
+        ("page=objects&resource=namespaces", "Nothing here"),
+        ("page=object&resource=deployments.apps&namespace=shop&name=ledgr", "was not found"),
+        ("page=object&resource=secrets&namespace=shop&name=payments", "not readable with your roles"),
+        ("page=object&resource=deployments.apps&namespace=shop&name=web", "Related objects"),
+        ("page=object&resource=deployments.apps&namespace=shop&name=web&tab=yaml", "apiVersion"),
+        ("page=object&resource=deployments.apps&namespace=shop&name=web&tab=events", "ScalingReplicaSet"),
+        ("page=object&resource=deployments.apps&namespace=shop&name=web&tab=history", "changed by"),
+        ("page=object&resource=pods&namespace=shop&name=markup&tab=logs", "Previous"),
+    ] {
+        // The former page may have the same words.
+        browser.open("about:blank");
+        browser.open(&dashboard.page(query));
+        browser.wait_for(words);
+        let html = browser.run("return document.body.innerHTML").to_string();
+        assert!(["bank", "ledger", "audit", "data-action"].iter().all(|word| !html.contains(word)), "{query}: {html}");
+    }
+    let target = json!({"group": "apps", "version": "v1", "plural": "deployments", "namespace": "shop", "name": "web", "uid": ""});
+    let head = format!("POST /action HTTP/1.1\r\nHost: {}\r\n{}", dashboard.address, token(browser));
+    let (_, refusal) =
+        exchange(&dashboard.address, &head, &json!({"operation": "restart", "target": target}).to_string());
+    assert!(refusal.contains("forbidden"), "{refusal}");
+}
+
+fn masters_die(site: &Site, browser: &Browser, dashboard: &Dashboard) {
+    // On loaded cores there can be further elections.
+    let shown_leader = || {
+        testkit::until("the leader on the page", || {
+            let leader = site.cluster.leader().expect("a leader");
+            browser.wait_for("Leader master-").contains(&format!("Leader {}", leader.name)).then_some(leader)
+        })
+    };
+    browser.open(&dashboard.page("page=masters"));
+    browser.wait_for("applied");
+    let first = shown_leader();
+    // As a dead machine, it refuses no connection.
+    site.cluster.signal(first.pid, Signal::SIGSTOP).expect("a signal");
+    let killed = Instant::now();
+    testkit::until("another leader", || {
+        !browser.wait_for("Leader master-").contains(&format!("Leader {}", first.name))
+    });
+    println!("The page showed the new leader {:?} after the death of the old one.", killed.elapsed());
+    site.cluster.signal(first.pid, Signal::SIGKILL).expect("a signal");
+    let second = shown_leader();
+    browser.wait_for("It does not answer.");
+    testkit::until("both terms", || {
+        browser.run("return document.querySelectorAll('.lane .term').length").as_u64() >= Some(2)
+    });
+    review(browser, "masters");
+    let answer = why(&site.admin, "");
+    assert!(answer.code == 3 && answer.text.contains(&format!("Master {} is unreachable", first.name)), "{answer:?}");
+
+    site.cluster.signal(second.pid, Signal::SIGKILL).expect("a signal");
+    browser.wait_for("No quorum");
+    browser.click("aside", "Workloads");
+    assert!(browser.wait_for("Possibly out of date").contains("checkout"));
+    review(browser, "no-quorum");
+}

@@ -1,0 +1,11 @@
+//! The API as clients use it: raw requests, kubectl, Helm, operators, and the commands that explain a cluster.
+
+mod access;
+mod behaviours;
+mod clients;
+#[path = "../cluster/deployed.rs"]
+mod deployed;
+mod insight;
+mod kubectl;
+mod overload;
+mod workloads;

@@ -1,0 +1,19 @@
+//! Masters and agents as processes: setup, membership, failures, backups, upgrades and fault campaigns.
+
+mod agreement;
+mod campaigns;
+mod deployed;
+mod deployment;
+mod disk;
+mod fixture;
+mod hollow;
+mod keys;
+mod mistakes;
+mod operations;
+mod quorum;
+mod releases;
+mod setup;
+mod side_by_side;
+mod startup;
+mod status;
+mod up;

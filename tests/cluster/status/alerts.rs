@@ -1,0 +1,51 @@
+//! The alerting rules in `config/alerts.yaml`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use testkit::require;
+
+use crate::deployed::Place;
+
+const RULES: &str = include_str!("../../../config/alerts.yaml");
+
+#[test]
+fn rules_fire_for_faults_and_not_for_a_healthy_cluster() {
+    require!(let Some(promtool) = chaos::fetched_client("promtool/usr/bin/promtool"), "promtool, which `make test` fetches");
+    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/status/alerts.test.yaml");
+    let output = Command::new(promtool).args(["test", "rules"]).arg(cases).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+#[test]
+fn a_leader_serves_every_metric_that_a_rule_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::make(folder.path(), "a", "127.0.0.1", None);
+    let _master = place.start_ready();
+    let words = RULES.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let named: BTreeSet<&str> =
+        words.filter(|word| word.starts_with("barque_") || word.starts_with("apiserver_")).collect();
+    assert!(named.len() > 20, "{named:?}");
+    let caller = place.caller();
+    testkit::until("a sample of every metric", || {
+        let (_, metrics) = caller.get("/metrics").unwrap_or_default();
+        let served: BTreeSet<&str> = metrics.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
+        let missing: Vec<_> = named.difference(&served).collect();
+        if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are missing")) }
+    });
+}
+
+#[test]
+fn the_finding_of_every_rule_is_documented() {
+    let manual = include_str!("../../../docs/operations.md");
+    for rest in RULES.split("finding: ").skip(1) {
+        let code = rest.split('}').next().unwrap();
+        assert!(manual.contains(&format!("`{code}`")), "{code} is not in docs/operations.md");
+    }
+}

@@ -1,0 +1,64 @@
+//! `docs/metrics.md` lists exactly the metrics that are served, and the alerts of `config/alerts.yaml`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use chaos::{Cluster, Shape};
+use testkit::precondition::{is_root, kubectl};
+use testkit::require;
+
+use crate::docs::read;
+
+/// The first two cells of the table rows in a section of the page, as "NAME VALUE".
+fn documented(heading: &str) -> BTreeSet<String> {
+    let page = read("docs/metrics.md");
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+    rows.map(|(name, rest)| format!("{name} {}", rest.split(' ').next().unwrap_or_default())).collect()
+}
+
+/// The metric families of an exposition, as "NAME TYPE". A counter has the name of its samples.
+fn served(exposition: &str) -> BTreeSet<String> {
+    let families = exposition.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+    let named = |(name, kind): (&str, &str)| match kind {
+        "counter" => format!("{}_total counter", name.trim_end_matches("_total")),
+        _ => format!("{name} {kind}"),
+    };
+    families.map(named).collect()
+}
+
+fn compare(documented: &BTreeSet<String>, actual: &BTreeSet<String>) -> Result<(), String> {
+    let (missing, stale): (Vec<_>, Vec<_>) =
+        (actual.difference(documented).collect(), documented.difference(actual).collect());
+    if documented == actual { Ok(()) } else { Err(format!("docs/metrics.md: add {missing:?}, remove {stale:?}")) }
+}
+
+#[test]
+fn the_page_lists_exactly_the_served_metrics() {
+    // The agent's network metrics need a router.
+    require!(is_root(), "root");
+    require!(chaos::engine_answers(), "a Docker engine");
+    require!(kubectl().is_some(), "kubectl");
+    let shape = Shape { masters: 3, nodes: 1, runtime: "docker" };
+    let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).unwrap();
+    for (heading, path) in [("Master metrics", "/metrics"), ("Agent metrics", "/api/v1/nodes/node-1/proxy/metrics")] {
+        let documented = documented(heading);
+        testkit::until(heading, || {
+            // Only the leader serves all of them.
+            let leader = cluster.leader().map_err(|error| error.to_string())?;
+            let exposition = cluster.kubectl(&["--context", &leader.name, "get", "--raw", path]);
+            compare(&documented, &served(&exposition.map_err(|error| error.to_string())?))
+        });
+    }
+}
+
+#[test]
+fn the_page_lists_exactly_the_alerts() {
+    let rules = read("config/alerts.yaml");
+    let alert = |rule: &str| {
+        let severity = rule.split_once("severity: ")?.1.split(',').next()?;
+        Some(format!("{} {severity}", rule.lines().next()?))
+    };
+    let alerts = rules.split("- alert: ").skip(1).map(|rule| alert(rule).expect("a severity")).collect();
+    assert_eq!(compare(&documented("Alerts"), &alerts), Ok(()));
+}

@@ -1,0 +1,7 @@
+//! Pods in real containers: their lifecycle, volumes and network, and the tutorial.
+
+mod containers;
+mod docs;
+mod kubelet;
+mod network;
+mod story;
