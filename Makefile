@@ -74,7 +74,7 @@ fuzz: tools-build
 	chaos/fuzz/fuzz.sh $(or $(FUZZ),60)
 
 # What is measured is the program that people install.
-RELEASE := cargo build --locked --release --package barque --package chaos
+RELEASE := cargo build --locked --release --package barque --package chaos --package bench
 chaos: tools-build tools-test
 	$(RELEASE) --bins
 	$(CARGO_TARGET_DIR)/release/chaos $(CHAOS)

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::Error;
+use harness::Error;
 
 /// Where Debian keeps it, below a folder that is named for the architecture.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";

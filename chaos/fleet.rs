@@ -14,10 +14,12 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::clock::Clock;
-pub use crate::fixture::Timers;
-use crate::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, log_tail, write_config};
-pub use crate::wait::wait;
-use crate::{Disk, Error, Trouble, World};
+
+use crate::{Disk, Trouble};
+pub use harness::fixture::Timers;
+use harness::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, log_tail, write_config};
+pub use harness::wait;
+use harness::{Error, World};
 
 const API_PORT: u16 = 6443;
 const PEER_PORT: u16 = 6444;
@@ -436,13 +438,13 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until the controllers are idle and every master that runs has applied everything: see [`crate::settle()`].
+    /// Waits until the controllers are idle and every master that runs has applied everything: see [`harness::settle()`].
     ///
     /// # Errors
     /// [`Error::Late`] with what is still busy.
     pub async fn settle(&self) -> Result<(), Error> {
         let running = (0..self.len()).filter(|host| self.seats[*host].child.is_some() && !self.seats[*host].frozen);
-        crate::settle(&running.map(|host| self.client(host)).collect::<Result<Vec<_>, _>>()?).await
+        harness::settle(&running.map(|host| self.client(host)).collect::<Result<Vec<_>, _>>()?).await
     }
 
     /// Waits until every master has applied what any of them has now.

@@ -7,11 +7,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use chaos::Flaw;
 use chaos::campaign::{self, Plan};
 use chaos::check::Verdict;
 use chaos::fleet::Program;
-use chaos::{Cluster, Error, Flaw, Shape, world};
 use clap::{Parser, Subcommand};
+use harness::{Cluster, Error, Shape, world};
+
 use scenario::lease::Lease;
 use scenario::network::Network;
 use scenario::{absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, upgrade};
@@ -271,7 +273,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
             kept(&cluster, informers(&cluster, *minutes, *seed).await)
         }
         What::Absence { minutes } => {
-            chaos::ensure_image()?;
+            harness::ensure_image()?;
             absence::measure(&cluster(MASTERS, "docker")?, minutes_long(*minutes)).await
         }
         What::ApiAddress { rounds, only, untimed } => scenario::api_address::run(*rounds, only, !untimed).await,
@@ -357,7 +359,7 @@ fn drawn(seed: Option<u64>) -> u64 {
 async fn measure(what: &What, how: &Measured) -> Result<bool, Error> {
     let runtime: &'static str = if how.runtime == "sim" { "sim" } else { "docker" };
     if runtime == "docker" {
-        chaos::ensure_image()?;
+        harness::ensure_image()?;
     }
     if matches!(what, What::Idle(_) | What::Numbers(_)) {
         idle::drop_from_cache(&Cluster::binary_beside()?)?;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use harness::Error;
 use http::Method;
 
 use super::promises::ask;
 use super::subject::{CONFIG_MAPS, Items, is_ours};
 use super::traffic::Traffic;
-use crate::{Error, Fleet};
+use crate::Fleet;
 
 /// A backup on the disk of a master.
 pub struct Backup {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use harness::Error;
+use harness::figures::Samples;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -13,8 +15,7 @@ use tokio::time::Instant;
 use super::recovery::{self, Remains};
 use super::traffic::Traffic;
 use super::{Flaw, backups, promises, snapshots};
-use crate::figures::Samples;
-use crate::{Error, Fleet, Trouble};
+use crate::{Fleet, Trouble};
 
 /// How long a master whose disk has failed may take to end.
 const ENDING: Duration = Duration::from_secs(3);

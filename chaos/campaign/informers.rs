@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::{Call, Client};
+use harness::figures::table;
+use harness::{Cluster, Error};
 use http::Method;
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -15,9 +17,7 @@ use super::subject::{CONFIG_MAPS, Subject};
 use super::traffic::{Pace, Traffic};
 use super::{CALM, judged};
 use crate::check::{self, Verdict, Wanted};
-use crate::figures::table;
 use crate::history::History;
-use crate::{Cluster, Error};
 
 /// What is watched: built-in kinds, a custom one, and pods, which controllers and agents write.
 static SUBJECTS: [Subject; 5] = [

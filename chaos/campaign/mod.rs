@@ -20,14 +20,16 @@ mod worker;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use harness::{Cluster, Error, World};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
+use crate::Fleet;
 use crate::check::{self, Finding, Verdict, Wanted};
 use crate::fleet::{Program, Timers};
 use crate::history::{History, Listing};
-use crate::{Cluster, Error, Fleet, World};
+
 pub use faults::Fault;
 pub use informers::{Informed, run as informers};
 pub use planted::{Flaw, prove};
@@ -105,7 +107,7 @@ impl Plan {
     }
 }
 
-/// Runs a campaign in a world of its own; call [`crate::world::enter`] first.
+/// Runs a campaign in a world of its own; call [`harness::world::enter`] first.
 ///
 /// # Errors
 /// [`Error`] when the cluster cannot be driven, which is not a finding.

@@ -4,10 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use harness::{Error, program_beside};
+
 use super::{Fault, Plan, RECOVERY_RULE, rollout};
 use crate::check::Verdict;
 use crate::fleet::Program;
-use crate::{Error, program_beside};
 
 /// How long faults go on in a campaign against a planted one.
 const LASTING: Duration = Duration::from_secs(25);

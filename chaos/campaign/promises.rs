@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use client::{Call, Client, PatchKind};
+use harness::Error;
 use http::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
 use super::subject::CONFIG_MAPS;
+use crate::Fleet;
 use crate::fleet::wait;
-use crate::{Error, Fleet};
 
 /// How long a promise may take to come true. The scenarios measure how long it does take.
 pub const PATIENCE: Duration = Duration::from_secs(20);

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use client::Call;
+use harness::Error;
 use http::Method;
 
 use super::promises::{self, PATIENCE, QUESTION, ask};
 use super::subject::{CONFIG_MAPS, Items, revision_of};
 use super::traffic::Traffic;
 use super::{Flaw, backups, snapshots};
+use crate::Fleet;
 use crate::check::{self, Verdict};
 use crate::fleet::wait;
 use crate::history::History;
-use crate::{Error, Fleet};
 
 /// The least jump of revisions from the state that a cluster goes on from.
 const REVISIONS_SKIPPED: u64 = 1_000_000_000;

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use harness::figures::table;
+
 use super::timeline::Timeline;
 use crate::check::{self, Verdict};
-use crate::figures::table;
 
 /// The headings of [`Report::faults`].
 pub(super) const FAULTS: [&str; 3] = ["fault", "times", "recovery, ms (median / worst)"];

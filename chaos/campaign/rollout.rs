@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{Call, Client, EventKind, PatchKind};
+use harness::{Cluster, Error, World};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::promises;
+use crate::Fleet;
 use crate::check::{Finding, Verdict};
 use crate::fleet::{Program, Timers, wait};
-use crate::{Cluster, Error, Fleet, World};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
@@ -24,7 +25,7 @@ const ROLLOUT: Duration = Duration::from_secs(90);
 /// What the thawed leader had under way is written by then, or refused: twice as long as a slow duty holds it up.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// Runs so many rounds against these masters, or until something is found; call [`crate::world::enter`] first.
+/// Runs so many rounds against these masters, or until something is found; call [`harness::world::enter`] first.
 ///
 /// # Errors
 /// [`Error`] when the cluster cannot be driven.

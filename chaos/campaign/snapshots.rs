@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use client::{Call, PatchKind};
+use harness::Error;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::Flaw;
 use super::promises::{self, PATIENCE, QUESTION, ask};
 use super::traffic::Traffic;
+use crate::Fleet;
 use crate::fleet::wait;
-use crate::{Error, Fleet};
 
 /// Writes between a snapshot and the rollback to it.
 const WRITES_LOST: usize = 50;

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use client::Call;
+use harness::figures::{Samples, table};
+use harness::{Cluster, Error, Probe, World};
 use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::figures::{Samples, table};
 use crate::fleet::{Program, Timers, wait};
-use crate::{Cluster, Error, Fleet, Probe, Trouble, World};
+use crate::{Fleet, Trouble};
 
 /// Heartbeat, shortest and longest election timeout, in milliseconds; the second row is the default.
 const TIMERS: [(u64, u64, u64); 3] = [(30, 80, 180), (60, 150, 350), (120, 300, 700)];

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use client::{Call as Request, Client, EventKind, WatchEvent};
+use harness::Error;
 use http::Method;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use super::subject::{Subject, name_of, revision_of};
 use super::worker::Worker;
-use crate::Error;
 use crate::history::{Answer, Call, Event, History, Listing, Operation, Watching};
 
 /// Deadline of one operation.

@@ -41,10 +41,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fuser::{BackgroundSession, Config, INodeNo, Session, SessionACL};
+use harness::Error;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getgid, getuid};
 
-use crate::Error;
 use serve::Served;
 use state::Shared;
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use client::Call;
+use harness::Error;
+use harness::fixture::{Join, QUESTION, run, write_config};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::Wait;
 
 use super::{Fleet, name_of, wait};
-use crate::Error;
-use crate::fixture::{Join, QUESTION, run, write_config};
 
 /// How long a master may take to end in order, and to get a vote.
 const ENDING: Duration = Duration::from_secs(20);

@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use client::Client;
+use harness::Error;
+use harness::fixture::run;
 use tokio::task::block_in_place;
 
 use super::{Fleet, name_of, wait};
-use crate::Error;
-use crate::fixture::run;
 
 /// Where the gateway listens, in the network namespace of the program.
 const GATEWAY: &str = "127.0.0.1:7443";

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
+use harness::fixture::{Process, write_config};
+use harness::{Error, World};
 use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::recovery::mirror;
 use super::{Fleet, name_of};
-use crate::fixture::{Process, write_config};
-use crate::{Error, World};
 
 /// The ports of a clone for clients and for other masters, on the machine of its original.
 const CLONE_PORTS: (u16, u16) = (7443, 7444);

@@ -4,12 +4,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use harness::{Error, IMAGE};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::site::{Site, wait};
 use super::writers::{SCRIPT, lines_of, overlap};
-use crate::{Error, IMAGE};
 
 /// The lines that a pod writes after a fault before the check: half a second, in which a rival would write too.
 const LINES_AFTER: usize = 10;

@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 pub use lane::{Fault, Outcome};
 pub use site::Times;
 
-use crate::Error;
+use harness::Error;
 
 /// Starts a cluster of `barque` with so many masters and lanes. Each lane takes the next of the `faults` until none is left.
 ///

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use client::{Call, Client};
 use futures::future::try_join_all;
+use harness::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, write_config};
+use harness::hosts::{Bridge, command, ip, namespace};
+use harness::{Error, Timers};
 use serde_json::{Value, json};
 use testkit::Wait;
 
 use super::supervisor::Supervisor;
-use crate::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, write_config};
-use crate::hosts::{Bridge, command, ip, namespace};
-use crate::{Error, Timers};
 
 /// How long anything may take on a slow, loaded machine before it counts as not happening.
 const PATIENCE: Duration = Duration::from_secs(150);
@@ -89,12 +89,12 @@ impl Site {
         times: Times,
         work: impl AsyncFnOnce(&Site) -> Result<(T, bool), Error> + Send,
     ) -> Result<T, Error> {
-        crate::ensure_image()?;
+        harness::ensure_image()?;
         let folder = tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?;
         let cleanup = Cleanup::with_network(folder.path(), nodes)?;
         // Threads and commands inherit the namespace.
-        crate::network::inside(&namespace(&place(None)), || {
-            crate::wait::block_on(async move || {
+        harness::network::inside(&namespace(&place(None)), || {
+            harness::block_on(async move || {
                 let mut site = Box::pin(Self::start(barque, folder, cleanup, masters, times)).await?;
                 let (result, is_fine) = work(&site).await?;
                 site.cleanup.keep_logs = !is_fine;
@@ -229,7 +229,7 @@ impl Drop for Cleanup {
         }
         if !self.cluster.is_empty() {
             fixture::remove_containers(&self.cluster);
-            let _ = agent::delete_memory_volumes(&self.cluster);
+            let _ = volumes::delete_memory_volumes(&self.cluster);
         }
         for node in (0..self.nodes).map(Some).chain([None]) {
             let _ = ip(&format!("netns del {}", place(node)));

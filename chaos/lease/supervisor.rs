@@ -6,10 +6,9 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use harness::Error;
+use harness::fixture::Process;
 use nix::sys::signal::Signal;
-
-use crate::Error;
-use crate::fixture::Process;
 
 /// The pause before an agent that has ended is started again.
 const RESTART: Duration = Duration::from_secs(1);

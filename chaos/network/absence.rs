@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::machines::{MACHINES, Role};
+use harness::Error;
+use harness::network::machines::{MACHINES, Role};
+
 use super::site::{CALM, NAMESPACE, Site, home, names};
 use super::steady::{Steady, Tally};
 use super::summary::{Allowed, Summary};
-use crate::Error;
 
 /// Requests to the Service, and questions for names, a second.
 const RATE: f64 = 60.0;

@@ -6,16 +6,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use harness::Error;
+use harness::fixture::run;
+use harness::network::inside;
+use harness::network::machines::{MACHINES, Machines, Role};
+use harness::network::pod::{DEADLINE, content};
 use testkit::precondition::clients_folder;
 
-use super::inside;
-use super::machines::{MACHINES, Machines, Role};
-use super::pod::{DEADLINE, content};
 use super::site::{CALM, Doors, NAMESPACE, POD_PORT, Site, visit};
 use super::steady::{Log, Steady, Tally, Visit, Way};
 use super::summary::{Allowed, Summary};
-use crate::Error;
-use crate::fixture::run;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/chart");
 /// Requests a second for the front's own page, by all doors; and for a page that goes through all parts.

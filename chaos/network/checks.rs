@@ -4,12 +4,13 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use super::inside;
-use super::pod::{Pod, page};
+use harness::Error;
+use harness::fixture::run;
+use harness::network::inside;
+use harness::network::pod::{Pod, page};
+
 use super::site::{POD_PORT, home};
 use super::steady::{Steady, Tally, Way};
-use crate::Error;
-use crate::fixture::run;
 
 /// How long a packet may take before it counts as lost.
 const LOST: Duration = Duration::from_millis(500);
@@ -31,7 +32,7 @@ pub(super) fn hairpin(pod: &Pod, service: SocketAddr) -> Result<Found, Error> {
 
 /// Packets as large as a pod's interface takes arrive at another pod, over a network that drops fragments.
 pub(super) fn full_size(from: &Pod, to: &Pod) -> Result<Found, Error> {
-    let links = run(crate::hosts::command(&from.place, "ip").args(["-o", "link", "show", "eth0"]))?;
+    let links = run(harness::hosts::command(&from.place, "ip").args(["-o", "link", "show", "eth0"]))?;
     let mtu = links.split_once(" mtu ").and_then(|(_, rest)| rest.split(' ').next()?.parse::<usize>().ok());
     let size = mtu.ok_or_else(|| Error::Answer(format!("no MTU: {links}")))? - HEADERS;
     let receiver = socket(to, 0)?;

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::machines::Machines;
-use super::place::nft;
+use harness::Error;
+use harness::network::machines::Machines;
+use harness::network::place::nft;
+
 use super::site::{CALM, Site, home};
 use super::steady::{Steady, Tally};
 use super::summary::{Allowed, Summary};
-use crate::Error;
 
 /// How long requests may fail.
 const WHOLE_AGAIN: Duration = Duration::from_secs(10);

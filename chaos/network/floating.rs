@@ -8,20 +8,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use harness::figures::table;
+use harness::fixture::run;
+use harness::hosts::command;
+use harness::network::machines::{MACHINES, Machines, OUTSIDE, Role, Setup, wait};
+use harness::network::place::{inside, nft};
+use harness::network::pod::content;
+use harness::{Error, Timers, block_on, ensure_image};
 use network::announce::{self, Mac};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::machines::{MACHINES, Machines, OUTSIDE, Role, Setup, wait};
-use super::place::{inside, nft};
-use super::pod::content;
 use super::site::{NAMESPACE, PORT, Site, servers, service};
 use super::steady::{Log, Steady, Way};
-use crate::figures::table;
-use crate::fixture::run;
-use crate::hosts::command;
-use crate::wait::block_on;
-use crate::{Error, Timers, ensure_image};
 
 const ADDRESSES: [&str; 2] = ["192.0.2.200", "2001:db8::200"];
 /// An address of the pool that a foreign host has.

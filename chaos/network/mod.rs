@@ -1,6 +1,6 @@
 //! The network of pods on three machines: what clients of Services and names notice while something dies or is replaced.
 //!
-//! The machines are network namespaces with a master and an agent each ([`Machines`]); pods are real containers. A
+//! The machines are network namespaces with a master and an agent each ([`harness::network::Machines`]); pods are real containers. A
 //! scenario does one thing to them under steady new connections (`steady.rs`) and says which of them failed, and when.
 
 mod absence;
@@ -8,11 +8,7 @@ mod chart;
 mod checks;
 mod firewall;
 mod floating;
-mod idle_pods;
-mod machines;
-mod place;
 mod planted;
-mod pod;
 mod policy;
 mod rollouts;
 mod site;
@@ -23,10 +19,6 @@ pub use absence::absence;
 pub use chart::chart;
 pub use firewall::firewall;
 pub use floating::{HolderFault, floating};
-pub use idle_pods::{IdlePod, with_client};
-pub use machines::{MACHINES, Machines, OUTSIDE, Role, Setup};
-pub use place::{inside, nft};
 pub use planted::{Planted, planted};
-pub use pod::question;
 pub use policy::{PolicyPlan, policies};
 pub use rollouts::rollouts;

@@ -5,17 +5,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use harness::Error;
+use harness::fixture::run;
+use harness::hosts::command;
+use harness::network::machines::{MACHINES, Machines, Role};
+use harness::network::place::nft;
+use harness::network::pod::Pod;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::checks::{Found, follows, full_size, hairpin, shrinks};
-use super::machines::{MACHINES, Machines, Role};
-use super::place::nft;
-use super::pod::Pod;
 use super::site::{Doors, POD_PORT, Site, service};
-use crate::Error;
-use crate::fixture::run;
-use crate::hosts::command;
 
 /// What is wrong with the network of the client's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

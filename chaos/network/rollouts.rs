@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use harness::Error;
+
 use super::site::{CALM, Site, home};
 use super::steady::{Steady, Tally};
 use super::summary::{Allowed, Summary};
-use crate::Error;
 
 const REPLICAS: u8 = 3;
 /// Clients of each way, so that a slow answer does not hold up the others.

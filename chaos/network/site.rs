@@ -6,14 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use harness::fixture::run;
+use harness::hosts::command;
+use harness::network::machines::{MACHINES, Machines, wait};
+use harness::network::pod::{Pod, page, resolve};
+use harness::{Error, IMAGE, ensure_image};
 use serde_json::{Value, json};
 
-use super::machines::{MACHINES, Machines, wait};
-use super::pod::{Pod, page, resolve};
 use super::steady::{Ask, Way};
-use crate::fixture::run;
-use crate::hosts::command;
-use crate::{Error, IMAGE, ensure_image};
 
 /// The namespace of all objects.
 pub(super) const NAMESPACE: &str = "site";
@@ -102,7 +102,7 @@ impl Site {
     pub fn reached(&self, doors: &Doors) -> Result<(), Error> {
         for way in doors.ways(&visit("/", |_| true), 1.0) {
             wait(&way.name, || {
-                let asked = super::inside(&way.place, || Ok((way.ask)()))?;
+                let asked = harness::network::inside(&way.place, || Ok((way.ask)()))?;
                 asked.map(Some).map_err(Error::Answer)
             })?;
         }

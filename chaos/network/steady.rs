@@ -8,8 +8,8 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::place::enter;
-use crate::Error;
+use harness::Error;
+use harness::network::place::enter;
 
 /// A request; an error says what went wrong.
 pub(super) type Ask = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use harness::figures::table;
+
 use super::steady::Tally;
-use crate::figures::table;
 
 /// When requests may fail.
 #[derive(Debug, Clone, Copy)]

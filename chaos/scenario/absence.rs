@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chaos::{Cluster, Error};
+use harness::{Cluster, Error};
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use chaos::figures::{Samples, table};
-use chaos::load::{Outcome, Requests, drive};
-use chaos::{Cluster, Error};
 use client::{Call, Client};
+use harness::figures::{Samples, table};
+use harness::load::{Outcome, Requests, drive};
+use harness::{Cluster, Error};
 use http::Method;
 use serde_json::json;
 use tokio::task::JoinSet;

@@ -7,8 +7,8 @@ mod writers;
 
 use std::time::Duration;
 
-use chaos::figures::table;
-use chaos::{Error, wait};
+use harness::figures::table;
+use harness::{Error, wait};
 use tokio::time::Instant;
 
 use super::check;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Probe};
 use client::{Call, Client};
 use futures::StreamExt;
+use harness::figures::{Samples, table};
+use harness::{Cluster, Error, Probe};
 use http::Method;
 use nix::sys::signal::Signal;
 use serde_json::json;

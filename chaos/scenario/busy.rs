@@ -3,9 +3,9 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use chaos::etcd::Trio;
-use chaos::figures::{longest, table};
-use chaos::{Cluster, Error, Probe};
+use harness::etcd::Trio;
+use harness::figures::{longest, table};
+use harness::{Cluster, Error, Probe};
 
 use super::{check, leader};
 

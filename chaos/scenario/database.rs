@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Node, POSTGRES_IMAGE, Shape};
+use harness::figures::{Samples, table};
+use harness::{Cluster, Error, Node, POSTGRES_IMAGE, Shape};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ const DISK: &str = "3G";
 /// Runs the faults whose name contains `only`, as often as said.
 pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
     let mut engine = Engine::start()?;
-    chaos::ensure_postgres_image()?;
+    harness::ensure_postgres_image()?;
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
     let mut disk = None;
     let cluster = Cluster::start_in(&Cluster::binary_beside()?, shape, |dir| {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chaos::figures::{Samples, longest, table};
-use chaos::{Cluster, Error, Master, Probe};
+use harness::figures::{Samples, longest, table};
+use harness::{Cluster, Error, Master, Probe};
 use nix::sys::signal::Signal;
 
 use super::{check, leader, workload};

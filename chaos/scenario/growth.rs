@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chaos::figures::{Samples, longest, table};
-use chaos::{Cluster, Error, Probe, Shape};
+use harness::figures::{Samples, longest, table};
+use harness::{Cluster, Error, Probe, Shape};
 use tokio::time::Instant;
 
 use super::check;

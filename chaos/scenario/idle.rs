@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::figures::table;
-use chaos::{Cluster, Error};
+use harness::figures::table;
+use harness::{Cluster, Error};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::{check, resident};

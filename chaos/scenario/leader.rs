@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use chaos::figures::{Samples, longest, table};
-use chaos::{Cluster, Error, Probe};
+use harness::figures::{Samples, longest, table};
+use harness::{Cluster, Error, Probe};
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use chaos::figures::table;
 use chaos::lease::{self, Fault, Outcome, Times};
-use chaos::{Cluster, Error};
+use harness::figures::table;
+use harness::{Cluster, Error};
 
 use super::check;
 

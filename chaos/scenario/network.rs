@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chaos::network::{self, HolderFault, Planted, PolicyPlan};
-use chaos::{Cluster, Error};
 use clap::Subcommand;
+use harness::{Cluster, Error};
 
 use crate::{drawn, minutes_long};
 

@@ -1,8 +1,8 @@
 //! The failure of a node with its containers: its pods must be replaced on other nodes.
 
-use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Node, wait};
 use client::{Call, Client};
+use harness::figures::{Samples, table};
+use harness::{Cluster, Error, Node, wait};
 use serde_json::Value;
 use testkit::PATIENCE;
 use tokio::time::Instant;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::figures::{Samples, table};
-use chaos::{Cluster, Error, Master, Probe, Shape, Written};
 use client::{Call, Client};
+use harness::figures::{Samples, table};
+use harness::{Cluster, Error, Master, Probe, Shape, Written};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

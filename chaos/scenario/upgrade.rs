@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::figures::{Samples, longest, table};
-use chaos::{Cluster, Error, Master, Probe, Shape};
+use harness::figures::{Samples, longest, table};
+use harness::{Cluster, Error, Master, Probe, Shape};
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chaos::{Cluster, Error, IMAGE};
 use client::{Call, Client};
+use harness::{Cluster, Error, IMAGE};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), Error> {
 
 /// Waits until so many replicas are available.
 pub async fn wait_available(client: &Client, replicas: usize, patience: Duration) -> Result<(), Error> {
-    chaos::wait(&format!("{replicas} available replicas"), patience, async || {
+    harness::wait(&format!("{replicas} available replicas"), patience, async || {
         let status = client.json(Call::get(format!("{DEPLOYMENTS}/steady"))).await?["status"].take();
         if status["availableReplicas"] == replicas { Ok(Some(())) } else { Err(Error::Answer(status.to_string())) }
     })

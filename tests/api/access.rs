@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chaos::{Cluster, Shape};
 use client::{Address, Call, Client, Endpoints};
+use harness::{Cluster, Shape};
 use identity::{Authority, Credential, JoinRole, JoinToken, KeyRequest, ReloadableCert, names, tls};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use chaos::{Cluster, Shape};
 use client::{Call, Client};
+use harness::{Cluster, Shape};
 use http::header::RETRY_AFTER;
 use http::{HeaderName, HeaderValue, Method};
 use serde_json::{Value, json};

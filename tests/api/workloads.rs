@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::{Cluster, Error, Node, Shape};
+use harness::{Cluster, Error, Node, Shape};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::require;
@@ -188,7 +188,7 @@ fn rolls(cluster: &Cluster, kind: &str, name: &str) {
 fn sets_of_every_kind_are_driven_by_kubectl() {
     let mut cluster = cluster(2);
     for client in ["kubectl-1.32", "kubectl-1.37"] {
-        require!(let Some(client) = chaos::fetched_client(client), "{client}, which `make test` fetches");
+        require!(let Some(client) = harness::fetched_client(client), "{client}, which `make test` fetches");
         cluster = cluster.with_kubectl(client);
         stateful_sets_roll_and_keep_their_claims(&cluster);
         daemon_sets_roll_and_outlive_a_drain(&cluster);

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::{Cluster, Master, Shape};
 use client::{Call, Client};
+use harness::{Cluster, Master, Shape};
 use http::Method;
 use http::header::{ACCEPT, ETAG, HeaderValue};
 use serde_json::{Value, json};

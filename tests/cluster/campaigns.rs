@@ -16,7 +16,7 @@ fn report_of(arguments: &[&str]) -> String {
 
 /// Runs a program of the chaos package, and shows its output if it fails.
 fn run(name: &str, arguments: &[&str]) {
-    let program = chaos::program_beside(name).unwrap_or_else(|error| panic!("{error}"));
+    let program = harness::program_beside(name).unwrap_or_else(|error| panic!("{error}"));
     let output = Command::new(program).args(arguments).output().expect("the program starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(

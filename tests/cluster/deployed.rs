@@ -1,10 +1,10 @@
 //! Masters and nodes as docs/deployment.md starts them: processes with a configuration file, a folder and an address
 //! each.
 //!
-//! [`chaos::Cluster`] is what `barque up` starts; this is for tests that need single processes. It is
-//! [`chaos::fixture`] with panics in place of errors.
+//! [`harness::Cluster`] is what `barque up` starts; this is for tests that need single processes. It is
+//! [`harness::fixture`] with panics in place of errors.
 
-// TODO: users of this module create tokens and join masters step by step; use `chaos/fixture/founding.rs`.
+// TODO: users of this module create tokens and join masters step by step; use `tests/harness/fixture/founding.rs`.
 
 // The test programs `api` and `cluster` each use a part.
 #![allow(dead_code)]
@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use chaos::Timers;
-use chaos::fixture::{Access, Admin, Join, MasterConfig, Process, is_ready, run};
 use client::{Address, Call, Client};
+use harness::Timers;
+use harness::fixture::{Access, Admin, Join, MasterConfig, Process, is_ready, run};
 use nix::sys::signal::Signal;
 #[allow(unused_imports)]
 pub use testkit::{PATIENCE, until};
@@ -28,7 +28,7 @@ pub const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
 const REQUEST: Duration = Duration::from_secs(10);
 
 #[track_caller]
-fn must<T>(result: Result<T, chaos::Error>) -> T {
+fn must<T>(result: Result<T, harness::Error>) -> T {
     match result {
         Ok(value) => value,
         Err(error) => panic!("{error}"),
@@ -178,10 +178,10 @@ impl Place {
     }
 }
 
-/// Waits until the controllers are idle and these masters have applied everything: see [`chaos::settle()`].
+/// Waits until the controllers are idle and these masters have applied everything: see [`harness::settle()`].
 pub fn settle(masters: &[&Place]) {
     let clients: Vec<Client> = masters.iter().map(|master| master.caller().client).collect();
-    must(chaos::settle_blocking(&clients));
+    must(harness::settle_blocking(&clients));
 }
 
 /// Runs `barque ARGUMENTS`, which must succeed, and returns its standard output.
@@ -191,7 +191,7 @@ pub fn barque(arguments: &[&str]) -> String {
 
 /// Runs `kubectl LINE` with a kubeconfig: what it printed, or what it complained.
 pub fn kubectl(kubeconfig: &Path, line: &str) -> Result<String, String> {
-    let mut command = Command::new(chaos::kubectl_binary());
+    let mut command = Command::new(harness::kubectl_binary());
     let output = command.arg("--kubeconfig").arg(kubeconfig).args(line.split_whitespace()).output();
     let output = output.expect("kubectl starts; make test fetches it");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -52,7 +52,7 @@ impl Site {
         status(&self.kubeconfig)
     }
 
-    // TODO: duplicates `Cluster::tolerates` in `chaos/cluster.rs`.
+    // TODO: duplicates `Cluster::tolerates` in `tests/harness/cluster.rs`.
     fn tolerates(&self, failures: u64) {
         until(&format!("a cluster that tolerates {failures}"), || {
             let status = self.status();

@@ -209,7 +209,7 @@ fn an_agent_goes_on_while_its_disk_is_full() {
         });
     };
     pressure("True");
-    chaos::fixture::wait_for_cause(Path::new(BARQUE), &kubeconfig, "node/n1", "is short of disk space").unwrap();
+    harness::fixture::wait_for_cause(Path::new(BARQUE), &kubeconfig, "node/n1", "is short of disk space").unwrap();
     run("during");
     // It starts there, too.
     agent.stop();

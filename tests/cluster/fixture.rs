@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaos::{Cluster, Shape, Timers};
+use harness::{Cluster, Shape, Timers};
 use serde_json::Value;
 
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaos::fixture::Process;
-use chaos::{Cluster, Shape};
 use client::{Call, Client, PatchKind};
+use harness::fixture::Process;
+use harness::{Cluster, Shape};
 use nix::sys::signal::Signal;
 use objects::conditions;
 use serde_json::{Value, json};

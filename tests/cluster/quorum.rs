@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::{Cluster, Master, Shape};
 use client::{Call, Client};
+use harness::{Cluster, Master, Shape};
 use nix::sys::signal::Signal;
 use serde_json::json;
 

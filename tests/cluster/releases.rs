@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::figures::longest;
-use chaos::{Cluster, Master, Probe, Shape};
+use harness::figures::longest;
+use harness::{Cluster, Master, Probe, Shape};
 use nix::sys::signal::Signal;
 use objects::policy_enforcement::CONDITION;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ fn run(command: &mut Command) {
 fn chain(cluster: &Cluster) -> String {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let masters = cluster.masters().expect("masters");
-    let status = |master: &Master| -> Result<Value, chaos::Error> {
+    let status = |master: &Master| -> Result<Value, harness::Error> {
         let client = cluster.master_client(&master.name)?;
         Ok(runtime.block_on(client.get("/barque/v1/status"))?)
     };
@@ -42,7 +42,7 @@ fn chain(cluster: &Cluster) -> String {
         let revisions: Vec<&Value> = seen.iter().map(|one| &one["revision"]).collect();
         match revisions.iter().all(|revision| *revision == revisions[0]) {
             true => Ok(Some(seen)),
-            false => Err(chaos::Error::Answer(format!("revisions {revisions:?}"))),
+            false => Err(harness::Error::Answer(format!("revisions {revisions:?}"))),
         }
     });
     let agreed = agreed.expect("agreement");
@@ -250,7 +250,7 @@ fn follow(program: &Path, cluster: &Cluster) -> Vec<String> {
     loop {
         // A master that has just restarted may lag, and an agent may not have reported its release yet.
         let plan = cluster.wait("a cluster that can be upgraded, and another step than the last", PATIENCE, || {
-            let plan = upgrade(program, cluster, "check").map_err(chaos::Error::Answer)?;
+            let plan = upgrade(program, cluster, "check").map_err(harness::Error::Answer)?;
             Ok(steps.last().is_none_or(|last| plan["next"]["name"] != **last).then_some(plan))
         });
         let plan = plan.expect("a next step");
@@ -336,7 +336,7 @@ fn a_cluster_of_release_8ca99da_is_upgraded_under_load_and_can_go_back() {
         let one_runs = cluster.wait(&format!("one running pod in {namespace}"), PATIENCE, || {
             let phases =
                 cluster.kubectl(&["get", "pods", "-n", &namespace, "-o", "jsonpath={.items[*].status.phase}"])?;
-            if phases == "Running" { Ok(Some(())) } else { Err(chaos::Error::Answer(phases)) }
+            if phases == "Running" { Ok(Some(())) } else { Err(harness::Error::Answer(phases)) }
         });
         one_runs.expect("its Deployment has one replica");
     }

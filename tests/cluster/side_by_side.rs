@@ -102,7 +102,7 @@ fn a_copy_and_its_original_run_beside_each_other() {
     kubectl(&copy.0.join("kubeconfig"), "config rename-context barque copy").expect("kubectl");
     let both = std::env::join_paths([original.0.join("kubeconfig"), copy.0.join("kubeconfig")]).expect("names");
     let merged = |context: &str| {
-        let mut command = Command::new(chaos::kubectl_binary());
+        let mut command = Command::new(harness::kubectl_binary());
         let output = command.env("KUBECONFIG", &both).args(["--context", context, "get", "configmaps", "-o", "name"]);
         String::from_utf8(output.output().expect("kubectl").stdout).expect("text")
     };
@@ -296,7 +296,7 @@ fn kubeconfigs_are_read_as_kubectl_reads_them() {
         };
         assert!(told(Path::new(BARQUE), &["keys", "show"]).contains("SEALS"));
         assert!(told(Path::new(BARQUE), &["token", "create", "--role", "node"]).starts_with("barque.node."));
-        assert!(told(&chaos::kubectl_binary(), &["get", "namespaces"]).contains("kube-system"));
+        assert!(told(&harness::kubectl_binary(), &["get", "namespaces"]).contains("kube-system"));
     }
 }
 

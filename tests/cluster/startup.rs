@@ -309,8 +309,10 @@ struct Local(tempfile::TempDir);
 impl Drop for Local {
     fn drop(&mut self) {
         // Its own test says whether it works; here it only cleans up, also after a panic.
-        let _ =
-            std::process::Command::new(crate::deployed::BARQUE).args(["down", "--purge", "--dir"]).arg(self.0.path()).output();
+        let _ = std::process::Command::new(crate::deployed::BARQUE)
+            .args(["down", "--purge", "--dir"])
+            .arg(self.0.path())
+            .output();
     }
 }
 
@@ -398,7 +400,8 @@ fn systemd_is_told_when_masters_serve_and_nodes_are_registered_and_not_before() 
     let kubeconfig = here.join("kubeconfig");
     place.kubeconfig(&kubeconfig, &[&place.api]);
     until("the namespace of tokens", || (caller.get("/api/v1/namespaces/kube-system")?.0 == 200).then_some(()));
-    let token = crate::deployed::barque(&["token", "create", "--role", "node", "--kubeconfig", kubeconfig.to_str().unwrap()]);
+    let token =
+        crate::deployed::barque(&["token", "create", "--role", "node", "--kubeconfig", kubeconfig.to_str().unwrap()]);
     let file = node(here, &json!({"masters": [place.api]}));
     std::fs::write(here.join("node-token"), token).unwrap();
     let (socket, mut running) = notified(here, "n", &["node", "--config", file.to_str().unwrap()]);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::{Cluster, Error, Shape};
+use harness::{Cluster, Error, Shape};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, geteuid, getsid};
@@ -55,7 +55,7 @@ fn whole(cluster: &Cluster) {
         .kubectl(&["delete", "configmap", &name, "--request-timeout=10s"])
         .expect("the gateway deletes the ConfigMap");
     // An election may be under way at any moment.
-    let has_role = |master: &chaos::Master| matches!(&*master.role, "leader" | "follower");
+    let has_role = |master: &harness::Master| matches!(&*master.role, "leader" | "follower");
     let with_roles = || Ok(cluster.masters()?.iter().all(has_role).then_some(()));
     cluster.wait("a role for each master", PATIENCE, with_roles).expect("all lead or follow");
     cluster.tolerates(1).expect("one master may fail");

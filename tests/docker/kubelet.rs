@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaos::{Cluster, Shape};
+use harness::{Cluster, Shape};
 use testkit::require;
 
 #[test]
 fn pods_behave_as_on_kubernetes() {
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     let suite = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kubelet");
     let images = Command::new(suite.join("images.sh")).status().expect("images.sh starts");
     assert!(images.success(), "failed to load the images");
@@ -18,7 +18,7 @@ fn pods_behave_as_on_kubernetes() {
         .arg("-B")
         .arg(suite.join("run.py"))
         .args(["barque", &std::env::var("SCENARIOS").unwrap_or_default(), "--kubectl"])
-        .arg(chaos::kubectl_binary())
+        .arg(harness::kubectl_binary())
         .env("KUBECONFIG", cluster.kubeconfig())
         .status()
         .expect("python3 starts");

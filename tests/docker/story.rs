@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use chaos::serving::{Promise, Report, Round, Serving};
-use chaos::{Cluster, Error, Shape};
+use harness::serving::{Promise, Report, Round, Serving};
+use harness::{Cluster, Error, Shape};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use testkit::require;
@@ -128,9 +128,9 @@ fn containers(cluster_id: &str) -> Result<Vec<String>, Error> {
 
 #[test]
 fn nginx_serves_while_the_leader_and_a_node_die() {
-    require!(chaos::engine_answers(), "a Docker engine");
-    chaos::ensure_image().expect("the neighbour's image");
-    chaos::ensure_nginx_image().expect("the image with nginx");
+    require!(harness::engine_answers(), "a Docker engine");
+    harness::ensure_image().expect("the neighbour's image");
+    harness::ensure_nginx_image().expect("the image with nginx");
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
     let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let _diagnosis = Diagnosis::of(&cluster);

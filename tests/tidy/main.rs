@@ -446,7 +446,7 @@ fn tests_poll_with_testkit() {
         "chaos/campaign/mod.rs",
         "chaos/campaign/traffic.rs",
         "chaos/network/chart.rs",
-        "chaos/serving.rs",
+        "tests/harness/serving.rs",
         "tests/api/behaviours/values.rs",
         "tests/docker/network/machines.rs",
     ];

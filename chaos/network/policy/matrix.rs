@@ -4,6 +4,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use harness::Error;
+use harness::network::idle_pods::IdlePod;
+use harness::network::machines::{API_PORT, MACHINES, Machines, OUTSIDE};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use policies::{Connection, End, Policy, Protocol, judge};
 use serde::de::DeserializeOwned;
@@ -11,9 +14,6 @@ use serde_json::{Value, json};
 
 use super::random::{Case, NAMESPACES, PODS, PORT_NAMES, PORTS};
 use super::sockets::Probe;
-use crate::Error;
-use crate::network::idle_pods::IdlePod;
-use crate::network::machines::{API_PORT, MACHINES, Machines, OUTSIDE};
 
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use harness::figures::table;
+use harness::network::idle_pods::with_client;
+use harness::network::machines::{MACHINES, Machines, Role, Setup};
+use harness::network::place::nft;
+use harness::{Error, Timers};
 use nix::sys::signal::Signal;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -20,11 +25,6 @@ use testkit::Wait;
 use self::matrix::{Cell, Expected, Layout, Party};
 use self::random::{Case, Generator, PODS, PORTS};
 use self::sockets::{Outcome, Sockets};
-use super::idle_pods::with_client;
-use super::machines::{MACHINES, Machines, Role, Setup};
-use super::place::nft;
-use crate::figures::table;
-use crate::{Error, Timers};
 
 /// Longer than any agent is down here: nodes stay Ready, so Services keep their endpoints.
 const NODE_GRACE_MS: u64 = 600_000;

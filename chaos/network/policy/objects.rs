@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use client::{Client, PatchKind};
+use harness::Error;
+use harness::network::idle_pods::{IdlePod, with_client};
+use harness::network::machines::Machines;
 use serde_json::{Value, json};
 
 use super::matrix::{Layout, pod_manifest, service_port};
 use super::random::{Case, NAMESPACES, PODS, POLICIES, PORT_NAMES, PORTS};
 use super::sockets::protocols;
-use crate::Error;
-use crate::network::idle_pods::{IdlePod, with_client};
-use crate::network::machines::Machines;
 
 /// Creates the namespaces, the pods, and a Service for each pod.
 pub fn create(machines: &Machines) -> Result<Layout, Error> {

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use harness::Error;
+use harness::network::place::inside;
+use harness::network::pod::question;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockProtocol, SockType, SockaddrStorage};
 use policies::Protocol;
@@ -15,10 +18,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, timeout_at};
-
-use crate::Error;
-use crate::network::place::inside;
-use crate::network::pod::question;
 
 /// How long a pass waits for the probes that should be answered.
 const DEADLINE: Duration = Duration::from_millis(1_500);

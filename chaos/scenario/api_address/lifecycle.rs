@@ -3,8 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::fixture::run;
-use chaos::{Error, Fleet, World, kubectl_binary, wait};
+use chaos::Fleet;
+use harness::fixture::run;
+use harness::{Error, World, kubectl_binary, wait};
 use serde_json::json;
 
 use super::site::{ADDRESS, MASTERS, PATIENCE, Site, here};

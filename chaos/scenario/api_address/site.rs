@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::fixture::{self, run};
+use chaos::Fleet;
 use chaos::fleet::Program;
-use chaos::{Cluster, Error, Fleet, Timers, World, kubectl_binary, wait};
+use harness::fixture::{self, run};
+use harness::{Cluster, Error, Timers, World, kubectl_binary, wait};
 use tokio::task::block_in_place;
 
 pub const MASTERS: usize = 3;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use chaos::fixture::run;
-use chaos::{Error, kubectl_binary, wait};
+use harness::fixture::run;
+use harness::{Error, kubectl_binary, wait};
 
 use super::site::{PATIENCE, Site, through_address};
 

@@ -1,11 +1,11 @@
-//! A Docker engine of the campaign's own, which it may restart. It runs in the namespaces of [`chaos::world`], with an
+//! A Docker engine of the campaign's own, which it may restart. It runs in the namespaces of [`harness::world`], with an
 //! empty `/run`, so the machine's engine and its containers are out of reach.
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use chaos::Error;
+use harness::Error;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -27,7 +27,7 @@ pub struct Engine(Child);
 impl Engine {
     /// Starts it, without images.
     pub fn start() -> Result<Self, Error> {
-        if !chaos::world::is_entered() {
+        if !harness::world::is_entered() {
             return Err(Error::Answer("an engine of its own needs namespaces of its own".into()));
         }
         system(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?;

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use chaos::{Cluster, Error};
+use harness::{Cluster, Error};
 use nix::sys::signal::Signal;
 
 use super::{

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chaos::registry::Repository;
-use chaos::{Cluster, Error};
+use harness::registry::Repository;
+use harness::{Cluster, Error};
 use serde_json::json;
 
 use super::{Engine, NODE, PATIENCE};

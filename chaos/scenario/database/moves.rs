@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chaos::{Cluster, Error};
+use harness::{Cluster, Error};
 
 use super::{NODE, PATIENCE, POD, ROWS, Writer, crash, node, volume_name};
 

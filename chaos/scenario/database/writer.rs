@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use chaos::{Cluster, Error};
+use harness::{Cluster, Error};
 
 use super::POD;
 

@@ -54,7 +54,7 @@ pub use reservation::budget::Reserved;
 pub use run::run;
 pub use shared_limits::SharedLimits;
 pub use shutdown::state::{MachineStop, ShutdownOptions};
-pub use volumes::{MemoryFolders, delete_memory_volumes};
+pub use volumes::MemoryFolders;
 
 #[cfg(test)]
 mod scenarios;

@@ -3,7 +3,9 @@
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::behaviours::masters::{Door, Lines, Masters, Shared, config_map, deployment, pod, revision, secret, short, until};
+use crate::behaviours::masters::{
+    Door, Lines, Masters, Shared, config_map, deployment, pod, revision, secret, short, until,
+};
 
 const JSON: &str = "application/json";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

@@ -17,13 +17,13 @@ pub const CLIENTS: &[Client] = &[
     Client {
         name: "kubectl 1.32 and 1.37",
         does: "every command except cp, through the gateway and through a follower",
-        test: "api/kubectl/main.rs",
+        test: "api/kubectl/mod.rs",
         missing: "",
     },
     Client {
         name: "kubectl 1.32 and 1.37",
         does: "cp and port-forward with real containers, through the gateway and through a follower",
-        test: "api/containers/commands.rs",
+        test: "docker/containers/commands.rs",
         missing: "",
     },
     Client {

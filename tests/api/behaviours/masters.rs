@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chaos::{Cluster, Shape};
 use client::{Address, Kubeconfig};
+use harness::{Cluster, Shape};
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -15,6 +15,7 @@ use identity::{ReloadableCert, handshake, names, tls};
 use nix::sys::signal::Signal;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+
 pub use testkit::{PATIENCE, until_async as until};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;

@@ -6,7 +6,9 @@ use nix::sys::signal::Signal;
 use objects::kind;
 use serde_json::{Value, json};
 
-use crate::behaviours::masters::{Door, Masters, Shared, config_map, define, definition, deployment, pod, revision, secret};
+use crate::behaviours::masters::{
+    Door, Masters, Shared, config_map, define, definition, deployment, pod, revision, secret,
+};
 use crate::behaviours::protobuf;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::behaviours::masters::{Answer, Door, Masters, Shared, config_map, define, definition, deployment, pod, revision};
+use crate::behaviours::masters::{
+    Answer, Door, Masters, Shared, config_map, define, definition, deployment, pod, revision,
+};
 
 pub async fn b16_strategic_patches_merge_by_key() {
     let masters = Masters::shared(Shared::Defining).await;

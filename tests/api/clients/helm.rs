@@ -12,7 +12,7 @@ fn helm(harbour: &Harbour, line: &str) -> [String; 2] {
 }
 
 fn start(harbour: &Harbour, line: &str) -> [Program; 2] {
-    let helm = chaos::fetched_client("helm-of-1.37").expect("it was there before");
+    let helm = harness::fetched_client("helm-of-1.37").expect("it was there before");
     let chart = beside("chart").display().to_string();
     harbour.ways.each_ref().map(|way| {
         let words = line.split_whitespace().map(|word| if word == "CHART" { chart.as_str() } else { word });
@@ -29,7 +29,7 @@ fn has(said: &[String; 2], fragments: &[&str]) {
 
 #[test]
 fn helm_manages_a_chart_through_the_leaders_death() {
-    require!(chaos::fetched_client("helm-of-1.37").is_some(), "helm, which `make test` fetches");
+    require!(harness::fetched_client("helm-of-1.37").is_some(), "helm, which `make test` fetches");
     let harbour = Harbour::open();
     let greeting = |way: &Way, expected: &str| {
         harbour.shows(way, "get configmap harbour -o jsonpath={.data.greeting}", expected);

@@ -9,7 +9,7 @@ use super::{Harbour, Program, Way, beside};
 
 #[test]
 fn a_kopf_operator_works_through_the_leaders_death() {
-    require!(let Some(python) = chaos::fetched_client("python/bin/python"), "python, which `make test` fetches");
+    require!(let Some(python) = harness::fetched_client("python/bin/python"), "python, which `make test` fetches");
     let harbour = Harbour::open();
     harbour.define_ships();
     let sail = |way: &Way, voyage: &str| {

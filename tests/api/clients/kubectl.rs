@@ -72,7 +72,7 @@ impl Hand<'_> {
 #[test]
 fn kubectl_works_through_the_leaders_death() {
     let clients = [("old", "kubectl-1.32"), ("new", "kubectl-1.37")];
-    let found = clients.map(|(name, client)| Some((name, chaos::fetched_client(client)?)));
+    let found = clients.map(|(name, client)| Some((name, harness::fetched_client(client)?)));
     require!(let [Some(old), Some(new)] = found, "kubectl 1.32 and 1.37, which `make test` fetches");
     let harbour = Harbour::open();
     let hands = harbour.ways.each_ref().map(|way| {

@@ -13,8 +13,8 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaos::{Cluster, Master, Shape};
 use client::Kubeconfig;
+use harness::{Cluster, Master, Shape};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 

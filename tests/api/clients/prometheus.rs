@@ -19,7 +19,7 @@ const ROLES: [(&str, &str); 5] = [
 
 #[test]
 fn prometheus_finds_what_runs_through_the_leaders_death() {
-    require!(let Some(prometheus) = chaos::fetched_client("prometheus/usr/bin/prometheus"), "prometheus, which `make test` fetches");
+    require!(let Some(prometheus) = harness::fetched_client("prometheus/usr/bin/prometheus"), "prometheus, which `make test` fetches");
     let harbour = Harbour::open();
     for way in &harbour.ways {
         harbour.kubectl(way, "create deployment before --image=web:1 --port=80 --replicas=2");

@@ -8,7 +8,7 @@ use super::{Harbour, beside};
 
 #[test]
 fn the_python_client_works_through_the_leaders_death() {
-    require!(let Some(python) = chaos::fetched_client("python/bin/python"), "python, which `make test` fetches");
+    require!(let Some(python) = harness::fetched_client("python/bin/python"), "python, which `make test` fetches");
     let harbour = Harbour::open();
     let mut programs = harbour
         .ways

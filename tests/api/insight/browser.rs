@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use base64::Engine;
-use chaos::fixture::Process;
+use harness::fixture::Process;
 use serde_json::{Value, json};
 use testkit::PATIENCE;
 

@@ -107,9 +107,9 @@ fn registry(status: &'static str) -> String {
 
 #[test]
 fn the_first_line_names_each_staged_cause() {
-    let is_possible = testkit::precondition::is_root() && chaos::engine_answers();
+    let is_possible = testkit::precondition::is_root() && harness::engine_answers();
     require!(is_possible, "root and a Docker engine");
-    chaos::ensure_image().expect("the test image");
+    harness::ensure_image().expect("the test image");
     let site = Site::start(1, 3, "docker");
     let healthy = why(&site.admin, "");
     assert_eq!((healthy.code, healthy.text.as_str()), (0, "No problems found in the cluster.\n"));
@@ -294,7 +294,7 @@ fn volumes() -> (Vec<Value>, Vec<Case>) {
 
 fn containers() -> (Vec<Value>, Vec<Case>) {
     let variable = |source: Value| json!({"env": [{"name": "SIZE", "valueFrom": source}]});
-    let init = merged(json!({"name": "migrate", "image": chaos::IMAGE}), &script("exit 4"));
+    let init = merged(json!({"name": "migrate", "image": harness::IMAGE}), &script("exit 4"));
     let hog = merged(script("busybox tail /dev/zero; exit 137"), &json!({"resources": {"limits": {"memory": "16Mi"}}}));
     let probe = json!({"tcpSocket": {"port": 1}, "periodSeconds": 1, "failureThreshold": 2});
     let scratch = json!({"restartPolicy": "Never", "volumes": [{"name": "tmp", "emptyDir": {"sizeLimit": "1Mi"}}]});
@@ -485,6 +485,6 @@ fn the_node_returns_without_a_router(stage: &Stage) {
     let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").expect("a PATH"));
     let mut up = Command::new(BARQUE);
     up.args(["up", "--detach", "--dir"]).arg(stage.site.cluster.dir()).env("PATH", path);
-    chaos::fixture::run(&mut up).expect("an agent whose nft fails");
+    harness::fixture::run(&mut up).expect("an agent whose nft fails");
     stage.expect(&[("node/node-3", "Node node-3 has no router")]);
 }

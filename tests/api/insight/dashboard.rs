@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use chaos::fixture::Process;
+use harness::fixture::Process;
 use nix::sys::signal::Signal;
 use serde_json::json;
 use testkit::require;

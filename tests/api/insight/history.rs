@@ -169,9 +169,9 @@ fn all_masters_have_one_journal_after_a_restart(site: &Site) {
 
 #[test]
 fn on_docker_a_namespace_comes_back_with_the_data_of_its_volumes() {
-    let is_possible = testkit::precondition::is_root() && chaos::engine_answers();
+    let is_possible = testkit::precondition::is_root() && harness::engine_answers();
     require!(is_possible, "root and a Docker engine");
-    chaos::ensure_image().expect("the test image");
+    harness::ensure_image().expect("the test image");
     let site = Site::start(1, 1, "docker");
     let claim = |name: &str, class: &str| {
         let spec = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": class, "resources": {"requests": {"storage": "32Mi"}}});

@@ -230,7 +230,7 @@ data:
 
 #[test]
 fn files_are_read_as_people_save_them_and_applied_as_kubectl_does() {
-    require!(let Some(helm) = chaos::fetched_client("helm-of-1.37"), "Helm");
+    require!(let Some(helm) = harness::fetched_client("helm-of-1.37"), "Helm");
     let site = Site::start(1, 2, "sim");
     let utf16 =
         |unit: fn(u16) -> [u8; 2]| format!("\u{feff}{MANIFESTS}").encode_utf16().flat_map(unit).collect::<Vec<u8>>();

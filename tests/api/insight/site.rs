@@ -4,7 +4,7 @@ use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chaos::{Cluster, IMAGE, Shape};
+use harness::{Cluster, IMAGE, Shape};
 use serde_json::{Value, json};
 
 pub const BARQUE: &str = env!("CARGO_BIN_EXE_barque");

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use chaos::{Cluster, Shape};
+use harness::{Cluster, Shape};
 use testkit::require;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ enum On {
 
 /// Runs a test with this kubectl, in a new namespace for each way to the cluster.
 fn with(client: &str, on: On, test: fn(&Shell)) {
-    require!(let Some(kubectl) = chaos::fetched_client(client), "{client}, which `make test` fetches");
+    require!(let Some(kubectl) = harness::fetched_client(client), "{client}, which `make test` fetches");
     let (barque, shape) = (Path::new(env!("CARGO_BIN_EXE_barque")), Shape { masters: 3, nodes: 2, runtime: "sim" });
     let cluster = match on {
         On::Shared => Cluster::shared(barque, shape, "kubectl"),

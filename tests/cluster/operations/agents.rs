@@ -4,8 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::{Cluster, Shape};
-
+use harness::{Cluster, Shape};
 use identity::{Authority, KeyRequest, SigningRequest, signers};
 use nix::sys::signal::Signal;
 use testkit::until;

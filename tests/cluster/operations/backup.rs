@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::Cluster;
+use harness::Cluster;
 use serde_json::{Value, json};
 
 use crate::operations::masters::{BARQUE, config, configure_backups, get, kill, make_backup, run, wait};

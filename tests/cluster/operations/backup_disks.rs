@@ -4,7 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::{Cluster, Disk, Shape, Trouble};
+use chaos::{Disk, Trouble};
+use harness::{Cluster, Shape};
 use serde_json::{Value, json};
 
 use crate::operations::masters::{BARQUE, configure_backups, kill, make_backup, on_small_disk, spawn, wait};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use chaos::{Cluster, Master};
 use client::{Call, Client};
+use harness::{Cluster, Master};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use testkit::{PATIENCE, until_async};

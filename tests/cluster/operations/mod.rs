@@ -15,7 +15,8 @@ mod untrusted;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use chaos::{Cluster, Shape};
+use harness::{Cluster, Shape};
+
 use masters::BARQUE;
 
 fn barque(arguments: &[&str], paths: &[(&str, &Path)]) -> Output {

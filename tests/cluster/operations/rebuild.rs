@@ -3,8 +3,8 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::{Cluster, Node};
 use client::Call;
+use harness::{Cluster, Node};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 

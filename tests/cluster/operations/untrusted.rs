@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use chaos::Cluster;
 use client::{Call, Client, Endpoints, Kubeconfig};
+use harness::Cluster;
 use identity::{Authority, Credential, JoinToken, ReloadableCert, names, tls};
 use nix::sys::signal::Signal;
 use objects::sealing;

@@ -12,7 +12,7 @@ const RULES: &str = include_str!("../../../config/alerts.yaml");
 
 #[test]
 fn rules_fire_for_faults_and_not_for_a_healthy_cluster() {
-    require!(let Some(promtool) = chaos::fetched_client("promtool/usr/bin/promtool"), "promtool, which `make test` fetches");
+    require!(let Some(promtool) = harness::fetched_client("promtool/usr/bin/promtool"), "promtool, which `make test` fetches");
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/status/alerts.test.yaml");
     let output = Command::new(promtool).args(["test", "rules"]).arg(cases).output().unwrap();
     assert!(

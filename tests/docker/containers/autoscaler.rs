@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use chaos::fixture::wait_for_cause;
-use chaos::{Cluster, Error};
+use harness::fixture::wait_for_cause;
+use harness::{Cluster, Error};
 use serde_json::{Value, json};
 use testkit::require;
 

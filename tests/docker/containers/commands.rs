@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use chaos::{Cluster, Error, IMAGE};
+use harness::{Cluster, Error, IMAGE};
 use serde_json::json;
 use testkit::require;
 
@@ -86,7 +86,7 @@ fn files_ports_and_a_programs_own_terminal_pass_through() {
     let masters = cluster.masters().expect("the masters");
     let follower = masters.into_iter().find(|master| master.role != "leader").expect("a follower").name;
     for client in ["kubectl-1.32", "kubectl-1.37"] {
-        require!(let Some(client) = chaos::fetched_client(client), "{client}, which `make test` fetches");
+        require!(let Some(client) = harness::fetched_client(client), "{client}, which `make test` fetches");
         cluster = cluster.with_kubectl(client);
         for context in ["barque", follower.as_str()] {
             for websockets in ["true", "false"] {

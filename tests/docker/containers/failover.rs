@@ -8,7 +8,7 @@ use super::*;
 #[test]
 fn a_leased_pod_moves_and_runs_twice_only_if_the_supervisor_is_broken() {
     require!(is_root(), "root");
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     let faults = [Fault::CutAndKilled, Fault::BrokenSupervisor];
     let outcomes = lease::run(Path::new(env!("CARGO_BIN_EXE_barque")), 1, 2, Times::SHORT, &faults).expect("both runs");
     assert_eq!(outcomes.len(), faults.len());

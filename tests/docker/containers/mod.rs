@@ -20,7 +20,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::{Cluster, Error, IMAGE, Shape};
+use harness::{Cluster, Error, IMAGE, Shape};
 use serde_json::{Value, json};
 use testkit::require;
 
@@ -37,10 +37,10 @@ fn failover_cluster() -> Option<Cluster> {
 }
 
 fn started_by(start: fn(&Path, Shape) -> Result<Cluster, Error>) -> Option<Cluster> {
-    if !chaos::engine_answers() {
+    if !harness::engine_answers() {
         return None;
     }
-    chaos::ensure_image().expect("the test image");
+    harness::ensure_image().expect("the test image");
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
     Some(start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster"))
 }

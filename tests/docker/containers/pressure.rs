@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaos::fixture::run;
-use chaos::registry::Repository;
-use chaos::small_node::{NODE, Size, SmallNode};
-use chaos::{Error, IMAGE, Timers};
+use harness::fixture::run;
+use harness::registry::Repository;
+use harness::small_node::{NODE, Size, SmallNode};
+use harness::{Error, IMAGE, Timers};
 use serde_json::{Value, json};
 use testkit::{precondition, require};
 
@@ -95,7 +95,7 @@ fn limited(node: &SmallNode) -> [(&'static str, Value, &'static str); 3] {
 
 #[test]
 fn the_hog_goes_and_not_its_neighbor() {
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     require!(precondition::is_root(), "root");
     require!(Path::new("/dev/loop-control").exists(), "loop devices");
     let config = json!({
@@ -107,7 +107,7 @@ fn the_hog_goes_and_not_its_neighbor() {
         },
         "imageCleanup": {"highPercent": 0, "minAgeSeconds": 1},
     });
-    chaos::ensure_image().expect("the test image");
+    harness::ensure_image().expect("the test image");
     let images = Images::serve();
     let node =
         SmallNode::start(Path::new(env!("CARGO_BIN_EXE_barque")), 1, Timers::CALM, SIZE, config).expect("a cluster");

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chaos::registry::Repository;
-use chaos::{Cluster, IMAGE};
+use harness::registry::Repository;
+use harness::{Cluster, IMAGE};
 use serde_json::{Value, json};
 use testkit::require;
 

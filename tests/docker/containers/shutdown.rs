@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use chaos::{Cluster, Error, Shape};
+use harness::{Cluster, Error, Shape};
 use nix::sys::signal::Signal;
 use objects::quantity::Quantity;
 use serde_json::{Value, json};
@@ -89,8 +89,8 @@ fn reserve_nearly_all_memory(cluster: &Cluster, node: &str) {
 #[test]
 fn w40_a_shutdown_loses_no_request_and_a_reservation_holds() {
     require!(is_root(), "root");
-    require!(chaos::engine_answers(), "a Docker engine");
-    chaos::ensure_image().expect("the test image");
+    require!(harness::engine_answers(), "a Docker engine");
+    harness::ensure_image().expect("the test image");
     let shape = Shape { masters: 1, nodes: 2, runtime: "docker" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let [stays, goes] = &cluster.nodes().unwrap()[..] else { panic!("two nodes") };

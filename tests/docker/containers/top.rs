@@ -1,9 +1,10 @@
 //! `kubectl top` with real containers: against every master, after the leader's death, and what metrics-server reads.
 
-use chaos::{Cluster, Error, IMAGE, Shape};
+use std::path::Path;
+
+use harness::{Cluster, Error, IMAGE, Shape};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use std::path::Path;
 use testkit::require;
 
 use super::{apply, ok, wait};
@@ -15,8 +16,8 @@ const MEBIBYTES: u64 = 48;
 
 #[test]
 fn top_answers_everywhere() {
-    require!(chaos::engine_answers(), "a Docker engine");
-    chaos::ensure_image().expect("the test image");
+    require!(harness::engine_answers(), "a Docker engine");
+    harness::ensure_image().expect("the test image");
     let shape = Shape { masters: 3, nodes: 1, runtime: "docker" };
     let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     apply(&cluster, &load());

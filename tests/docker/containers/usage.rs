@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use chaos::{Cluster, Error, IMAGE, Shape};
+use harness::{Cluster, Error, IMAGE, Shape};
 use serde_json::{Value, json};
 use testkit::require;
 
@@ -87,9 +87,9 @@ fn assert_positive(text: &str, label: &str, names: &[&str]) {
 
 #[test]
 fn w29_a_node_serves_the_usage_of_its_pods() {
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     require!(testkit::precondition::is_root(), "root");
-    chaos::ensure_image().unwrap();
+    harness::ensure_image().unwrap();
     let shape = Shape { masters: 1, nodes: 2, runtime: "docker" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).unwrap();
     start_pod(&cluster);

@@ -5,7 +5,7 @@ mod devices;
 mod mishaps;
 mod writers;
 
-use chaos::{Cluster, IMAGE};
+use harness::{Cluster, IMAGE};
 use serde_json::{Value, json};
 use testkit::require;
 
@@ -92,8 +92,8 @@ fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
 
 #[test]
 fn committed_rows_survive() {
-    require!(chaos::engine_answers(), "a Docker engine");
-    let program = chaos::program_beside("chaos").unwrap_or_else(|error| panic!("{error}"));
+    require!(harness::engine_answers(), "a Docker engine");
+    let program = harness::program_beside("chaos").unwrap_or_else(|error| panic!("{error}"));
     let output = std::process::Command::new(program).args(["database", "--runs", "1"]).output().expect("it starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));

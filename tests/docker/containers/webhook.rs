@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chaos::{Error, IMAGE, NGINX_IMAGE};
+use harness::{Error, IMAGE, NGINX_IMAGE};
 use identity::Authority;
 use serde_json::json;
 use testkit::require;
@@ -31,7 +31,7 @@ printf '"status": {"message": "no black ships"}}}'
 #[test]
 fn a_webhook_in_a_pod_is_asked_by_every_master() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
-    chaos::ensure_nginx_image().expect("nginx's image");
+    harness::ensure_nginx_image().expect("nginx's image");
     let authority = Authority::generate("elsewhere").expect("an authority");
     let credential = authority.api_serving(1, &["judge.default.svc".to_owned()]).expect("a certificate");
     let keys = json!({"tls.crt": credential.certificate_pem(), "tls.key": credential.key_pem()});

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use chaos::{Cluster, Shape};
+use harness::{Cluster, Shape};
 use testkit::precondition::{is_root, kubectl};
 use testkit::require;
 
@@ -37,7 +37,7 @@ fn compare(documented: &BTreeSet<String>, actual: &BTreeSet<String>) -> Result<(
 fn the_page_lists_exactly_the_served_metrics() {
     // The agent's network metrics need a router.
     require!(is_root(), "root");
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     require!(kubectl().is_some(), "kubectl");
     let shape = Shape { masters: 3, nodes: 1, runtime: "docker" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).unwrap();

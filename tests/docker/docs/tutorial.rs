@@ -58,7 +58,7 @@ struct Cleanup<'a>(&'a Path);
 
 impl Drop for Cleanup<'_> {
     fn drop(&mut self) {
-        let removed = chaos::fixture::run(Command::new(BARQUE).args(["down", "--purge"]).current_dir(self.0));
+        let removed = harness::fixture::run(Command::new(BARQUE).args(["down", "--purge"]).current_dir(self.0));
         if let Err(error) = removed {
             eprintln!("failed to remove the tutorial's cluster: {error}");
         }
@@ -68,7 +68,7 @@ impl Drop for Cleanup<'_> {
 #[test]
 fn the_tutorial_runs_as_written() {
     require!(is_root(), "root");
-    require!(chaos::engine_answers(), "a Docker engine");
+    require!(harness::engine_answers(), "a Docker engine");
     require!(let Some(kubectl) = kubectl(), "kubectl");
     let directory = tempfile::Builder::new().prefix("barque-").tempdir().unwrap();
     let (checkout, bin) = (directory.path(), directory.path().join("bin"));
@@ -89,7 +89,7 @@ fn the_tutorial_runs_as_written() {
     let mut shell = Command::new("timeout");
     shell.args(["400", "bash", "-c", &script]).current_dir(checkout).env("BARQUE_BIN", &bin);
     // Other tests load the machine, which must not cause elections.
-    shell.env("BARQUE_TIMERS", chaos::Timers::CALM.configuration().to_string());
+    shell.env("BARQUE_TIMERS", harness::Timers::CALM.configuration().to_string());
     // Set by an enclosing `make test`, or read by the Makefile.
     for variable in ["MAKEFLAGS", "MAKELEVEL", "DIR", "MASTERS", "NODES", "KUBECONFIG"] {
         shell.env_remove(variable);

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
-use chaos::{Error, IMAGE};
+use harness::{Error, IMAGE};
 use serde_json::{Value, json};
 use testkit::require;
 

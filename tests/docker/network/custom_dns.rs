@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use chaos::{Cluster, Error, Shape};
+use harness::{Cluster, Error, Shape};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::{require, until};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use chaos::{Cluster, Error, Master, Node, Shape};
+use harness::{Cluster, Error, Master, Node, Shape};
 use nix::sys::signal::Signal;
 use testkit::require;
 

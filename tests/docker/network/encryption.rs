@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use chaos::network::{MACHINES, Machines};
+use harness::network::{MACHINES, Machines};
 use serde_json::Value;
 
 use super::BARQUE;

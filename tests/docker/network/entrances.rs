@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use chaos::Error;
+use harness::Error;
 use serde_json::{Value, json};
 use testkit::require;
 

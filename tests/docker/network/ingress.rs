@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use chaos::network::{MACHINES, Machines, OUTSIDE, Setup};
-use chaos::{Error, TRAEFIK_IMAGE, Timers};
+use harness::network::{MACHINES, Machines, OUTSIDE, Setup};
+use harness::{Error, TRAEFIK_IMAGE, Timers};
 use serde_json::{Value, json};
 use testkit::require;
 
@@ -30,7 +30,7 @@ impl Edge {
         if !is_possible() {
             return None;
         }
-        chaos::ensure_traefik_image().expect("Traefik's image");
+        harness::ensure_traefik_image().expect("Traefik's image");
         let setup = Setup { timers: Timers::CALM, ipv6: false, external_address: None };
         let machines = Machines::start_with(Path::new(BARQUE), setup).unwrap_or_else(|error| panic!("{error}"));
         let edge = Self { machines };

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chaos::Error;
-use chaos::network::{MACHINES, Machines, OUTSIDE};
+use harness::Error;
+use harness::network::{MACHINES, Machines, OUTSIDE};
 use serde_json::json;
 use testkit::require;
 
@@ -101,7 +101,7 @@ fn roll(edge: &Edge, namespace: &str, workload: &str, label: &str, command: &str
     }
     kubectl(command)?;
     kubectl(&format!("rollout status {workload} --timeout=120s"))?;
-    chaos::wait_blocking("the end of the old pods", testkit::PATIENCE, || {
+    harness::wait_blocking("the end of the old pods", testkit::PATIENCE, || {
         Ok(pods()?.lines().all(|pod| old.lines().all(|old| old != pod)).then_some(()))
     })
 }

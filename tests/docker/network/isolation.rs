@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-use chaos::{Cluster, IMAGE, Node, Shape};
+use harness::{Cluster, IMAGE, Node, Shape};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::{require, until};

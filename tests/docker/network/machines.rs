@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use chaos::network::{MACHINES, Machines, OUTSIDE, Setup, nft};
-use chaos::{Error, Timers};
+use harness::network::{MACHINES, Machines, OUTSIDE, Setup, nft};
+use harness::{Error, Timers};
 use serde_json::json;
 use testkit::require;
 

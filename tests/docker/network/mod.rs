@@ -22,11 +22,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use chaos::{Cluster, Error, IMAGE, Shape};
+use harness::{Cluster, Error, IMAGE, Shape};
 use serde_json::{Value, json};
+use testkit::PATIENCE;
 
 use pod::Pod;
-use testkit::PATIENCE;
 
 /// The program.
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
@@ -89,7 +89,7 @@ trait Api {
 
     /// Waits until `look` finds something.
     fn eventually<T>(&self, what: &str, look: impl Fn() -> Result<Option<T>, Error>) -> T {
-        chaos::wait_blocking(what, PATIENCE, look).unwrap_or_else(|error| panic!("{error}"))
+        harness::wait_blocking(what, PATIENCE, look).unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
@@ -153,10 +153,10 @@ fn cluster(shape: Shape, make: impl FnOnce(&Path, Shape) -> Result<Cluster, Erro
 
 /// Whether this machine can have networks for real pods.
 fn is_possible() -> bool {
-    if !testkit::precondition::is_root() || !chaos::engine_answers() {
+    if !testkit::precondition::is_root() || !harness::engine_answers() {
         return false;
     }
-    chaos::ensure_image().expect("the test image");
+    harness::ensure_image().expect("the test image");
     true
 }
 

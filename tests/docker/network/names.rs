@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use chaos::{Error, IMAGE};
+use harness::{Error, IMAGE};
 use serde_json::json;
 use testkit::require;
 

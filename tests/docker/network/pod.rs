@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use chaos::Error;
+use harness::Error;
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
 

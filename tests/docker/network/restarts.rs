@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chaos::{Cluster, Error, Node, Shape};
+use harness::{Cluster, Error, Node, Shape};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::require;

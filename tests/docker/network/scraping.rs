@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 
-use chaos::Error;
+use harness::Error;
 use serde_json::{Value, json};
 use testkit::require;
 
@@ -117,7 +117,7 @@ fn a_pod_reaches_another_nodes_host_network_and_host_ports_at_its_host_ip() {
     let [port, host_port] = base::ports::for_process().expect("free ports");
     let (client, node) = (&site.web[0], &site.web[1].node);
     let exporter = json!({
-        "name": "main", "image": chaos::IMAGE,
+        "name": "main", "image": harness::IMAGE,
         "command": ["sh", "-c", format!("echo page > /tmp/index.html; exec httpd -f -p $HOST_IP:{port} -h /tmp")],
         "env": [{"name": "HOST_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}}],
         "readinessProbe": {"httpGet": {"port": port}, "periodSeconds": 1},

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 
-use chaos::{Error, IMAGE};
+use harness::{Error, IMAGE};
 use serde_json::json;
 use testkit::require;
 

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use chaos::Shape;
+use harness::Shape;
 use testkit::require;
 
 use super::*;
@@ -28,8 +28,8 @@ fn w8_a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
 
 #[test]
 fn without_a_free_loop_device_a_pod_says_so_and_starts_later() {
-    require!(chaos::engine_answers(), "a Docker engine");
-    chaos::ensure_image().unwrap();
+    require!(harness::engine_answers(), "a Docker engine");
+    harness::ensure_image().unwrap();
     // The devices of the machine belong to others, too. So `losetup` gives its answer for that case while a file is there.
     let folder = tempfile::tempdir().unwrap();
     let (place, used_up) = (folder.path().display(), folder.path().join("used-up"));

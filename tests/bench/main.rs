@@ -1,0 +1,178 @@
+//! Benchmarks: Barque's control plane beside Kubernetes' and etcd, large clusters of hollow nodes, container starts
+//! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
+
+mod api;
+mod autoscaling;
+mod decision;
+mod eviction;
+mod failover;
+mod footprint;
+mod insight;
+mod manifests;
+mod network;
+mod operations;
+mod options;
+mod plane;
+mod policies;
+mod preemption;
+mod report;
+mod requests;
+mod results;
+mod rollout;
+mod scale;
+mod scheduling;
+mod swarm;
+mod top;
+mod tracker;
+mod usage;
+mod volumes;
+mod watches;
+
+use std::process::ExitCode;
+
+use clap::{Args, Parser, Subcommand};
+use harness::Error;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::api::failed;
+use crate::options::Options;
+use crate::results::Results;
+
+/// Without a subcommand: requests, scheduling and operations.
+#[derive(Debug, Parser)]
+#[command(name = "bench", args_conflicts_with_subcommands = true)]
+struct Cli {
+    #[command(subcommand)]
+    what: Option<What>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    requests: requests::Arguments,
+    #[command(flatten)]
+    scheduling: scheduling::Arguments,
+    #[command(flatten)]
+    operations: operations::Arguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Creates, updates, gets, lists and watches, beside Kubernetes and etcd
+    Requests(With<requests::Arguments>),
+    /// Pods bound per second, and their CPU and memory, as a cluster fills; beside Kubernetes
+    Scheduling(With<scheduling::Arguments>),
+    /// The scheduler's decision alone, without a cluster
+    Decision(With<decision::Arguments>),
+    /// The time until an important pod is nominated in a full cluster, or the choice of victims; beside Kubernetes
+    Preemption(With<preemption::Arguments>),
+    /// Idle cost, a rolling update and the leader's death, beside Kubernetes
+    Operations(With<operations::Arguments>),
+    /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
+    Scale(With<scale::Arguments>),
+    /// The time until all pods of a Deployment are ready on real agents; with --swarm beside Docker Swarm
+    Rollout(With<rollout::Arguments>),
+    /// Pods that take all memory, CPU, process ids or disk space beside masters; needs Docker and root
+    Eviction(eviction::Arguments),
+    /// Write the tables and plots from saved results
+    Report(Options),
+    /// The memory and CPU of an agent that runs 100 pods and is scraped; needs Docker
+    Footprint(footprint::Arguments),
+    /// How soon `kubectl top` answers, and its error against a known load; needs Docker
+    Top(top::Arguments),
+    /// `why`, `plan`, the dashboard and the journal among 5,000 pods
+    Insight(insight::Arguments),
+    /// Rules of Services beside iptables, names, and the throughput of VXLAN; needs root
+    Network(network::Network),
+    /// What NetworkPolicies add to a new connection, and how soon a change holds on all nodes; needs Docker and root
+    Policies(policies::Arguments),
+    /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
+    Volumes(volumes::Volumes),
+    /// The time from a tripled load until an autoscaler has more pods running; needs Docker
+    Autoscaling(autoscaling::Autoscaling),
+}
+
+/// A benchmark's own flags and the shared ones.
+#[derive(Debug, Args)]
+struct With<A: Args> {
+    #[command(flatten)]
+    own: A,
+    #[command(flatten)]
+    options: Options,
+}
+
+fn main() -> ExitCode {
+    match dispatch(&Cli::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("bench: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn dispatch(cli: &Cli) -> Result<(), Error> {
+    match &cli.what {
+        Some(What::Requests(With { own, options })) => {
+            run(options, async |to| requests::measure(options, own, to).await)
+        }
+        Some(What::Scheduling(With { own, options })) => {
+            run(options, async |to| scheduling::measure(options, own, to).await)
+        }
+        Some(What::Decision(With { own, options })) => run(options, async |to| decision::measure(options, own, to)),
+        Some(What::Preemption(With { own, options })) => {
+            run(options, async |to| preemption::measure(options, own, to).await)
+        }
+        Some(What::Operations(With { own, options })) => {
+            run(options, async |to| operations::measure(options, own, to).await)
+        }
+        Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
+        Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
+        Some(What::Eviction(arguments)) => eviction::measure(arguments),
+        Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
+        Some(What::Footprint(arguments)) => footprint::measure(arguments),
+        Some(What::Top(arguments)) => top::measure(arguments),
+        Some(What::Insight(arguments)) => insight::measure(arguments),
+        Some(What::Network(network)) => network::measure(network),
+        Some(What::Policies(arguments)) => policies::measure(arguments),
+        Some(What::Volumes(volumes)) => volumes::measure(volumes),
+        Some(What::Autoscaling(autoscaling)) => autoscaling::measure(autoscaling),
+        None => run(&cli.options, async |to| {
+            Box::pin(requests::measure(&cli.options, &cli.requests, to)).await?;
+            Box::pin(scheduling::measure(&cli.options, &cli.scheduling, to)).await?;
+            Box::pin(operations::measure(&cli.options, &cli.operations, to)).await
+        }),
+    }
+}
+
+/// Runs a benchmark and reports what it measured, even if it fails. A signal cancels it, which removes its clusters.
+fn run(options: &Options, benchmark: impl AsyncFnOnce(&mut Results) -> Result<(), Error>) -> Result<(), Error> {
+    // Every client and hollow node has connections of its own; child processes inherit the limit.
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(failed("read the limit on open files"))?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(failed("raise the limit on open files"))?;
+    let mut results = Results::open(&options.out, options.append)?;
+    // One thread is the cheapest way to generate the load: no response or event has to wake another.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let outcome = runtime.map_err(Error::system("start the runtime"))?.block_on(async {
+        let listen = |kind| signal(kind).map_err(Error::system("listen for signals"));
+        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        tokio::select! {
+            outcome = Box::pin(benchmark(&mut results)) => outcome,
+            _ = interrupt.recv() => Err(Error::Aborted("interrupted".into())),
+            _ = terminate.recv() => Err(Error::Aborted("terminated".into())),
+        }
+    });
+    let reported = if results.measured.is_empty() { Ok(()) } else { report::write(&results) };
+    outcome.and(reported)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+}
