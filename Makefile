@@ -44,7 +44,7 @@ images: tools-images
 # Regenerates docs/commands.md and docs/configuration.md from the code.
 .PHONY: reference
 reference: tools-build
-	BARQUE_WRITE_DOCUMENTS=1 cargo test --locked --features shared-build --bin barque reference::
+	BARQUE_WRITE_DOCUMENTS=1 cargo test --locked --features barque/shared-build -p barque -p cli --lib reference::
 
 test: tools-build tools-test lint
 	cargo build --locked --workspace --all-targets

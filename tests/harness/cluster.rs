@@ -398,7 +398,7 @@ impl Cluster {
     }
 }
 
-// TODO: duplicates the zombie check in `src/barque/process.rs`.
+// TODO: duplicates the zombie check in `src/cli/local/process.rs`.
 fn has_ended(pid: i32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     // Beside a zombie, other threads may still hold ports and locks.

@@ -1,5 +1,5 @@
 //! Tests of the documentation: the tutorial, and the lists of metrics and alerts. The generated reference pages are
-//! tested in `src/barque/reference/`.
+//! tested in `src/cli/reference/`.
 
 mod metrics;
 mod tutorial;

@@ -1,0 +1,30 @@
+//! The build script: passes on the commit that the program is built from, for `barque version`.
+
+// TODO: checkouts that share a target directory can get each other's commit.
+
+use std::path::Path;
+use std::process::Command;
+
+fn main() {
+    println!("cargo:rerun-if-changed=src/build.rs");
+    // A tarball has no commit. It may lie in another repository, whose commit is not this program's.
+    let own = git(&["rev-parse", "--show-cdup"]).is_some_and(|above| above.is_empty());
+    let commit = if own { git(&["rev-parse", "--short=12", "HEAD"]) } else { None };
+    let Some(commit) = commit else { return };
+    println!("cargo:rustc-env=BARQUE_COMMIT={commit}");
+    // Both change with the commit, the second with every one. Cargo takes a file that is not there for one that has
+    // changed.
+    for name in ["HEAD", "logs/HEAD"] {
+        if let Some(path) = git(&["rev-parse", "--git-path", name])
+            && Path::new(&path).exists()
+        {
+            println!("cargo:rerun-if-changed={path}");
+        }
+    }
+}
+
+/// What git answers in this folder, which is the package's; nothing where there is no git, or no repository.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}

@@ -1,0 +1,60 @@
+//! Requests that only the leader answers: it is looked for, and asked again when it changes meanwhile.
+
+use std::time::Duration;
+
+use client::{Address, Call, Client};
+use http::Method;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::admin::{quorum, status};
+
+/// Pause before the leader is looked for again.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Sends `body` to the leader, which may safely get it twice, until it is answered or `deadline` has passed.
+///
+/// # Errors
+/// [`Error::Client`] with the refusal, or with the reason why no leader answered; [`Error::NoQuorum`].
+pub async fn ask(client: &Client, path: &'static str, body: &Value, deadline: Duration) -> Result<Value, Error> {
+    quorum::guard(client, retry(client, path, body, deadline)).await
+}
+
+async fn retry(client: &Client, path: &'static str, body: &Value, deadline: Duration) -> Result<Value, Error> {
+    let end = Instant::now() + deadline;
+    loop {
+        let views = status::masters(client).await;
+        let answer = match leader(&views) {
+            Some(leader) => {
+                let left = end.saturating_duration_since(Instant::now()).max(RETRY_AFTER);
+                let send = async |call: Call| client.request_to(leader, call.deadline(left)).await?.json(path);
+                // A leader that has lost its quorum, and not noticed yet, would refuse the request for a misleading reason.
+                match send(quorum::probe()).await {
+                    Ok(_) => send(Call::new(Method::POST, path).json(body).repeatable()).await,
+                    Err(error) => Err(error),
+                }
+            }
+            None => {
+                let reason = |(_, address, view): status::View| match view {
+                    Ok(view) => format!("{address} is a {}", view["role"].as_str().unwrap_or("master")),
+                    Err(reason) => reason,
+                };
+                let reasons: Vec<String> = views.into_iter().map(reason).collect();
+                let reasons = format!("the leader is not among the reachable masters: {}", reasons.join("; "));
+                Err(client::Error::Unreachable { after: deadline, reasons })
+            }
+        };
+        match answer {
+            Err(error) if error.is_transient() && Instant::now() + RETRY_AFTER < end => {
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+            answer => return Ok(answer?),
+        }
+    }
+}
+
+fn leader(views: &[status::View]) -> Option<&Address> {
+    let leads = |view: &&status::View| view.2.as_ref().is_ok_and(|view| view["role"] == "leader");
+    views.iter().find(leads).map(|(_, address, _)| address)
+}

@@ -1,0 +1,18 @@
+//! The commands that administer a running cluster or recover one.
+
+pub(crate) mod agent_findings;
+pub(crate) mod api_address;
+pub(crate) mod backup;
+pub(crate) mod drain;
+pub(crate) mod ingress;
+pub(crate) mod key_replacement;
+pub(crate) mod keys;
+pub(crate) mod leader;
+pub(crate) mod net;
+pub(crate) mod quorum;
+pub(crate) mod rebuild;
+pub(crate) mod removal;
+pub(crate) mod restore;
+pub(crate) mod status;
+pub(crate) mod token;
+pub(crate) mod upgrade;

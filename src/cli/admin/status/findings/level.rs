@@ -1,0 +1,20 @@
+//! The finding about an upgrade that was not finished.
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::Warning;
+use crate::admin::status::observation::Observation;
+
+/// Whether all masters that answer support a higher level than the cluster has, also after a restore of an older backup.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let level = seen.cluster.level.cluster;
+    let known = seen.answering().map(|(_, facts)| facts.level.known).min().unwrap_or(0);
+    if level == 0 || known <= level {
+        return Vec::new();
+    }
+    let effect = if level < master::NETWORK_POLICIES_LEVEL { ": NetworkPolicies are not enforced" } else { "" };
+    vec![Warning.finding(
+        "upgrade-unfinished",
+        format!("The cluster is at level {level}, although its masters support level {known}{effect}."),
+        "Run `barque upgrade check`, then `barque upgrade finish`.",
+    )]
+}

@@ -1,0 +1,62 @@
+//! Findings about nodes, and about the processes of a local cluster.
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::{Critical, Info, Warning};
+use crate::admin::status::observation::Observation;
+
+/// The findings of all nodes.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if seen.cluster.evictions_held {
+        found.push(Critical.finding(
+            "evictions-paused",
+            "Most nodes became unreachable at once, which suggests a fault on the masters' side: evictions are paused \
+             until half of them are back.",
+            "Check the network between nodes and masters; remove permanently lost nodes with `kubectl delete node`.",
+        ));
+    }
+    let mut witnesses = seen.cluster.nodes.iter().filter(|node| node.went_back.is_some());
+    if let Some(first) = witnesses.next() {
+        let others = match witnesses.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        found.push(Critical.finding(
+            "cluster-went-back",
+            format!(
+                "The cluster was rolled back to an older state, for example by restoring the masters' disks: it has \
+                 lost writes that node {}{others} saw.",
+                first.name
+            ),
+            "Reapply the lost changes and restart pods that watch the API, then run `kubectl annotate nodes --all \
+             --overwrite barque.io/rollback-acknowledged=$(date +%s)`.",
+        ));
+    }
+    for node in &seen.cluster.nodes {
+        let name = &node.name;
+        if !node.ready {
+            let remedy = match seen.local {
+                Some(_) => format!("Start its agent with `barque up`, or see `kubectl describe node {name}`."),
+                None => format!("See `kubectl describe node {name}`, and `journalctl -u barque-node` on its machine."),
+            };
+            found.push(Warning.finding("node-not-ready", format!("Node {name} is not Ready."), remedy));
+        }
+        let describe = format!("`kubectl describe node {name}`");
+        if let Some(message) = &node.disk_pressure {
+            let message = format!("Node {name} has disk pressure: {message}.");
+            found.push(Warning.finding("node-disk-pressure", message, format!("Free up disk space; see {describe}.")));
+        }
+        if let Some(message) = &node.unknown_pods {
+            found.push(Warning.finding("unknown-pods", format!("Node {name}: {message}."), format!("See {describe}.")));
+        }
+    }
+    if seen.local.is_some_and(|local| local.is_simulated) {
+        let remedy = "Real containers need a cluster that was created with `barque up --runtime docker`.";
+        found.push(Info.finding("simulated", "Containers are simulated: nothing really runs.", remedy));
+    }
+    if seen.local.is_some_and(|local| !local.has_gateway) {
+        let remedy = "Start it with `barque up`, or use a master's context.";
+        found.push(Warning.finding("gateway-stopped", "The gateway is not running.", remedy));
+    }
+    found
+}

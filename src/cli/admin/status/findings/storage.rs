@@ -1,0 +1,68 @@
+//! Findings about the masters' disks and the size of the state.
+
+use master::health::Facts;
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::{Critical, Warning};
+use crate::admin::status::observation::Observation;
+
+/// Sync latency from which on a disk is slow: with the default timers, failover is unreliable beyond it.
+const SYNC_US_MAX: u64 = 100_000;
+
+/// The findings of the cluster, then those of each master.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if seen.cluster.disk.holds_state {
+        found.push(Critical.finding(
+            "disks-refuse-writes",
+            "The disks of most masters are nearly full: nothing can be created.",
+            "Free up disk space, or delete objects with `kubectl delete`.",
+        ));
+    }
+    let (bytes, bytes_max) = (seen.cluster.size.bytes, seen.cluster.size.bytes_max);
+    // At 80 percent, as in the masters' logs.
+    if bytes_max > 0 && bytes / 4 >= bytes_max / 5 {
+        let severity = if bytes >= bytes_max { Critical } else { Warning };
+        found.push(severity.finding(
+            "state-size",
+            format!(
+                "The cluster uses {} of {} MiB: at the limit, nothing can be created.",
+                bytes >> 20,
+                bytes_max >> 20
+            ),
+            "Delete objects with `kubectl delete`, or raise `stateMibMax` in the configuration of every master.",
+        ));
+    }
+    for (master, facts) in seen.answering() {
+        found.extend(space(&master.name, facts));
+        if facts.fsync_recent_us > SYNC_US_MAX {
+            let ms = facts.fsync_recent_us / 1_000;
+            found.push(Warning.finding(
+                "slow-sync",
+                format!(
+                    "Master {} takes {ms} ms to sync its log (90th percentile): writes and failover are slow.",
+                    master.name
+                ),
+                "Check the load on its disk with `iostat -x 1`, or move its data directory to a faster disk.",
+            ));
+        }
+    }
+    found
+}
+
+/// The same levels as in the master's log.
+fn space(name: &str, facts: &Facts) -> Option<Finding> {
+    let (free, reserve) = (facts.disk.free, facts.disk.reserve());
+    let amounts =
+        format!("{} of {} MiB are free, and its log needs {} MiB", free >> 20, facts.disk.size >> 20, reserve >> 20);
+    let remedy = "Free up space or enlarge the disk; `du -xh -d 2` on its mount point shows what uses it.";
+    if free < reserve {
+        let message =
+            format!("The disk of master {name} is full or nearly full: {amounts}. The master exits if a write fails.");
+        Some(Critical.finding("disk-full", message, remedy))
+    } else if free / 2 < reserve {
+        Some(Warning.finding("disk-filling", format!("The disk of master {name} is filling up: {amounts}."), remedy))
+    } else {
+        None
+    }
+}

@@ -1,0 +1,242 @@
+//! Each fault gives its findings, and no others.
+
+use serde_json::{Value, json};
+
+use super::find;
+use crate::admin::status::finding::Severity;
+use crate::admin::status::observation::{Local, Observation};
+use crate::admin::status::samples::{at, fail, observed, without_leader};
+
+const REFUSED: &str = "Connection refused";
+
+/// Checks the codes in order, and that the texts have these words.
+#[track_caller]
+fn check(seen: &Observation, codes: &[&str], words: &[&str]) {
+    let found = find(seen);
+    assert_eq!(found.iter().map(|finding| finding.code).collect::<Vec<_>>(), codes, "{found:#?}");
+    assert!(found.iter().all(|finding| finding.remedy.contains('`')), "each names a command or a key: {found:#?}");
+    for word in words {
+        assert!(found.iter().any(|finding| finding.text().contains(word)), "{word:?} is missing: {found:#?}");
+    }
+}
+
+/// The observation after a field was set in the views of these masters.
+fn with(ids: &[usize], path: &str, value: Value) -> Observation {
+    observed(|views| set(views, ids, path, &value))
+}
+
+fn set(views: &mut [Value; 3], ids: &[usize], path: &str, value: &Value) {
+    for id in ids {
+        let field = path.split('.').fold(&mut views[id - 1], |parent, step| match step.parse::<usize>() {
+            Ok(index) => &mut parent[index],
+            Err(_) => &mut parent[step],
+        });
+        *field = value.clone();
+    }
+}
+
+const ALL: &[usize] = &[1, 2, 3];
+
+#[test]
+fn a_healthy_cluster_has_no_findings_whatever_its_release() {
+    check(&observed(|_| ()), &[], &[]);
+    let without = |fields: &[&str]| {
+        observed(|views| {
+            for view in views {
+                view.as_object_mut().unwrap().retain(|field, _| !fields.contains(&field.as_str()));
+            }
+        })
+    };
+    check(&without(&["health"]), &[], &[]);
+    check(&without(&["health", "backups", "disk", "size", "clock_offset_seconds"]), &[], &[]);
+}
+
+#[test]
+fn a_lost_quorum_differs_from_an_election_and_from_a_partial_view() {
+    let two_fail = |views: &mut [Value; 3]| [2, 3].into_iter().for_each(|id| fail(views, id, REFUSED));
+    let lost = ["no-quorum", "master-unreachable", "master-unreachable"];
+    // The leader has not stepped down yet.
+    check(&observed(two_fail), &lost, &["No quorum: 1 of 3 masters are reachable, 2 are needed", REFUSED]);
+    assert!(observed(two_fail).lacks_quorum());
+
+    let election = observed(|views| {
+        fail(views, 1, REFUSED);
+        without_leader(views);
+    });
+    check(&election, &["no-leader", "master-unreachable"], &[]);
+    assert!(!election.lacks_quorum());
+
+    let partial = observed(|views| (views[0], views[2]) = (json!("timed out"), json!("timed out")));
+    check(&partial, &["partial-view", "master-unreachable", "master-unreachable"], &["api.advertise"]);
+    assert!(!partial.lacks_quorum());
+
+    let partitioned = observed(|views| {
+        without_leader(views);
+        for (own, other) in [(1, 1), (1, 2), (2, 0), (2, 2), (3, 0), (3, 1)] {
+            set(views, &[own], &format!("members.{other}.last_contact_ms"), &Value::Null);
+        }
+    });
+    check(&partitioned, &["no-quorum"], &["reach each other"]);
+
+    let stopped = observed(|views| ALL.iter().for_each(|id| fail(views, *id, REFUSED)));
+    check(&stopped, &["no-master-answers"], &[REFUSED]);
+    assert!(!stopped.lacks_quorum(), "nothing is known");
+    let ahead = observed(|views| ALL.iter().for_each(|id| fail(views, *id, "not valid yet; check the clocks")));
+    check(&ahead, &["no-master-answers"], &["timedatectl"]);
+}
+
+#[test]
+fn an_unreachable_master_is_named_with_its_reason() {
+    let codes = ["no-fault-tolerance", "master-unreachable"];
+    check(&observed(|views| fail(views, 2, REFUSED)), &codes, &["m2 is unreachable: Connection refused", "remove m2"]);
+    check(&observed(|views| fail(views, 2, "not valid yet; check the clocks")), &codes, &["timedatectl"]);
+    let full = observed(|views| {
+        set(views, &[1], "members_with_disk_pressure", &json!([2]));
+        fail(views, 2, REFUSED);
+    });
+    check(&full, &codes, &["nearly full disk"]);
+}
+
+#[test]
+fn other_clusters_are_named() {
+    let foreign = observed(|views| fail(views, 3, "the certificate was issued by another authority"));
+    check(&foreign, &["other-cluster", "no-fault-tolerance"], &["master m3, serves another cluster"]);
+    let mut twins = observed(|_| ());
+    let other = |port: u16, reason: &str| (at(port, Err("")).1, reason.to_owned());
+    twins.others = vec![other(8, "as it was before it was rebuilt or restored at 2030"), other(9, REFUSED)];
+    check(&twins, &["split-cluster"], &["127.0.0.1:8"]);
+}
+
+#[test]
+fn masters_that_do_not_keep_up_are_named() {
+    check(&with(&[1], "members.1.lag", json!(40)), &[], &[]);
+    check(&with(&[1], "members.1.lag", json!(6_000)), &["master-lags"], &["m2 is 6000 entries behind"]);
+    check(&with(&[2], "last_applied", json!(10)), &["master-lags"], &["m2 is 8990 entries behind"]);
+    check(&with(&[1], "health.lag_seconds", json!({"3": 45})), &["no-fault-tolerance", "master-lags"], &["m3", "45 s"]);
+    check(&with(ALL, "members.2.voter", json!(false)), &["no-fault-tolerance", "learner"], &["m3 is a learner"]);
+    let cut_off = observed(|views| {
+        set(views, &[3], "quorum", &json!(false));
+        set(views, &[1], "members.2.last_contact_ms", &Value::Null);
+    });
+    check(&cut_off, &["no-fault-tolerance", "master-cut-off"], &["m3 is running"]);
+    check(&with(&[1], "members.2.moved_to", json!("10.0.0.9:6444")), &["master-moved"], &["m3 has moved to 10.0.0.9"]);
+    check(&with(&[2], "astray", json!("the others look elsewhere")), &["master-moved"], &["m2 has moved: the others"]);
+}
+
+#[test]
+fn rollbacks_and_clones_are_named() {
+    let rolled_back = with(&[2], "rolled_back", json!(true));
+    check(&rolled_back, &["no-fault-tolerance", "master-rolled-back"], &["m2 was rolled back"]);
+    let waiting = observed(|views| {
+        set(views, &[2], "rolled_back", &json!(true));
+        fail(views, 1, REFUSED);
+        without_leader(views);
+    });
+    check(&waiting, &["no-quorum", "master-unreachable", "master-rolled-back"], &["only 1 can vote"]);
+    check(&with(&[1, 2], "members.2.diverged", json!(true)), &["master-diverged"], &["m3", "barque master rebuild"]);
+    check(&with(&[3], "members.2.refused_clone", json!("10.0.0.9:6444")), &["clone-refused"], &["m3 at 10.0.0.9:6444"]);
+}
+
+#[test]
+fn a_master_that_cannot_hold_the_api_address_is_named() {
+    let facts = |problem: Value| json!({"address": "192.0.2.100:6443", "holds": false, "problem": problem});
+    check(&with(ALL, "api_address", facts(Value::Null)), &[], &[]);
+    check(&with(&[1], "api_address", facts(json!("no nft"))), &["api-address-down"], &["m1", "192.0.2.100", "no nft"]);
+    check(&with(&[3], "api_address", facts(json!("no nft"))), &["api-address-at-risk"], &["m3", "no nft"]);
+}
+
+#[test]
+fn full_and_slow_disks_are_named() {
+    for (free_mib, codes) in
+        [(0_u64, &["disk-full"][..]), (1_023, &["disk-full"]), (2_047, &["disk-filling"]), (2_048, &[])]
+    {
+        check(&with(&[3], "disk.free", json!(free_mib << 20)), codes, &[]);
+    }
+    check(&with(ALL, "disk.holds_state", json!(true)), &["disks-refuse-writes"], &[]);
+    check(&with(&[2], "fsync_recent_us", json!(300_000)), &["slow-sync"], &["m2 takes 300 ms"]);
+    check(&with(ALL, "size.bytes", json!(79 << 20)), &[], &[]);
+    check(&with(ALL, "size.bytes", json!(80 << 20)), &["state-size"], &["uses 80 of 100 MiB"]);
+}
+
+#[test]
+fn the_clock_that_differs_from_most_is_named() {
+    let node = with(&[1], "health.node_clock_offsets", json!({"n1": -300}));
+    check(&node, &["node-clock-offset"], &["node n1 is 300 s behind"]);
+    let offset = "clock_offset_seconds";
+    check(&with(&[2], offset, json!(3)), &[], &[]);
+    check(&with(&[2], offset, json!(-90)), &["clock-offset"], &["master m2 is 90 s behind"]);
+    check(&with(ALL, offset, json!(90)), &["clock-offset"], &["this machine is 90 s behind"]);
+    check(&with(&[1, 3], offset, json!(90)), &["clock-offset", "clock-offset"], &["m1 is 90 s ahead", "m3"]);
+}
+
+#[test]
+fn certificates_outside_their_validity_or_near_its_end_are_named() {
+    let (soon, past) = (json!("2030-06-20T12:00:00Z"), json!("2030-05-01T00:00:00Z"));
+    let replace = ["barque keys replace"];
+    check(&with(ALL, "health.authority.not_before", soon.clone()), &["authority-invalid"], &replace);
+    check(&with(ALL, "health.authority.not_after", past), &["authority-invalid"], &["expired"]);
+    check(&with(ALL, "health.authority.not_after", soon.clone()), &["authority-expiring"], &replace);
+    check(
+        &with(&[2], "health.certificate.not_after", soon.clone()),
+        &["certificate-expiring"],
+        &["m2 expires in 19 days"],
+    );
+    check(&with(ALL, "replaces_keys", json!(true)), &["keys-being-replaced"], &["--finish"]);
+
+    // Masters of an older release do not report the dates; the kubeconfig has them, too.
+    let mut older = with(ALL, "health", Value::Null);
+    let validity =
+        |start: &Value, end: &Value| serde_json::from_value(json!({"not_before": start, "not_after": end})).ok();
+    older.trusted_authority = validity(&soon, &json!("2040-01-01T00:00:00Z"));
+    older.client_certificate = validity(&json!("2029-06-20T00:00:00Z"), &soon);
+    check(&older, &["authority-invalid", "certificate-expiring"], &["barque kubeconfig"]);
+}
+
+#[test]
+fn missing_stale_and_failing_backups_are_named() {
+    let old = json!("2030-06-01T09:00:00Z");
+    check(&with(ALL, "backups", json!({})), &["no-backup", "no-backup-copy"], &["barque backup create"]);
+    check(&with(&[1, 2], "backups", json!({})), &[], &[]);
+    check(&with(ALL, "backups.newest", old.clone()), &["backup-stale"], &["3 hours old"]);
+    check(&with(ALL, "backups.newest", json!("2030-07-01T12:00:00Z")), &["backup-stale"], &[]);
+    check(&with(ALL, "backups.elsewhere", old.clone()), &["backup-copy-stale"], &[]);
+    check(&with(&[2], "backups.failure", json!("no space")), &["backup-failed"], &["m2 failed: no space"]);
+    let unscheduled = |newest: Value| {
+        observed(|views| {
+            set(views, ALL, "health.backup_interval_seconds", &json!(0));
+            set(views, ALL, "backups.newest", &newest);
+        })
+    };
+    check(&unscheduled(old), &[], &[]);
+    check(&unscheduled(json!("2030-05-29T12:00:00Z")), &["backup-stale"], &["3 days", "everyMinutes"]);
+    check(&with(ALL, "health.keys_saved", json!(false)), &["keys-not-saved"], &["barque backup keys"]);
+    check(&with(&[1, 2], "health.keys_saved", json!(false)), &[], &[]);
+}
+
+#[test]
+fn an_unfinished_upgrade_is_named_once_all_masters_support_the_next_level() {
+    let level = |cluster: u32| json!({"cluster": cluster, "known": 2});
+    check(&with(ALL, "level", level(1)), &["upgrade-unfinished"], &["NetworkPolicies are not enforced"]);
+    check(&with(&[1, 2], "level", level(1)), &[], &[]);
+    check(&with(ALL, "level", level(2)), &[], &[]);
+}
+
+#[test]
+fn nodes_in_trouble_are_named() {
+    check(&with(ALL, "nodes.0.ready", json!(false)), &["node-not-ready"], &["Node n1 is not Ready."]);
+    check(&with(ALL, "nodes.0.disk_pressure", json!("3% are free")), &["node-disk-pressure"], &["3% are free"]);
+    check(&with(ALL, "nodes.0.unknown_pods", json!("2 pods run")), &["unknown-pods"], &["Node n1: 2 pods run."]);
+    check(&with(ALL, "nodes.0.went_back", json!("lost")), &["cluster-went-back"], &["rolled back", "node n1 saw"]);
+    check(&with(ALL, "evictions_held", json!(true)), &["evictions-paused"], &["evictions are paused"]);
+}
+
+#[test]
+fn a_new_local_cluster_has_no_warnings() {
+    let mut seen = observed(|views| {
+        set(views, ALL, "backups", &json!({}));
+        set(views, ALL, "health.keys_saved", &json!(false));
+    });
+    seen.local = Some(Local { is_simulated: true, has_gateway: true });
+    check(&seen, &["simulated"], &[]);
+    assert_eq!(find(&seen)[0].severity, Severity::Info);
+}

@@ -1,0 +1,97 @@
+//! The Raft group as the dashboard draws it. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dashboard::raft::{Election, Group, Member, Report, Warning};
+
+use super::finding::{Finding, Severity};
+use super::findings;
+use super::observation::{Observation, ObservedMaster};
+
+/// How many elections are drawn.
+const ELECTIONS_MAX: usize = 20;
+
+pub fn of(seen: &Observation) -> Group {
+    let member = |master: &ObservedMaster| Member {
+        name: master.name.clone(),
+        address: master.address.to_string(),
+        report: master.facts.as_ref().ok().map(|facts| Report {
+            role: facts.role.clone(),
+            term: facts.term,
+            written: facts.last_log,
+            applied: facts.last_applied,
+            fsync_us: facts.fsync_recent_us,
+        }),
+        last_contact_ms: master.member.as_ref().and_then(|member| member.last_contact_ms),
+    };
+    // Nodes are left to `why`, which knows who may read them.
+    let is_of_node = |code: &str| code.starts_with("node-") || code == "unknown-pods";
+    let warnings =
+        findings::find(seen).into_iter().filter(|one| one.severity > Severity::Info && !is_of_node(one.code));
+    let is_fault = |one: &Finding| {
+        let is_about = |master: &ObservedMaster| one.message.starts_with(&format!("Master {} ", master.name));
+        one.severity == Severity::Critical || one.code == "master-unreachable" && down(seen).any(is_about)
+    };
+    let mut members: Vec<Member> = seen.masters.iter().map(member).collect();
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Group {
+        now: seen.now,
+        leader: seen.leader().map(|leader| leader.name.clone()),
+        term: seen.cluster.term,
+        tolerates: seen.tolerates(),
+        members,
+        elections: elections(seen),
+        warnings: warnings
+            .map(|one| Warning { is_fault: is_fault(&one), message: one.message, remedy: one.remedy })
+            .collect(),
+    }
+}
+
+/// The masters that answer neither this machine nor the other masters.
+pub fn down(seen: &Observation) -> impl Iterator<Item = &ObservedMaster> {
+    let is_silent = |master: &&ObservedMaster| master.member.as_ref().is_some_and(|member| !member.is_connected());
+    seen.masters.iter().filter(|master| master.facts.is_err()).filter(is_silent)
+}
+
+/// Whether a master that does not answer this machine is not yet [`down`], but has been silent to the others for all of `window`.
+pub fn has_undecided(seen: &Observation, window: Duration) -> bool {
+    let unreachable = seen.masters.iter().filter(|master| master.facts.is_err());
+    let connected = unreachable.filter_map(|master| master.member.as_ref()).filter(|member| member.is_connected());
+    connected.filter_map(|member| member.last_contact_ms).any(|ms| Duration::from_millis(ms) >= window)
+}
+
+/// Those that any master remembers. One that has restarted learns of a term late, so the earliest time counts.
+fn elections(seen: &Observation) -> Vec<Election> {
+    let mut by_term = BTreeMap::<u64, Election>::new();
+    for one in seen.answering().filter_map(|(_, facts)| facts.health.as_ref()).flat_map(|health| &health.elections) {
+        let known =
+            by_term.entry(one.term).or_insert(Election { term: one.term, leader: one.leader.clone(), at: one.at });
+        known.at = known.at.min(one.at);
+    }
+    let older = by_term.len().saturating_sub(ELECTIONS_MAX);
+    by_term.into_values().skip(older).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::admin::status::samples::observed;
+
+    #[test]
+    fn an_unreachable_master_is_undecided_until_the_others_hear_from_it_or_lose_contact() {
+        assert!(!has_undecided(&observed(|_| {}), Duration::ZERO));
+        for (contact_ms, window_ms, is_undecided, dead) in
+            [(0, 0, true, 0), (900, 800, true, 0), (20, 200, false, 0), (1_999, 2_000, false, 0), (2_000, 0, false, 1)]
+        {
+            let seen = observed(|views| {
+                views[2] = json!("refused");
+                views[0]["members"][2]["last_contact_ms"] = json!(contact_ms);
+            });
+            let found = (has_undecided(&seen, Duration::from_millis(window_ms)), down(&seen).count());
+            assert_eq!(found, (is_undecided, dead), "contact {contact_ms} ms ago, window of {window_ms} ms");
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! `barque status`: one screen about the cluster, and whether all is well. Works without a quorum.
+//!
+//! `survey` asks the masters, `observation` decodes their answers, `findings` judges them, and `report` is the output.
+
+mod finding;
+mod findings;
+mod group;
+mod observation;
+mod report;
+#[cfg(test)]
+mod samples;
+mod survey;
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use client::{Address, Client, Endpoints, Kubeconfig};
+use configuration::RuntimeChoice;
+use identity::{ReloadableCert, tls};
+
+use crate::args::{CheckLevel, Output, StatusArgs};
+use crate::local::layout::{self, Layout};
+use crate::local::location::{self, Origin};
+use crate::local::process;
+use crate::{Error, kubeconfig};
+
+pub use finding::{Finding, Severity};
+use observation::{Local, Observation};
+pub use report::ApiAddress;
+use report::Report;
+use survey::Survey;
+pub use survey::{View, best, masters};
+
+/// The folder of a local cluster, if none is named.
+const DIR: &str = ".barque";
+/// Interval between updates of the live status.
+const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+/// Interval between surveys while a master may have just died.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Shows the status once.
+pub async fn run(args: StatusArgs) -> Result<(), Error> {
+    let dir = layout::absolute(&args.dir)?;
+    let places = kubeconfig::places(args.kubeconfig.clone());
+    // If no local cluster is named or found, it is that of kubectl.
+    let nothing_here = args.dir == Path::new(DIR) && Layout::load(&dir)?.is_none();
+    let is_named = args.kubeconfig.is_some() || nothing_here && places.iter().any(|path| path.exists());
+    let report = if is_named {
+        let (client, _) = kubeconfig::administrator(&places)?;
+        Report::new(&observe(survey::survey(&client).await, &places), |_| None)
+    } else {
+        local(&dir).await?
+    };
+    match args.output {
+        Output::Json => {
+            let text = serde_json::to_string_pretty(&report)
+                .map_err(|error| Error::Parse { path: "the status".into(), reason: error.to_string() })?;
+            println!("{text}");
+        }
+        Output::Text => print!("{}", report.render()),
+    }
+    args.check.map_or(Ok(()), |level| check(&report.findings, level))
+}
+
+/// Fails if there are findings of this level or above.
+fn check(findings: &[Finding], level: CheckLevel) -> Result<(), Error> {
+    let least = match level {
+        CheckLevel::Warning => Severity::Warning,
+        CheckLevel::Critical => Severity::Critical,
+    };
+    let mut codes: Vec<&str> = findings.iter().filter(|it| it.severity >= least).map(|it| it.code).collect();
+    codes.dedup();
+    if codes.is_empty() { Ok(()) } else { Err(Error::Check(codes.join(", "))) }
+}
+
+/// How many masters answer, if the views show that the quorum is missing; `None` during an election.
+pub fn missing_quorum(masters: Vec<View>) -> Option<String> {
+    let seen = observation_of(masters);
+    let (reachable, voters, needed) = (seen.reachable(), seen.voters().count(), seen.needed());
+    seen.lacks_quorum().then(|| {
+        if reachable >= needed {
+            return format!(
+                "{reachable} of {voters} masters are reachable, but fewer than {needed} can reach each other"
+            );
+        }
+        let verb = if reachable == 1 { "is reachable" } else { "are reachable" };
+        format!("{reachable} of {voters} masters {verb}, {needed} are needed ({})", seen.reasons())
+    })
+}
+
+/// Shows the status of a local cluster until a signal comes; elsewhere than on a terminal, only when it changes.
+pub async fn live(dir: &Path) -> Result<(), Error> {
+    let mut signals = base::shutdown::signals()?;
+    let terminal = std::io::stdout().is_terminal();
+    let mut shown = String::new();
+    loop {
+        let text = local(dir).await?.render();
+        if terminal {
+            print!("\x1b[2J\x1b[H{text}\nPress Ctrl-C to exit; the cluster keeps running. `barque down` stops it.\n");
+        } else if text != shown {
+            println!("{text}");
+        }
+        shown = text;
+        tokio::select! {
+            _ = signals.next() => return Ok(()),
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+/// The floating address of the API with its holder, if the cluster has one.
+pub async fn api_address(client: &Client) -> Result<Option<ApiAddress>, Error> {
+    let seen = observation_of(masters(client).await);
+    if seen.answering().next().is_none() {
+        return Err(Error::Machine(format!("no master is reachable ({}): see `barque status`", seen.reasons())));
+    }
+    Ok(ApiAddress::of(&seen))
+}
+
+/// The Raft group, for the dashboard, in which a slow master counts as unreachable; `None` if the user may not read the
+/// masters' status.
+pub async fn group(client: &Client) -> Option<dashboard::raft::Group> {
+    let seen = observation_of(survey::masters_quickly(client).await);
+    let is_refused = seen.answering().next().is_none() && seen.reasons().contains("cannot get path");
+    (!is_refused).then(|| group::of(&seen))
+}
+
+/// What has failed among the masters, each with its remedy; nothing if none of them tells.
+pub async fn faults(client: &Client) -> Vec<(String, String)> {
+    let seen = settled_observation(client).await;
+    let faults = group::of(&seen).warnings.into_iter().filter(|one| one.is_fault && seen.answering().next().is_some());
+    faults.map(|one| (one.message, one.remedy)).collect()
+}
+
+/// The names of the masters that are down; `None` if no master tells.
+pub async fn dead_masters(client: &Client) -> Option<Vec<String>> {
+    let seen = settled_observation(client).await;
+    seen.answering().next()?;
+    Some(group::down(&seen).map(|master| master.name.clone()).collect())
+}
+
+/// An observation in which a master that has just died is already down. If one does not answer, this waits until the others
+/// have either heard from it again or lost contact, which takes at most two seconds.
+async fn settled_observation(client: &Client) -> Observation {
+    let first = observation_of(masters(client).await);
+    let began = Instant::now();
+    let mut is_undecided = group::has_undecided(&first, Duration::ZERO);
+    while is_undecided {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        let waited = began.elapsed();
+        let later = observation_of(survey::masters_quickly(client).await);
+        is_undecided = group::has_undecided(&later, waited);
+        if !is_undecided && group::down(&later).next().is_some() {
+            // A quick survey also takes slow masters for unreachable.
+            return observation_of(masters(client).await);
+        }
+    }
+    first
+}
+
+fn observation_of(masters: Vec<survey::View>) -> Observation {
+    Observation::new(Survey { masters, others: Vec::new() }, base::clock::now())
+}
+
+/// The status of a cluster and its masters, for `barque doctor`.
+pub async fn diagnose(client: &Client) -> (Report, Vec<master::health::MemberFacts>) {
+    let seen = Observation::new(survey::survey(client).await, base::clock::now());
+    (Report::new(&seen, |_| None), seen.cluster.members)
+}
+
+async fn local(dir: &Path) -> Result<Report, Error> {
+    let layout = Layout::load(dir)?.ok_or_else(|| Error::NoCluster(dir.to_owned()))?;
+    if let Origin::Copied(original) = location::origin(dir, &layout)? {
+        return Err(Error::Copy { dir: dir.to_owned(), original });
+    }
+    let client = administrator(dir, &layout)?;
+    let is_member = |name: &str| !master::was_removed(&layout::process_dir(dir, name));
+    let masters = layout
+        .masters
+        .iter()
+        .filter(|master| is_member(&master.name))
+        .map(|master| Ok((Some(master.name.clone()), Address::new("127.0.0.1", master.api)?)))
+        .collect::<Result<_, Error>>()?;
+    let pid = |name: &str| process::running(dir, name).map(|process| process.pid);
+    let mut seen = observe(survey::named(&client, masters).await, &[layout::kubeconfig_path(dir)]);
+    let is_simulated = layout.runtime == RuntimeChoice::Sim;
+    seen.local = Some(Local { is_simulated, has_gateway: pid(layout::GATEWAY).is_some() });
+    let mut report = Report::new(&seen, pid);
+    if report.cluster.is_none() {
+        report.cluster = master::cluster_id(&founder(dir, &layout));
+    }
+    Ok(report)
+}
+
+/// Adds this machine's time and the dates in the kubeconfig to the answers of the masters.
+fn observe(survey: Survey, kubeconfigs: &[PathBuf]) -> Observation {
+    let mut seen = Observation::new(survey, base::clock::now());
+    if let Ok(file) = Kubeconfig::load_merged(kubeconfigs) {
+        seen.client_certificate = file.credential.map(|own| (own.not_before(), own.not_after()).into());
+        seen.trusted_authority = file.trust.newest_validity().ok().map(Into::into);
+    }
+    seen
+}
+
+fn founder(dir: &Path, layout: &Layout) -> PathBuf {
+    let folders = layout.masters.iter().map(|master| layout::process_dir(dir, &master.name));
+    folders.into_iter().find(|folder| folder.join("master.json").exists()).unwrap_or_default()
+}
+
+/// Builds a client from the local cluster's kubeconfig. If its certificate is not valid now, falls back to a credential
+/// issued by the CA in the first master's data directory.
+fn administrator(dir: &Path, layout: &Layout) -> Result<Client, Error> {
+    match kubeconfig::administrator(&[layout::kubeconfig_path(dir)]) {
+        Err(Error::Dates { .. }) => {
+            let (authority, credential) = master::administrator(&founder(dir, layout))?;
+            let tls = tls::api_client(&authority.serving()?, Some(ReloadableCert::new(credential)?))?;
+            Ok(Client::new(Endpoints::parse(&layout.api_addresses().join(","))?, tls))
+        }
+        outcome => Ok(outcome?.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_fails_from_its_level_on() {
+        let fails = |severity: Severity| {
+            let findings = [severity.finding("code", "", "")];
+            [CheckLevel::Warning, CheckLevel::Critical].map(|level| check(&findings, level).is_err())
+        };
+        let outcomes = [Severity::Info, Severity::Warning, Severity::Critical].map(fails);
+        assert_eq!(outcomes, [[false, false], [true, false], [true, true]]);
+    }
+}

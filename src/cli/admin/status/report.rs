@@ -1,0 +1,197 @@
+//! The output of `barque status`, as JSON and as text. Pure.
+
+use std::fmt::Write;
+
+use serde::Serialize;
+
+use super::finding::Finding;
+use super::findings;
+use super::observation::{Observation, ObservedMaster};
+
+/// The stable form of `-o json`.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// Id of the cluster, which its containers carry in the label `io.barque.cluster`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    leader: Option<String>,
+    term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    api_address: Option<ApiAddress>,
+    masters: Vec<Master>,
+    nodes: Vec<Node>,
+    /// How many more masters may fail, counting only those that answer here and keep up with the leader.
+    tolerates: usize,
+    /// The text of each finding.
+    warnings: Vec<String>,
+    /// The most urgent first.
+    pub findings: Vec<Finding>,
+}
+
+/// The floating address of the API.
+#[derive(Debug, Serialize)]
+pub struct ApiAddress {
+    /// Its URL.
+    pub url: String,
+    /// The name of the master that answers for it.
+    pub holder: Option<String>,
+}
+
+impl ApiAddress {
+    /// That of an observation, if the cluster has one.
+    pub fn of(seen: &Observation) -> Option<Self> {
+        let url = format!("https://{}", seen.cluster.api_address.as_ref()?.address);
+        let holders = seen.answering().filter(|(_, facts)| facts.api_address.as_ref().is_some_and(|own| own.holds));
+        // The former holder answers until it has heard its successor.
+        let holder = holders.max_by_key(|(_, facts)| seen.cluster.leader == Some(facts.id));
+        Some(Self { url, holder: holder.map(|(master, _)| master.name.clone()) })
+    }
+
+    /// Its line of text.
+    pub fn line(&self) -> String {
+        format!("API address {}, held by {}", self.url, self.holder.as_deref().unwrap_or("no reachable master"))
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Master {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<u64>,
+    url: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pid: Option<i32>,
+    /// leader, follower, learner, candidate or unreachable.
+    role: String,
+    last_applied: u64,
+    lag: u64,
+    /// Why it is unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Node {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pid: Option<i32>,
+    ready: bool,
+}
+
+impl Report {
+    /// The report of an observation; `pid` finds the process of a master or node of a local cluster.
+    pub fn new(seen: &Observation, pid: impl Fn(&str) -> Option<i32>) -> Self {
+        let newest = seen.answering().map(|(_, facts)| facts.last_applied).max().unwrap_or(0);
+        let row = |master: &ObservedMaster| {
+            let facts = master.facts.as_ref().ok();
+            Master {
+                name: master.name.clone(),
+                id: facts.map(|facts| facts.id).or(master.member.as_ref().map(|member| member.id)),
+                url: master.address.to_string(),
+                pid: pid(&master.name),
+                role: facts.map_or("unreachable", |facts| facts.role.as_str()).to_owned(),
+                last_applied: facts.map_or(0, |facts| facts.last_applied),
+                lag: facts.map_or(0, |facts| newest - facts.last_applied),
+                reason: master.facts.as_ref().err().cloned(),
+            }
+        };
+        let nodes = seen.cluster.nodes.iter();
+        let findings = findings::find(seen);
+        Self {
+            cluster: seen.cluster.cluster.clone(),
+            leader: seen.leader().map(|leader| leader.name.clone()),
+            term: seen.cluster.term,
+            api_address: ApiAddress::of(seen),
+            masters: seen.masters.iter().map(row).collect(),
+            nodes: nodes
+                .map(|node| Node { name: node.name.clone(), pid: pid(&node.name), ready: node.ready })
+                .collect(),
+            tolerates: seen.tolerates(),
+            warnings: findings.iter().map(Finding::text).collect(),
+            findings,
+        }
+    }
+
+    /// The text. Scripts read the columns by position, and take lines that begin with `!` for findings.
+    pub fn render(&self) -> String {
+        let mut out = String::new();
+        let leader = self.leader.as_deref().unwrap_or("none");
+        let shown = |pid: Option<i32>| pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "Leader {leader}, term {}, tolerates {} more failure(s)", self.term, self.tolerates);
+        let _ = writeln!(out, "Cluster {}", self.cluster.as_deref().unwrap_or("unknown"));
+        let _ = writeln!(out, "{}", self.api_address.as_ref().map(|it| it.line() + "\n").unwrap_or_default());
+        let _ = writeln!(out, "{:<14} {:<12} {:>12} {:>6} {:>8}  URL", "MASTER", "ROLE", "APPLIED", "LAG", "PID");
+        for Master { name, role, last_applied, lag, pid, url, .. } in &self.masters {
+            let _ = writeln!(out, "{name:<14} {role:<12} {last_applied:>12} {lag:>6} {:>8}  {url}", shown(*pid));
+        }
+        let _ = writeln!(out, "\n{:<14} {:<12} {:>8}", "NODE", "READY", "PID");
+        for Node { name, pid, ready } in &self.nodes {
+            let _ = writeln!(out, "{name:<14} {:<12} {:>8}", if *ready { "yes" } else { "NO" }, shown(*pid));
+        }
+        for finding in &self.findings {
+            let _ = writeln!(out, "\n! {} [{}: {}]", finding.text(), finding.severity.name(), finding.code);
+        }
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::admin::status::samples::{fail, observed};
+
+    #[test]
+    fn a_healthy_cluster_tolerates_one() {
+        let report = Report::new(&observed(|views| views[1]["last_applied"] = json!(8_999)), |_| None);
+        assert_eq!((report.leader.as_deref(), report.term, report.tolerates), (Some("m1"), 4, 1));
+        assert_eq!(report.masters.iter().map(|master| master.lag).collect::<Vec<_>>(), [0, 1, 0]);
+    }
+
+    #[test]
+    fn a_dead_master_is_named_and_counted() {
+        let report = json!(Report::new(&observed(|views| fail(views, 2, "frozen")), |_| None));
+        let expected = json!({
+            "name": "m2", "id": 2, "url": "https://127.0.0.1:2", "role": "unreachable", "last_applied": 0, "lag": 0,
+            "reason": "frozen",
+        });
+        assert_eq!((&report["masters"][1], &report["tolerates"]), (&expected, &json!(0)));
+        assert!(report["warnings"][0].as_str().unwrap().contains("one more failure"), "{report}");
+        assert_eq!(report["findings"][0]["severity"], "warning");
+    }
+
+    #[test]
+    fn a_master_that_is_cut_off_does_not_speak_for_the_cluster() {
+        let seen = observed(|views| {
+            (views[2]["term"], views[2]["quorum"]) = (json!(7), json!(false));
+            views[0]["members"][2]["last_contact_ms"] = json!(9_000);
+        });
+        let report = Report::new(&seen, |_| None);
+        assert_eq!((report.leader.as_deref(), report.term, report.tolerates), (Some("m1"), 4, 0));
+    }
+
+    #[test]
+    fn the_api_address_is_shown_with_its_holder() {
+        for (holders, expected) in [([true, false, true], "m1"), ([false; 3], "no reachable master")] {
+            let seen = observed(|views| {
+                for (view, holds) in views.iter_mut().zip(holders) {
+                    view["api_address"] = json!({"address": "192.0.2.100:6443", "holds": holds});
+                }
+            });
+            let text = Report::new(&seen, |_| None).render();
+            assert!(
+                text.contains(&format!("\nAPI address https://192.0.2.100:6443, held by {expected}\n\n")),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_table_fits_eighty_columns() {
+        let text = Report::new(&observed(|views| fail(views, 3, "frozen")), |_| Some(4_000_000)).render();
+        assert!(text.lines().any(|line| line == "Cluster c1"), "{text}");
+        assert!(text.lines().filter(|line| !line.starts_with('!')).all(|line| line.chars().count() <= 80), "{text}");
+    }
+}

@@ -1,0 +1,232 @@
+//! Asks every master for its own view of the cluster, which needs no quorum.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::{Address, Call, Client, Response};
+use identity::Epoch;
+use identity::epoch::EPOCH_HEADER;
+use jiff::fmt::rfc2822::DateTimeParser;
+use serde_json::{Value, json};
+
+/// How long one master may take to answer; a frozen one is shown as unreachable.
+const DEADLINE: Duration = Duration::from_millis(1_500);
+/// The same for a view that is refreshed all the time, which a frozen master must not delay.
+const QUICK_DEADLINE: Duration = Duration::from_millis(300);
+/// Rounds of requests: to the kubeconfig's servers, to the masters that they name, and to those of a newer epoch.
+const ROUNDS_MAX: usize = 3;
+/// Field that is added to a view: the seconds by which the master's clock is ahead of this machine's.
+pub const CLOCK_OFFSET: &str = "clock_offset_seconds";
+/// Field that is added to a view: the epoch that the master has named in its response.
+const EPOCH: &str = "epoch_header";
+/// Part of the reason for a master of another epoch, here and in the client's own refusal.
+pub const OTHER_EPOCH: &str = "rebuilt or restored";
+/// Part of the reason for a master of another cluster that has the same authority, as the copy of a cluster has.
+pub const OTHER_CLUSTER: &str = "belongs to another cluster";
+
+/// A master's name where that is known, its address, and its status or the reason why there is none.
+pub type View = (Option<String>, Address, Result<Value, String>);
+
+/// The answers of all addresses that were asked.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// One view for each master of the cluster.
+    pub masters: Vec<View>,
+    /// Addresses of no master that gave no usable answer, with the reason: the kubeconfig's, and those of former masters.
+    pub others: Vec<(Address, String)>,
+}
+
+/// The view of each master of the cluster that a kubeconfig leads to. The kubeconfig may name a gateway or only some
+/// masters: the list of masters comes from the cluster.
+pub async fn masters(client: &Client) -> Vec<View> {
+    by_member(&discover(client, false, DEADLINE).await)
+}
+
+/// As [`masters`], but waits for slow masters only if no other answers.
+pub async fn masters_quickly(client: &Client) -> Vec<View> {
+    let views = discover(client, false, QUICK_DEADLINE).await;
+    if answers(&views).next().is_some() { by_member(&views) } else { masters(client).await }
+}
+
+/// As [`masters`], and also looks for other clusters at the kubeconfig's addresses and those of former masters.
+pub async fn survey(client: &Client) -> Survey {
+    let views = discover(client, true, DEADLINE).await;
+    let (masters, configured) = (by_member(&views), client.endpoints().addresses());
+    let others = views
+        .into_iter()
+        .filter(|(_, address, _)| masters.iter().all(|(_, member, _)| member != address))
+        .filter_map(|(_, address, view)| Some((address, view.err()?)))
+        // A former address may belong to any other cluster by now.
+        .filter(|(address, reason)| configured.contains(address) || reason.contains(OTHER_EPOCH))
+        .collect();
+    Survey { masters, others }
+}
+
+/// The views of the masters at known addresses.
+pub async fn named(client: &Client, masters: Vec<(Option<String>, Address)>) -> Survey {
+    let mut masters = ask(client, masters, DEADLINE).await;
+    reject_foreign(&mut masters, &client.epoch().get());
+    Survey { masters, others: Vec::new() }
+}
+
+async fn discover(client: &Client, with_former: bool, deadline: Duration) -> Vec<View> {
+    let mut views = Vec::new();
+    let mut next = client.endpoints().addresses();
+    for _ in 0..ROUNDS_MAX {
+        views.extend(ask(client, next.into_iter().map(|address| (None, address)).collect(), deadline).await);
+        reject_foreign(&mut views, &client.epoch().get());
+        next = unasked(&views, with_former);
+    }
+    views
+}
+
+/// The addresses of members without a view, and of former masters, that were not asked yet.
+fn unasked(views: &[View], with_former: bool) -> Vec<Address> {
+    let members = by_member(views).into_iter().filter(|(_, _, view)| view.is_err()).map(|(_, address, _)| address);
+    let former = answers(views)
+        .filter(|_| with_former)
+        .filter_map(|view| view["health"]["former_masters"].as_array())
+        .flatten()
+        .filter_map(|url| url.as_str()?.parse::<Address>().ok());
+    let wanted: BTreeSet<Address> = members.chain(former).collect();
+    wanted.into_iter().filter(|address| views.iter().all(|(_, asked, _)| asked != address)).collect()
+}
+
+/// Asks all of them at once.
+async fn ask(client: &Client, masters: Vec<(Option<String>, Address)>, deadline: Duration) -> Vec<View> {
+    let asked: Vec<_> = masters
+        .into_iter()
+        .map(|(name, address)| {
+            let client = client.clone();
+            tokio::spawn(async move {
+                let call = Call::get("/barque/v1/status").deadline(deadline);
+                let view = match client.request_to(&address, call).await.and_then(|answer| decode(&answer)) {
+                    Ok(Some(view)) => Ok(view),
+                    Ok(None) => Err(format!("{address}: not a master")),
+                    Err(client::Error::Unreachable { reasons, .. }) => Err(reasons),
+                    Err(error) => Err(format!("{address}: {error}")),
+                };
+                (name, address, view)
+            })
+        })
+        .collect();
+    let mut views = Vec::new();
+    for asking in asked {
+        if let Ok(view) = asking.await {
+            views.push(view);
+        }
+    }
+    views
+}
+
+/// The status in a response, with the epoch and the clock of its headers; `None` if it is not that of a master.
+fn decode(response: &Response) -> Result<Option<Value>, client::Error> {
+    let mut view = response.json("the status")?;
+    if !view["id"].is_u64() {
+        return Ok(None);
+    }
+    let header = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
+    view[EPOCH] = json!(header(EPOCH_HEADER));
+    let clock = header("date").and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
+    view[CLOCK_OFFSET] = json!(clock.map(|clock| clock.as_second() - base::clock::now().as_second()));
+    Ok(Some(view))
+}
+
+/// Replaces the views of masters of another epoch or cluster by that reason. The client refuses an older epoch only once it has
+/// seen the newer one, which depends on who answers first.
+fn reject_foreign(views: &mut [View], newest: &Epoch) {
+    let epoch = |view: &Value| view[EPOCH].as_str().unwrap_or_default().parse::<Epoch>().unwrap_or_default();
+    for (_, address, view) in views.iter_mut() {
+        if view.as_ref().is_ok_and(|view| epoch(view) != *newest) {
+            *view = Err(format!("{address}: it belongs to the cluster from before it was {OTHER_EPOCH}"));
+        }
+    }
+    // The cluster that most addresses lead to; of equal ones, the first.
+    let ids: Vec<String> = answers(views).filter_map(|view| view["cluster"].as_str().map(str::to_owned)).collect();
+    let Some(own) = ids.iter().rev().max_by_key(|id| ids.iter().filter(|other| other == id).count()) else { return };
+    for (_, address, view) in views.iter_mut() {
+        let id = view.as_ref().ok().and_then(|view| view["cluster"].as_str()).map(str::to_owned);
+        if let Some(other) = id.filter(|id| id != own) {
+            *view = Err(format!("{address}: it {OTHER_CLUSTER}, {other}"));
+        }
+    }
+}
+
+/// One view of each master of the cluster, at the address by which the cluster knows it; the views as they are when no
+/// master answered.
+fn by_member(views: &[View]) -> Vec<View> {
+    let members = best(views).and_then(|view| view["members"].as_array()).map_or(&[][..], Vec::as_slice);
+    let own = |member: &Value| {
+        let address = member["api"].as_str()?.parse::<Address>().ok()?;
+        let view = answers(views).find(|view| view["id"] == member["id"]).cloned().ok_or_else(|| {
+            match views.iter().find(|(_, asked, _)| *asked == address) {
+                Some((_, _, Err(reason))) => reason.clone(),
+                Some((_, _, Ok(other))) => format!("{address}: a different master responded, with ID {}", other["id"]),
+                None => format!("{address}: not queried"),
+            }
+        });
+        Some((member["name"].as_str().map(str::to_owned), address, view))
+    };
+    let known: Vec<View> = members.iter().filter_map(own).collect();
+    if known.is_empty() { views.to_vec() } else { known }
+}
+
+/// The most reliable view: of those with a quorum, that of the highest term; within it, the leader's, then that of the
+/// master that has applied most. A master that is cut off may raise its term alone.
+pub fn best(views: &[View]) -> Option<&Value> {
+    answers(views).max_by_key(|view| {
+        (view["quorum"] == true, view["term"].as_u64(), view["role"] == "leader", view["last_applied"].as_u64())
+    })
+}
+
+/// Whether a master is unreachable because one side refuses the dates of the other's certificate.
+pub fn is_about_dates(reason: &str) -> bool {
+    reason.contains("clocks") || reason.contains("CertificateExpired")
+}
+
+fn answers(views: &[View]) -> impl Iterator<Item = &Value> {
+    views.iter().filter_map(|(_, _, view)| view.as_ref().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::status::samples::{at, view};
+
+    fn ports(views: &[View]) -> Vec<(u16, bool)> {
+        views.iter().map(|(_, address, view)| (address.port(), view.is_ok())).collect()
+    }
+
+    #[test]
+    fn a_gateway_in_a_masters_place_hides_no_master_and_repeats_none() {
+        // The first address leads to the second master, which is named as well; the third is dead.
+        let views = [at(7443, Ok(view(2, "leader"))), at(2, Ok(view(2, "leader"))), at(3, Err("refused"))];
+        assert_eq!(ports(&by_member(&views)), [(1, false), (2, true), (3, false)]);
+        assert_eq!(unasked(&views, true).iter().map(Address::port).collect::<Vec<_>>(), [1]);
+        assert_eq!(by_member(&views[2..]).len(), 1, "no master names the others");
+    }
+
+    #[test]
+    fn former_masters_are_asked_only_for_the_status() {
+        let mut restored = view(1, "leader");
+        restored["health"]["former_masters"] = json!(["https://127.0.0.1:1", "https://127.0.0.1:9"]);
+        let views = [at(1, Ok(restored)), at(2, Err("refused")), at(3, Err("refused"))];
+        assert_eq!(unasked(&views, true).iter().map(Address::port).collect::<Vec<_>>(), [9]);
+        assert!(unasked(&views, false).is_empty());
+    }
+
+    #[test]
+    fn masters_of_another_epoch_or_cluster_do_not_count() {
+        let with = |id: u64, field: &str, value: &str| {
+            let mut view = view(id, "leader");
+            view[field] = json!(value);
+            at(u16::try_from(id).unwrap(), Ok(view))
+        };
+        let mut views = [with(1, EPOCH, "9-a-1"), with(2, EPOCH, "9-b-1"), at(3, Ok(view(3, "leader")))];
+        reject_foreign(&mut views, &"9-b-1".parse().unwrap());
+        assert_eq!(ports(&views), [(1, false), (2, true), (3, false)]);
+        let mut views = [with(1, "cluster", "copy"), with(2, "cluster", "c1"), with(3, "cluster", "c1")];
+        reject_foreign(&mut views, &Epoch::default());
+        assert_eq!(ports(&views), [(1, false), (2, true), (3, true)]);
+    }
+}

@@ -1,0 +1,177 @@
+//! `barque upgrade`: goes with an administrator from one release to another, a machine at a time, and ends the way back
+//! when told so.
+
+mod plan;
+mod policies;
+mod table;
+
+use std::time::Duration;
+
+use client::{Address, Call, Client};
+use serde_json::{Value, json};
+
+use crate::admin::{leader, quorum, status};
+use crate::args::{AdministratorOptions, Output, UpgradeArgs, UpgradeCommand};
+use crate::{Error, kubeconfig, version};
+use plan::{Cluster, Master, Node, Release};
+use policies::Policies;
+
+/// How long one master may take to name its release.
+const ANSWER_DEADLINE: Duration = Duration::from_millis(1_500);
+/// What stands before Barque's version in the version of the API.
+const VERSION_MARK: &str = "+barque.";
+
+/// Shows the next step, or finishes the upgrade.
+pub async fn run(args: UpgradeArgs) -> Result<(), Error> {
+    match args.command {
+        UpgradeCommand::Check(options) => check(options).await,
+        UpgradeCommand::Finish(options) => finish(options).await,
+    }
+}
+
+fn own() -> Release {
+    Release { version: Some(version::RELEASE.to_owned()), level: master::known_level() }
+}
+
+async fn check(options: AdministratorOptions) -> Result<(), Error> {
+    let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
+    let (cluster, own) = (look(&client).await?, own());
+    let (obstacles, policies) = (cluster.obstacles(&own), policies(&client, &cluster).await?);
+    match options.output {
+        Output::Json => {
+            let next = cluster.next(&own);
+            println!(
+                "{}",
+                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles, "networkPolicies": policies})
+            );
+        }
+        Output::Text => print!("{}{}", policies.before_finish(), table::render(&cluster, &own, &obstacles)),
+    }
+    match obstacles.len() {
+        0 => Ok(()),
+        _ => Err(match status::missing_quorum(status::masters(&client).await) {
+            Some(reason) => Error::Upgrade(format!("it is not safe to restart a master; no quorum: {reason}")),
+            None => Error::Upgrade("it is not safe to restart a master: see above".to_owned()),
+        }),
+    }
+}
+
+async fn finish(options: AdministratorOptions) -> Result<(), Error> {
+    let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
+    quorum::require(&client).await?;
+    let (cluster, own) = (look(&client).await?, own());
+    if cluster.level > own.level {
+        return Err(Error::Upgrade(cluster.obstacles(&own).join(" ")));
+    }
+    // A leader of an older release does not know the request.
+    let lacks = |master: &&Master| master.role == "leader" && master.release.level < own.level;
+    if let Some(leader) = cluster.masters.iter().find(lacks) {
+        return Err(Error::Upgrade(format!(
+            "the leader, {}, runs a release that supports levels up to {}: upgrade it first (barque upgrade check)",
+            leader.name, leader.release.level
+        )));
+    }
+    let policies = policies(&client, &cluster).await?;
+    let mut answer = if cluster.level == own.level {
+        json!({"level": own.level, "before": own.level})
+    } else {
+        leader::ask(&client, "/barque/v1/level", &json!({"level": own.level}), quorum::DEADLINE).await?
+    };
+    answer["downgradeLimits"] = json!(cluster.downgrade_limits);
+    answer["networkPolicies"] = json!(policies);
+    let (level, before) = (&answer["level"], &answer["before"]);
+    match options.output {
+        Output::Json => println!("{answer}"),
+        Output::Text if level == before => println!(
+            "The cluster is already at level {level}, the highest that this release supports: there is nothing to finish. {}",
+            if cluster.downgrade_limits.is_empty() {
+                format!("Releases that know level {level} can come back.")
+            } else {
+                cluster.downgrade_limits.join(" ")
+            }
+        ),
+        Output::Text => println!(
+            "{}The cluster was raised from level {before} to {level}. Masters can no longer be downgraded to releases \
+             that do not support it.",
+            policies.after_finish()
+        ),
+    }
+    Ok(())
+}
+
+/// The stored NetworkPolicies that are not enforced yet, and the nodes that do not enforce any.
+async fn policies(client: &Client, cluster: &Cluster) -> Result<Policies, Error> {
+    let list = if cluster.quorum && cluster.level < master::NETWORK_POLICIES_LEVEL {
+        quorum::guard(client, client.list("/apis/networking.k8s.io/v1/networkpolicies")).await?
+    } else {
+        Value::Null
+    };
+    Ok(Policies::new(list["items"].as_array().map_or(&[][..], Vec::as_slice), &cluster.nodes))
+}
+
+/// The cluster as its masters describe it.
+async fn look(client: &Client) -> Result<Cluster, Error> {
+    let views = status::masters(client).await;
+    let Some(best) = status::best(&views) else {
+        let reasons: Vec<String> = views.into_iter().filter_map(|(_, _, view)| view.err()).collect();
+        return Err(Error::Upgrade(format!("no master is reachable ({})", reasons.join("; "))));
+    };
+    let newest = views.iter().filter_map(|(_, _, view)| view.as_ref().ok()?["last_applied"].as_u64()).max();
+    let mut masters = Vec::new();
+    for (name, address, view) in &views {
+        let role = view.as_ref().ok().and_then(|view| view["role"].as_str()).unwrap_or("unreachable").to_owned();
+        let applied = view.as_ref().ok().and_then(|view| view["last_applied"].as_u64());
+        masters.push(Master {
+            name: name.clone().unwrap_or_else(|| address.authority()),
+            release: release(client, address, view.as_ref().ok()).await,
+            role,
+            lag: newest.zip(applied).map_or(0, |(newest, applied)| newest.saturating_sub(applied)),
+        });
+    }
+    masters.sort_by(|one, other| one.name.cmp(&other.name));
+    // With long timers a leader reports a quorum for many seconds after losing it.
+    let quorum = best["quorum"] == true && status::missing_quorum(views.clone()).is_none();
+    // Without one nodes cannot be listed, and only the masters matter.
+    let nodes = if quorum { quorum::guard(client, client.list("/api/v1/nodes")).await? } else { Value::Null };
+    let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice).iter().map(|node| Node {
+        name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
+        version: barque_version(&node["status"]["nodeInfo"]["kubeletVersion"]).unwrap_or_default(),
+        ready: objects::conditions::is_true(&node["status"], "Ready"),
+        supports_network_policies: objects::policy_enforcement::is_supported(&node["status"]),
+        policy_problem: policies::reported_problem(&node["status"]),
+    });
+    let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
+    Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best, level) })
+}
+
+/// What excludes earlier releases although they know the cluster's level, by a master's status.
+fn downgrade_limits(status: &Value, level: u32) -> Vec<&'static str> {
+    let limits = [
+        (
+            // From level 2 on, the level excludes more releases than this.
+            level == 1 && !status["epoch"].is_null(),
+            "The cluster was rebuilt or restored, so masters need release 0.2.0 or later: agents refuse older ones.",
+        ),
+        (
+            status["keys_replaced"] == true,
+            "The cluster's keys were replaced, so nodes need release 0.2.0 or later unless they join again.",
+        ),
+    ];
+    limits.into_iter().filter_map(|(applies, limit)| applies.then_some(limit)).collect()
+}
+
+/// What a master runs. Releases that do not name their level know the first one only.
+async fn release(client: &Client, address: &Address, view: Option<&Value>) -> Release {
+    let known = view.and_then(|view| view["level"]["known"].as_u64()).and_then(|level| u32::try_from(level).ok());
+    let answer = match view {
+        Some(_) => client.request_to(address, Call::get("/version").deadline(ANSWER_DEADLINE)).await.ok(),
+        None => None,
+    };
+    let version = answer.and_then(|answer| barque_version(&answer.json("the version").ok()?["gitVersion"]));
+    Release { version, level: known.unwrap_or(1) }
+}
+
+/// Barque's part of a version such as `v1.37.0+barque.0.2.0`.
+fn barque_version(version: &Value) -> Option<String> {
+    Some(version.as_str()?.split_once(VERSION_MARK)?.1.to_owned())
+}

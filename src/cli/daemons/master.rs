@@ -1,0 +1,46 @@
+//! `barque master`: runs one master until a signal comes.
+
+use configuration::MasterFile;
+use tokio::sync::oneshot;
+use tracing::info;
+
+use crate::args::MasterArgs;
+use crate::daemons::notify;
+use crate::local::process;
+use crate::{Error, logging};
+
+/// Runs the master.
+pub async fn run(args: MasterArgs) -> Result<(), Error> {
+    // The parser has seen to it.
+    let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
+    let file: MasterFile = configuration::read(&path)?;
+    logging::init(&args.log, file.log.as_ref())?;
+    let options = file.options()?;
+    let shutdown = base::Shutdown::new();
+    let mut signals = base::shutdown::signals()?;
+    let (up, serves) = oneshot::channel();
+    base::task::spawn("readiness", async {
+        // A master that ends before it serves logs the reason itself.
+        if serves.await.is_ok() {
+            notify::ready();
+        }
+    });
+    let stopping = shutdown.stopping();
+    let mut running = std::pin::pin!(master::run(options, up, stopping));
+    tokio::select! {
+        outcome = &mut running => return Ok(outcome?),
+        signal = signals.next() => {
+            process::announce_ending();
+            info!(signal, "stopping");
+        }
+    }
+    shutdown.trigger();
+    tokio::select! {
+        outcome = running => Ok(outcome?),
+        // A second signal: everything acknowledged is on disk already.
+        signal = signals.next() => {
+            info!(signal, "stopping immediately");
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Performs the dashboard's actions, by the calls that kubectl makes.
+
+use std::time::Duration;
+
+use base::percent::encode;
+use client::{Client, PatchKind};
+use dashboard::{Action, Operation, Target};
+use serde_json::json;
+
+use crate::Error;
+use crate::admin::drain;
+use crate::progress::Progress;
+
+/// How long a drain retries evictions that budgets refuse. It then reports the pods that are left.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The path of the target's collection, or of another one of its group and namespace.
+fn collection(Target { group, version, namespace, .. }: &Target, plural: &str) -> String {
+    let root = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", encode(group)) };
+    let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{}", encode(namespace)) };
+    format!("{root}/{}{scope}/{}", encode(version), encode(plural))
+}
+
+pub async fn perform(client: &Client, Action { operation, target, replicas }: &Action) -> Result<(), Error> {
+    if target.name.is_empty() {
+        return Err(Error::Usage("the action names no object".to_owned()));
+    }
+    let mut path = format!("{}/{}", collection(target, &target.plural), encode(&target.name));
+    let (kind, patch) = match operation {
+        Operation::Delete => {
+            let options = json!({"preconditions": {"uid": target.uid}, "propagationPolicy": "Background"});
+            return Ok(client.delete(&path, Some(&options)).await.map(drop)?);
+        }
+        Operation::Drain => {
+            return drain::run(client, &encode(&target.name), DRAIN_TIMEOUT, false, &mut Progress::new()).await;
+        }
+        Operation::Scale => {
+            let replicas = replicas.ok_or_else(|| Error::Usage("the number of replicas is missing".to_owned()))?;
+            path += "/scale";
+            (PatchKind::Merge, json!({"spec": {"replicas": replicas}}))
+        }
+        Operation::Restart => {
+            let annotations = json!({"kubectl.kubernetes.io/restartedAt": objects::time::format(base::clock::now())});
+            (PatchKind::Merge, json!({"spec": {"template": {"metadata": {"annotations": annotations}}}}))
+        }
+        Operation::Rollback => {
+            let plural = if target.plural == "deployments" { "replicasets" } else { "controllerrevisions" };
+            let list = client.list(&collection(target, plural)).await?;
+            let (workload, revisions) =
+                (client.get(&path).await?, list["items"].as_array().map_or(&[][..], Vec::as_slice));
+            let patch = dashboard::rollback_patch(&target.uid, &workload["metadata"]["annotations"], revisions);
+            let patch = patch.ok_or_else(|| Error::Usage("it has no earlier revision".to_owned()))?;
+            (if patch.is_array() { PatchKind::Json } else { PatchKind::Strategic }, patch)
+        }
+        Operation::Cordon => (PatchKind::Merge, json!({"spec": {"unschedulable": true}})),
+        Operation::Uncordon => (PatchKind::Merge, json!({"spec": {"unschedulable": null}})),
+    };
+    Ok(client.patch(&format!("{path}?fieldManager=barque-dashboard"), kind, &patch).await.map(drop)?)
+}

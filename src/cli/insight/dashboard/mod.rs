@@ -1,0 +1,50 @@
+//! `barque dashboard`: serves the masters' pages to a browser on this machine, with the kubeconfig's credential.
+//!
+//! Browsers do not go to the API port: they do not trust its certificate, and `/proxy` serves pods' pages from that origin.
+
+mod actions;
+mod gate;
+mod pages;
+mod server;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use nix::sys::signal::{SigSet, Signal};
+use tokio::net::TcpListener;
+
+use crate::insight::args::DashboardArgs;
+use crate::{Error, kubeconfig};
+use gate::{Gate, LINK_LIFETIME};
+use server::Server;
+
+/// Serves until a signal comes.
+pub async fn run(args: DashboardArgs) -> Result<(), Error> {
+    let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
+    let mut signals = base::shutdown::signals()?;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
+    let failed = |source| Error::Listen { what: "the dashboard", address, source };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    let server = Arc::new(Server::new(client, Gate::new()));
+    let print_link = {
+        let server = Arc::clone(&server);
+        move || println!("http://{address}/#login={}", server.gate.new_link(std::time::Instant::now()))
+    };
+    let (minutes, port) = (LINK_LIFETIME.as_secs() / 60, address.port());
+    eprintln!("Open this link within {minutes} minutes. It works once; press Enter for another, and Ctrl-C to stop.");
+    eprintln!("From another computer, first run there: ssh -L {port}:{address} THIS_MACHINE\n");
+    print_link();
+    // Not on tokio's pool: a read of the terminal would delay the end of the process.
+    std::thread::spawn(move || {
+        // In a background job the read then fails, instead of stopping the process.
+        if SigSet::from(Signal::SIGTTIN).thread_block().is_ok() {
+            std::io::stdin().lines().map_while(Result::ok).for_each(|_| print_link());
+        }
+    });
+    tokio::select! {
+        _ = signals.next() => {}
+        () = server.serve(listener) => {}
+    }
+    Ok(())
+}

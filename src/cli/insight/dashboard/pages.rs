@@ -1,0 +1,101 @@
+//! Gets a page from a master, and fills its slots with what no single master knows: the Raft group, and logs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::{Call, Client};
+use dashboard::raft::Group;
+use dashboard::{Page, Route};
+use tokio::sync::Mutex;
+
+use crate::admin::status;
+use crate::insight::{request, why};
+
+/// How long all tabs share one survey of the masters.
+const SURVEY_LIFETIME: Duration = Duration::from_millis(400);
+/// How long a user who may not read the masters' status is not asked for again: each refusal is logged.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(300);
+const PAGE_DEADLINE: Duration = Duration::from_secs(10);
+const LOG_LINES: usize = 500;
+const LOG_BYTES: usize = 512 * 1024;
+/// The pauses between two loads of a page.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// A tab pauses this many times as long as its page took, so that ten tabs cost a master 3 % of a core.
+const PAUSE_FACTOR: u32 = 330;
+
+pub struct Pages {
+    client: Client,
+    /// When the last survey ends, and its result: `None` if the user may not know.
+    survey: Mutex<(Instant, Option<Arc<Group>>)>,
+}
+
+impl Pages {
+    pub fn new(client: Client) -> Self {
+        Self { client, survey: Mutex::new((Instant::now(), None)) }
+    }
+
+    async fn group(&self) -> Option<Arc<Group>> {
+        let mut survey = self.survey.lock().await;
+        if Instant::now() >= survey.0 {
+            let group = status::group(&self.client).await.map(Arc::new);
+            *survey = (Instant::now() + if group.is_some() { SURVEY_LIFETIME } else { REFUSAL_LIFETIME }, group);
+        }
+        survey.1.clone()
+    }
+
+    pub async fn badge(&self) -> String {
+        self.group().await.map(|group| group.badge()).unwrap_or_default()
+    }
+
+    /// The page or an error in its place, and the pause before it is to be loaded again.
+    pub async fn page(&self, route: &Route) -> (String, Duration) {
+        if route.page == Page::Masters {
+            let hidden =
+                || dashboard::error("Masters are hidden", "Your roles do not allow reading `/barque/v1/status`.");
+            return (self.group().await.map_or_else(hidden, |group| group.page()), PAUSE_MIN);
+        }
+        let call = Call::get(format!("{}?{}", dashboard::PATH, route.query())).deadline(PAGE_DEADLINE);
+        let response = match self.client.request(call).await {
+            Ok(response) if response.status.is_success() => response,
+            outcome => {
+                return (failure(outcome.map_or_else(|error| error, |response| response.refusal())), PAUSE_MIN * 3);
+            }
+        };
+        let micros =
+            response.headers.get("barque-render-us").and_then(|value| value.to_str().ok()?.parse::<u32>().ok());
+        let pause = (Duration::from_micros(micros.unwrap_or(0).into()) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        (self.fill(route, String::from_utf8_lossy(&response.body).into_owned()).await, pause)
+    }
+
+    /// Text in a page is escaped, so only the page itself can contain a slot.
+    async fn fill(&self, route: &Route, mut html: String) -> String {
+        let slot = |name: &str| format!(r#"<div data-slot="{name}"></div>"#);
+        if route.page == Page::Overview {
+            let group = self.group().await;
+            let parts = group.map(|group| [group.tolerance(), group.warnings(true), group.warnings(false)]);
+            for (name, part) in ["tolerance", "critical", "warnings"].into_iter().zip(parts.unwrap_or_default()) {
+                html = html.replacen(&slot(name), &part, 1);
+            }
+        }
+        let Some((before, rest)) = html.split_once(r#"<div data-slot="log" data-container=""#) else { return html };
+        let Some((container, after)) = rest.split_once(r#""></div>"#) else { return html };
+        let container = [&route.namespace, &route.name, &container.to_owned()];
+        let log = match why::log(&self.client, container, route.previous, (LOG_LINES, LOG_BYTES)).await {
+            Ok(text) => dashboard::log(&text),
+            Err(error) => dashboard::error("There is no log to show", &error.to_string()),
+        };
+        [before, &log, after].concat()
+    }
+}
+
+fn failure(error: client::Error) -> String {
+    match error {
+        error if request::is_unknown_route(&error, dashboard::PATH) => {
+            dashboard::error("Failed to load the page", request::TOO_OLD)
+        }
+        client::Error::Api { code: 403, message, .. } => dashboard::error("Not allowed", &message),
+        client::Error::Api { code: 404, message, .. } => dashboard::error("Not found", &message),
+        other => dashboard::error("Failed to load the page", &other.to_string()),
+    }
+}

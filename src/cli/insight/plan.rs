@@ -1,0 +1,157 @@
+//! `barque plan`: reads the files, asks a master to simulate the change, and shows the result.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use client::Client;
+use explain::text::{counted, printable};
+use serde::Serialize;
+use simulation::{File, Request};
+
+use crate::Error;
+use crate::admin::{quorum, status};
+use crate::insight::args::PlanArgs;
+use crate::insight::request;
+use crate::progress::Progress;
+
+/// The most bytes of all files together.
+const BYTES_MAX: u64 = 12 << 20;
+/// How deep `--recursive` goes; symbolic links can form a cycle.
+const DEPTH_MAX: usize = 16;
+
+type Plan = simulation::Plan<String>;
+
+/// One row of `--lose-each`.
+#[derive(Serialize)]
+struct Loss {
+    node: String,
+    plan: Plan,
+}
+
+/// Shows what would happen.
+pub async fn run(args: PlanArgs) -> Result<(), Error> {
+    let files = read_all(&args.filename, args.recursive)?;
+    let (client, default_namespace) = request::connect(args.cluster.kubeconfig)?;
+    let request = match args.drain {
+        Some(node) => Request::Drain { node },
+        None if args.filename.is_empty() => {
+            Request::Lose { nodes: args.lose, dead_masters: dead_masters(&client).await }
+        }
+        None => Request::Apply { files, namespace: args.namespace, default_namespace },
+    };
+    let is_ok = if args.lose_each {
+        let losses = quorum::guard(&client, Box::pin(lose_each(&client))).await?;
+        request::show(args.cluster.output, &losses, || table(&losses));
+        losses.iter().all(|loss| loss.plan.ok)
+    } else {
+        let plan: Plan = quorum::guard(&client, request::ask(&client, simulation::PATH, &request)).await?;
+        request::show(args.cluster.output, &plan, || plan.render());
+        plan.ok
+    };
+    if is_ok { Ok(()) } else { Err(Error::ProblemsFound) }
+}
+
+async fn dead_masters(client: &Client) -> Vec<String> {
+    status::dead_masters(client).await.unwrap_or_else(|| {
+        eprintln!("The masters' status is not readable, so the plan assumes that all of them are up.");
+        Vec::new()
+    })
+}
+
+/// One request for each node, so that no plan holds a master for long.
+async fn lose_each(client: &Client) -> Result<Vec<Loss>, Error> {
+    let nodes = client.list("/api/v1/nodes").await?;
+    let names = nodes["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());
+    let (names, mut losses, mut progress) = (names.collect::<Vec<_>>(), Vec::new(), Progress::new());
+    let dead_masters = dead_masters(client).await;
+    progress.begin("Simulating the loss of each node");
+    for node in &names {
+        progress.news(&format!("{} of {}", losses.len() + 1, names.len()));
+        let request = Request::Lose { nodes: vec![(*node).to_owned()], dead_masters: dead_masters.clone() };
+        let plan = request::ask(client, simulation::PATH, &request).await;
+        losses.push(Loss { node: (*node).to_owned(), plan: plan.inspect_err(|_| progress.fail())? });
+    }
+    progress.done();
+    Ok(losses)
+}
+
+fn table(losses: &[Loss]) -> String {
+    let failing = losses.iter().filter(|loss| !loss.plan.ok).count();
+    let mut out = match failing {
+        0 => {
+            format!("The cluster would recover from the loss of any one of its {}.\n\n", counted(losses.len(), "node"))
+        }
+        _ => format!(
+            "The loss of {failing} of {} would leave workloads unavailable; see --lose NODE.\n\n",
+            counted(losses.len(), "node")
+        ),
+    };
+    let width = losses.iter().map(|loss| loss.node.len()).chain(["NODE".len()]).max().unwrap_or(0);
+    out += &format!("{:<width$}  {:>8}  RESULT\n", "NODE", "REPLACED");
+    for Loss { node, plan } in losses {
+        let replaced: usize = plan.nodes.iter().flat_map(|node| &node.pods).map(|group| group.start).sum();
+        let result = plan.summary.split_once(": ").map_or("", |(_, problem)| problem);
+        out += &printable(&format!("{node:<width$}  {replaced:>8}  {}", if plan.ok { "recovers" } else { result }));
+        out.push('\n');
+    }
+    out
+}
+
+fn read_all(paths: &[PathBuf], recursive: bool) -> Result<Vec<File>, Error> {
+    let mut found = Vec::new();
+    for path in paths {
+        collect(path, if recursive { DEPTH_MAX } else { 1 }, &mut found)?;
+    }
+    let mut left = BYTES_MAX;
+    let read = |path: &PathBuf| {
+        let is_stdin = path == Path::new("-");
+        let source: Box<dyn Read> = if is_stdin {
+            Box::new(std::io::stdin())
+        } else {
+            Box::new(std::fs::File::open(path).map_err(Error::file("read", path))?)
+        };
+        let (name, mut bytes) =
+            (if is_stdin { "standard input".to_owned() } else { path.display().to_string() }, Vec::new());
+        source.take(left + 1).read_to_end(&mut bytes).map_err(Error::file("read", path))?;
+        let too_large =
+            || Error::Usage(format!("the files have more than {} MiB: plan them in parts", BYTES_MAX >> 20));
+        left = left.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
+        let text =
+            decode(&bytes).map_err(|why| Error::Usage(printable(&format!("{name}: {why}: save it as UTF-8"))))?;
+        Ok(File { name, text })
+    };
+    found.iter().map(read).collect()
+}
+
+/// A file, or the manifests of a folder by name, as kubectl takes them.
+fn collect(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Error> {
+    if path == Path::new("-") || !path.is_dir() {
+        found.push(path.to_owned());
+    } else if depth > 0 {
+        let entries = std::fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut entries: Vec<PathBuf> = entries.map_err(Error::file("read", path))?;
+        entries.retain(|one| {
+            one.is_dir() || one.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json")
+        });
+        entries.sort();
+        entries.iter().try_for_each(|one| collect(one, depth - 1, found))?;
+    }
+    Ok(())
+}
+
+/// UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let wide = |unit: fn([u8; 2]) -> u16| {
+        let units = bytes[2..].chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or(0)]));
+        char::decode_utf16(units).collect::<Result<String, _>>().map_err(|_| "it is not valid UTF-16".to_owned())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] => wide(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] => wide(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+            let lines = bytes[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
+            format!("line {lines} is not valid UTF-8")
+        })?,
+    };
+    if text.contains('\0') { Err("it is binary, or UTF-16 without a byte order mark".to_owned()) } else { Ok(text) }
+}

@@ -1,0 +1,153 @@
+//! The kubeconfig of a member: `/etc/barque/kubeconfig`, and its entries in `~/.kube/config`.
+//!
+//! Its default context leads to the node's gateway, or to the machine's own master, so it depends on no other machine.
+//! The cluster's API address, if it has one, is the last context.
+
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use client::{Address, Client, Endpoints};
+use identity::{CaBundle, Credential, ReloadableCert, tls};
+use serde_json::json;
+
+use crate::admin::{api_address, status};
+use crate::args::KubeconfigArgs;
+use crate::kubeconfig::merge::{Document, Entries};
+use crate::kubeconfig::{self, home};
+use crate::local::layout::remove_if_present;
+use crate::machine::member::{self, Member};
+use crate::{Error, machine};
+
+/// What [`install`] has done.
+pub struct Installed(Vec<String>);
+
+impl Installed {
+    /// Sentences for the user: the files, whose permissions they have, and warnings.
+    pub fn lines(&self) -> Vec<String> {
+        self.0.clone()
+    }
+}
+
+/// `barque kubeconfig --install`.
+pub async fn run() -> Result<(), Error> {
+    let _lock = machine::lock("kubeconfig --install")?;
+    for line in install().await?.lines() {
+        println!("{line}");
+    }
+    Ok(())
+}
+
+/// `barque kubeconfig` without `--servers`: an administrator's kubeconfig for the servers that this machine's master names.
+pub async fn print_for_others(mut args: KubeconfigArgs) -> Result<(), Error> {
+    let usage = |reason: &str| Error::Usage(format!("{reason}: pass the API addresses with --servers HOST:PORT"));
+    let own = Member::discover()?.master.filter(|own| own.dir == args.dir);
+    let own = own.ok_or_else(|| usage(&format!("{} does not describe a master in --dir", machine::MASTER_CONFIG)))?;
+    let (authority, credential) = master::administrator(&own.dir)?;
+    let views = survey(&[own.api.parse()?], &authority.serving()?, credential).await?;
+    if status::best(&views).is_none() {
+        return Err(usage("this machine's master does not answer"));
+    }
+    args.servers = api_address::servers(&views).iter().map(Address::authority).collect();
+    kubeconfig::run(args)
+}
+
+/// The views of the masters that these servers lead to.
+async fn survey(servers: &[Address], trust: &CaBundle, credential: Credential) -> Result<Vec<status::View>, Error> {
+    let tls = tls::api_client(trust, Some(ReloadableCert::new(credential)?))?;
+    Ok(status::masters(&Client::new(Endpoints::in_order(servers.to_vec())?, tls)).await)
+}
+
+/// Writes or renews the kubeconfig. A user's file that cannot be updated is a warning.
+pub async fn install() -> Result<Installed, Error> {
+    let member = Member::discover()?;
+    let identity = member.identity()?.ok_or_else(|| {
+        Error::Machine("this machine is not a member of a cluster: run `barque init` or `barque join` first".into())
+    })?;
+    let mut addresses = member::distinct_addresses(servers(&member))?;
+    if !addresses.is_empty() {
+        let views = survey(&addresses, &identity.trust, identity.credential.clone()).await?;
+        addresses.extend(api_address::in_views(&views));
+    }
+    let embedded = Entries {
+        id: kubeconfig::short(&identity.cluster),
+        servers: addresses.iter().map(ToString::to_string).collect(),
+        authority: STANDARD.encode(identity.trust.pem()),
+        user: json!({
+            "client-certificate-data": STANDARD.encode(identity.credential.certificate_pem()),
+            "client-key-data": STANDARD.encode(identity.credential.key_pem()),
+        }),
+    };
+    // Root reads the agent's own file, and so follows its renewal.
+    let of_root = match &identity.node_file {
+        Some(file) => {
+            let file = file.to_string_lossy();
+            Entries { user: json!({"client-certificate": file, "client-key": file}), ..embedded.clone() }
+        }
+        None => embedded.clone(),
+    };
+    let mut own = Document::default();
+    own.add(&of_root);
+    let path = Path::new(machine::KUBECONFIG);
+    if path.exists() && installed_id().is_none() {
+        // Somebody has put another file there.
+        std::fs::rename(path, path.with_added_extension("before-barque")).map_err(Error::file("move", path))?;
+    }
+    identity::files::write_private(path, own.to_yaml().as_bytes())?;
+    let (mut files, mut notes) = (vec![machine::KUBECONFIG.to_owned()], Vec::new());
+    for account in home::accounts() {
+        let (entries, path) = (if account.uid.is_root() { &of_root } else { &embedded }, account.path());
+        match account.edit(&entries.id, |document| document.add(entries)) {
+            Ok(added) => {
+                files.push(format!("{} (context {})", path.display(), added.context));
+                notes.extend(added.replaced_current.map(|former| {
+                    format!(
+                        "The current context of {} was {former}; `kubectl config use-context` switches back.",
+                        path.display()
+                    )
+                }));
+            }
+            Err(error) => notes.push(format!("Warning: {error}. Correct that and run `barque kubeconfig --install`.")),
+        }
+    }
+    let permissions = match identity.node_file {
+        None => format!(
+            "kubectl acts as an administrator until {}; `barque kubeconfig --install` renews that.",
+            identity.credential.not_after().strftime("%Y-%m-%d")
+        ),
+        Some(_) => "kubectl acts as this node, not as an administrator: it can list nodes and Services. For more, run \
+                    `barque kubeconfig --user NAME --role ROLE` on a master."
+            .to_owned(),
+    };
+    Ok(Installed([format!("Wrote {}.", files.join(", ")), permissions].into_iter().chain(notes).collect()))
+}
+
+/// Removes what [`install`] has written, also if the data that name the cluster are gone. Returns warnings.
+pub fn uninstall(cluster: Option<&str>) -> Result<Vec<String>, Error> {
+    let installed = installed_id();
+    let Some(id) = cluster.map(kubeconfig::short).or(installed.clone()) else { return Ok(Vec::new()) };
+    let accounts = home::accounts();
+    let failures = accounts.iter().filter_map(|account| account.edit(&id, |document| document.remove(&id)).err());
+    let warnings = failures.map(|error| error.to_string()).collect();
+    if installed.is_some() {
+        remove_if_present(Path::new(machine::KUBECONFIG))?;
+    }
+    Ok(warnings)
+}
+
+/// The id of the cluster for which [`install`] has written the member's own file.
+fn installed_id() -> Option<String> {
+    Document::parse(&std::fs::read_to_string(machine::KUBECONFIG).ok()?).ok()?.member_id()
+}
+
+/// The gateway, and what Barque's commands ask while the agent is down: the own master, which names all others, or else the
+/// masters that the node knows.
+fn servers(member: &Member) -> Vec<String> {
+    let node = member.node.as_ref().filter(|node| node.record.is_some());
+    let gateway = node.and_then(|node| node.gateway).map(|address| address.to_string());
+    let masters = match member.master.as_ref().filter(|own| own.id.is_some()) {
+        Some(own) => vec![own.api.clone()],
+        None => node.map(|node| node.masters.clone()).unwrap_or_default(),
+    };
+    gateway.into_iter().chain(masters).collect()
+}

@@ -1,0 +1,244 @@
+//! `barque kubeconfig`: kubeconfigs of administrators, made from a master's data folder. Also finds the kubeconfig for
+//! other commands, where kubectl finds it.
+
+pub(crate) mod home;
+pub(crate) mod member;
+pub(crate) mod merge;
+pub(crate) mod roles;
+pub(crate) mod update;
+pub(crate) mod user;
+
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use client::kubeconfig::Server;
+use client::{Client, Kubeconfig};
+use identity::{Authority, CaBundle, Credential, ReloadableCert, tls};
+use serde_json::Value;
+
+use crate::args::KubeconfigArgs;
+use crate::local::layout::remove_if_present;
+use crate::{Error, machine};
+
+/// The default path of an administrator's kubeconfig: in the folder that `barque up` makes.
+const DEFAULT: &str = ".barque/kubeconfig";
+/// That of kubectl, in the home folder.
+const OF_KUBECTL: &str = ".kube/config";
+/// How the name of an administrator begins. Release 0.1.0 wrote `admin`.
+const USER_PREFIX: &str = "barque-admin-";
+/// Letters of the cluster's id in the names of entries: enough to tell the clusters of one person apart.
+const ID_LETTERS: usize = 8;
+
+/// Prints the kubeconfig.
+pub fn run(args: KubeconfigArgs) -> Result<(), Error> {
+    let (authority, credential) = master::administrator(&args.dir)?;
+    let cluster = master::cluster_id(&args.dir).unwrap_or_default();
+    let servers = args.servers.iter().enumerate().map(|(position, address)| {
+        let name = if position == 0 { args.name.clone() } else { format!("{}-{}", args.name, position + 1) };
+        // The cluster's entry has the context's name: people change it by that (`kubectl config set-cluster barque`).
+        Ok(Server { cluster: name.clone(), name, address: address.parse()? })
+    });
+    print!("{}", assemble(servers.collect::<Result<_, Error>>()?, &cluster, &authority, credential)?.to_yaml());
+    Ok(())
+}
+
+/// The first letters of a cluster's id, for the names of entries: kubectl merges files, and takes entries of one name
+/// for one.
+pub fn short(cluster: &str) -> String {
+    cluster.chars().take(ID_LETTERS).collect()
+}
+
+/// An administrator's kubeconfig for these servers; the first is the default.
+pub fn assemble(
+    servers: Vec<Server>,
+    cluster: &str,
+    authority: &Authority,
+    credential: Credential,
+) -> Result<Kubeconfig, Error> {
+    Ok(Kubeconfig {
+        current: servers.first().map(|server| server.name.clone()).unwrap_or_default(),
+        servers,
+        user: format!("{USER_PREFIX}{}", short(cluster)),
+        trust: authority.serving()?,
+        credential: Some(credential),
+    })
+}
+
+/// Writes a kubeconfig. In the place of one of the same cluster its entries keep their names, by which scripts may call
+/// them. A file with other credentials, as tools add them to the file that `KUBECONFIG` names, is saved first.
+pub fn replace(path: &Path, mut file: Kubeconfig) -> Result<(), Error> {
+    let known = Kubeconfig::load(path).ok().filter(|known| known.trust == file.trust);
+    save_unless_only_user(path, |user| known.is_some() || user == file.user)?;
+    if let Some(known) = known {
+        for server in &mut file.servers {
+            if let Some(known) = known.servers.iter().find(|known| known.name == server.name) {
+                server.cluster.clone_from(&known.cluster);
+            }
+        }
+        file.user = known.user;
+    }
+    Ok(file.save(path)?)
+}
+
+/// Deletes the kubeconfig of a local cluster. A file with other credentials is saved first.
+pub fn remove(path: &Path) -> Result<(), Error> {
+    save_unless_only_user(path, |user| user.starts_with(USER_PREFIX))?;
+    remove_if_present(path)
+}
+
+/// Copies the file to `PATH.before-N`, unless it is empty or has no other user than our own.
+fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(), Error> {
+    let content = match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        content => content.map_err(Error::file("read", path))?,
+    };
+    let parsed: Value = serde_saphyr::from_str(&String::from_utf8_lossy(&content)).unwrap_or_default();
+    let only_user = parsed["users"][0]["name"].as_str().filter(|_| parsed["users"][1].is_null());
+    // Other tools name their user `admin` too.
+    let is_of_first_release = |user: &str| user == "admin" && parsed["clusters"][0]["name"] == "barque";
+    if content.is_empty() || only_user.is_some_and(|user| is_of_first_release(user) || is_own(user)) {
+        return Ok(());
+    }
+    let mut names = (1..=u32::MAX).map(|number| path.with_added_extension(format!("before-{number}")));
+    let copy = names.find(|name| !name.exists()).unwrap_or_else(|| path.with_added_extension("before"));
+    identity::files::write_private(&copy, &content)?;
+    eprintln!("  ! {} contained other credentials and was saved as {}", path.display(), copy.display());
+    Ok(())
+}
+
+/// Where to look for an administrator's kubeconfig: the flag, else all files that `KUBECONFIG` names, else the directory of
+/// `barque up`, else the member's own file and that of kubectl.
+pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
+    places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), &defaults())
+}
+
+/// As [`places`], for a command that cannot be undone: it does not choose between two clusters.
+pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    let named = places_of(flag.clone(), std::env::var_os("KUBECONFIG").as_deref(), &[]);
+    let found: Vec<PathBuf> = defaults().into_iter().filter(|path| path.exists()).collect();
+    let trust = |path: &Path| Kubeconfig::load(path).ok().map(|file| file.trust);
+    match found.as_slice() {
+        [first, second, ..] if named.is_empty() && (first == Path::new(DEFAULT) || trust(first) != trust(second)) => {
+            Err(Error::Usage(format!(
+                "found both {} and {}: select a cluster with --kubeconfig",
+                first.display(),
+                second.display()
+            )))
+        }
+        _ => Ok(places(flag)),
+    }
+}
+
+fn defaults() -> Vec<PathBuf> {
+    let mut paths = vec![DEFAULT.into(), std::env::home_dir().map(|home| home.join(OF_KUBECTL)).unwrap_or_default()];
+    // Only root can read it. Without a master it has the node's few permissions, and kubectl's file may have more.
+    if std::fs::File::open(machine::KUBECONFIG).is_ok() {
+        paths.insert(if Path::new(machine::MASTER_CONFIG).exists() { 1 } else { 2 }, machine::KUBECONFIG.into());
+    }
+    paths
+}
+
+/// The first of `defaults` that is there counts if nothing is named.
+fn places_of(flag: Option<PathBuf>, variable: Option<&OsStr>, defaults: &[PathBuf]) -> Vec<PathBuf> {
+    let named = variable.into_iter().flat_map(std::env::split_paths).filter(|path| !path.as_os_str().is_empty());
+    let places: Vec<PathBuf> = flag.map_or_else(|| named.collect(), |flag| vec![flag]);
+    if !places.is_empty() {
+        return places;
+    }
+    defaults.iter().find(|path| path.exists()).or(defaults.first()).into_iter().cloned().collect()
+}
+
+/// A client with the rights of a kubeconfig's user, and what that user trusts.
+pub fn administrator(places: &[PathBuf]) -> Result<(Client, CaBundle), Error> {
+    let file = Kubeconfig::load_merged(places)?;
+    check_dates(&file, places)?;
+    let endpoints = file.endpoints()?;
+    let own = file.credential.map(ReloadableCert::new).transpose()?;
+    Ok((Client::new(endpoints, tls::api_client(&file.trust, own)?), file.trust))
+}
+
+/// Fails when the certificate of a kubeconfig's user is not valid now: masters would only close the connection.
+pub fn check_dates(file: &Kubeconfig, places: &[PathBuf]) -> Result<(), Error> {
+    let Some(Err(reason)) = file.credential.as_ref().map(|own| own.check_dates(base::clock::now())) else {
+        return Ok(());
+    };
+    let places: Vec<String> = places.iter().map(|path| path.display().to_string()).collect();
+    let remedy = match reason {
+        identity::Error::NotYetValid { .. } => {
+            "check the clock; if it is correct, create a new kubeconfig on a master: `barque kubeconfig --servers HOST:PORT`"
+        }
+        _ => {
+            "`barque kubeconfig --servers HOST:PORT` on a master prints a new one, `barque kubeconfig --install` renews \
+             a member's own, and `barque up` writes that of a local cluster"
+        }
+    };
+    Err(Error::Dates { kubeconfig: places.join(", "), reason, remedy })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kubeconfigs_are_where_kubectl_looks() {
+        let folder = tempfile::tempdir().unwrap();
+        let defaults = [DEFAULT.into(), folder.path().join("config")];
+        let places = |flag: Option<&str>, variable: Option<&str>| -> Vec<String> {
+            let found = places_of(flag.map(PathBuf::from), variable.map(OsStr::new), &defaults);
+            found.into_iter().map(|path| path.display().to_string()).collect()
+        };
+        assert_eq!(places(None, None), [DEFAULT]);
+        assert_eq!(places(None, Some("")), [DEFAULT]);
+        assert_eq!(places(None, Some("a::/b/c")), ["a", "/b/c"]);
+        assert_eq!(places(Some("x:y"), Some("a:b")), ["x:y"], "the flag names one file");
+        std::fs::write(&defaults[1], "").unwrap();
+        assert_eq!(places(None, None), [defaults[1].display().to_string()], "what is there");
+    }
+
+    #[test]
+    fn entries_are_named_for_their_cluster_and_keep_names_that_they_have() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("kubeconfig");
+        let authority = Authority::generate("0123456789").unwrap();
+        let made = |authority: &Authority| {
+            let servers = [("barque", "a:1"), ("master-1", "a:2")].map(|(name, address)| Server {
+                name: name.to_owned(),
+                cluster: format!("{name}-{}", short("0123456789")),
+                address: address.parse().unwrap(),
+            });
+            assemble(servers.to_vec(), "0123456789", authority, authority.administrator("admin").unwrap()).unwrap()
+        };
+        let names = || {
+            let file = Kubeconfig::load(&path).unwrap();
+            let entries = file.servers.iter().map(|server| format!("{} {}", server.name, server.cluster));
+            (file.current.clone(), entries.collect::<Vec<_>>().join(", "), file.user.clone())
+        };
+        let new = ("barque", "barque barque-01234567, master-1 master-1-01234567", "barque-admin-01234567");
+        let new = (new.0.to_owned(), new.1.to_owned(), new.2.to_owned());
+        replace(&path, made(&authority)).unwrap();
+        assert_eq!(names(), new);
+        // As an older release wrote it.
+        let old = Kubeconfig::load(&path).unwrap().to_yaml().replace("barque-admin-01234567", "admin");
+        std::fs::write(&path, old.replace("-01234567", "")).unwrap();
+        replace(&path, made(&authority)).unwrap();
+        assert_eq!(names(), ("barque".into(), "barque barque, master-1 master-1".into(), "admin".into()));
+        // Another cluster's file is not the measure.
+        replace(&path, made(&Authority::generate("another").unwrap())).unwrap();
+        assert_eq!(names(), new);
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing had to be saved");
+        // Another tool has added its user.
+        let merged = std::fs::read_to_string(&path).unwrap() + "- name: cloud\n  user: {token: secret}\n";
+        std::fs::write(&path, &merged).unwrap();
+        replace(&path, made(&authority)).unwrap();
+        std::fs::write(&path, "not a kubeconfig").unwrap();
+        remove(&path).unwrap();
+        let saved =
+            ["before-1", "before-2"].map(|end| std::fs::read_to_string(path.with_added_extension(end)).unwrap());
+        assert_eq!(saved, [merged, "not a kubeconfig".to_owned()]);
+        let foreign = "clusters:\n- name: cloud\nusers:\n- name: admin\n  user: {token: secret}\n";
+        std::fs::write(&path, foreign).unwrap();
+        replace(&path, made(&authority)).unwrap();
+        assert_eq!(std::fs::read_to_string(path.with_added_extension("before-3")).unwrap(), foreign);
+    }
+}

@@ -1,0 +1,185 @@
+//! `barque kubeconfig --update`: replaces the addresses of masters that have left or moved in a kubeconfig. The rest of the
+//! file stays as it is, with its comments and other clusters.
+
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::Path;
+use std::time::Duration;
+
+use client::kubeconfig::Server;
+use client::{Address, Call, Client, Endpoints, Kubeconfig};
+use identity::{ReloadableCert, files, tls};
+use serde_json::Value;
+
+use crate::admin::{api_address, status};
+use crate::{Error, kubeconfig};
+
+/// How long a server may take to show that it is there.
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// Updates the file. The cluster is asked at the addresses in it, and at `servers`.
+pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
+    let file = Kubeconfig::load(path)?;
+    kubeconfig::check_dates(&file, &[path.to_owned()])?;
+    let named = file.endpoints()?.addresses();
+    let given = servers.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>()?;
+    let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
+    let endpoints = Endpoints::in_order(given.into_iter().chain(named.clone()))?;
+    let client = Client::new(endpoints, tls::api_client(&file.trust, own)?);
+    let masters = status::masters(&client).await;
+    let running: Vec<Address> =
+        masters.iter().filter(|(.., view)| view.is_ok()).map(|(_, address, _)| address.clone()).collect();
+    if running.is_empty() {
+        let reasons: Vec<String> = masters.into_iter().filter_map(|(.., view)| view.err()).collect();
+        return Err(Error::Usage(format!(
+            "{} is unchanged: no master is reachable ({}); pass a running one with --servers HOST:PORT",
+            path.display(),
+            reasons.join("; ")
+        )));
+    }
+    let mut gone = Vec::new();
+    // The API address stays even if it does not answer now, as during an election.
+    let current = api_address::servers(&masters);
+    for address in named.iter().filter(|address| !current.contains(address)) {
+        // It may be a gateway, a load balancer, or another name of a master.
+        if client.request_to(address, Call::get("/livez").deadline(DEADLINE)).await.is_err() {
+            gone.push(address.clone());
+        }
+    }
+    let members: Vec<Address> = masters.into_iter().map(|(_, address, _)| address).collect();
+    let mut entries: Vec<&Server> = file.servers.iter().collect();
+    // Of several entries with one address, that of the current context keeps it.
+    entries.sort_by_key(|server| server.name != file.current);
+    let changes = plan(&entries, &members, &running, &gone);
+    if changes.is_empty() {
+        println!("{} is unchanged: all of its servers are current masters or proxies to them.", path.display());
+        return Ok(());
+    }
+    rewrite(path, &changes)?;
+    for (Server { cluster, address: from, .. }, to) in changes {
+        let reason =
+            if gone.contains(from) { "is unreachable and no longer a master" } else { "is listed more than once" };
+        println!("{from} {reason}: replaced with {to} in cluster entry {cluster}.");
+    }
+    Ok(())
+}
+
+/// The cluster entries that get another address. Running masters that the file lacks replace first the addresses that are
+/// gone, then repeated masters: while a cluster has few masters, several entries have to name the same one. Pure.
+fn plan<'a>(
+    servers: &[&'a Server],
+    members: &[Address],
+    running: &'a [Address],
+    gone: &[Address],
+) -> Vec<(&'a Server, &'a Address)> {
+    let (mut seen, mut dead, mut repeated) = (Vec::<&Server>::new(), Vec::new(), Vec::new());
+    for &server in servers {
+        // Several contexts may share an entry.
+        if seen.iter().any(|other| other.cluster == server.cluster) {
+            continue;
+        }
+        if gone.contains(&server.address) {
+            dead.push(server);
+        } else if members.contains(&server.address) && seen.iter().any(|other| other.address == server.address) {
+            repeated.push(server);
+        }
+        seen.push(server);
+    }
+    let mut missing = running.iter().filter(|address| servers.iter().all(|server| server.address != **address));
+    let mut changes: Vec<_> = dead.into_iter().zip(missing.by_ref().chain(running.iter().cycle())).collect();
+    changes.extend(repeated.into_iter().zip(missing));
+    changes
+}
+
+fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
+    // A symbolic link stays one.
+    let path = path.canonicalize().map_err(Error::file("find", path))?;
+    let mut text = std::fs::read_to_string(&path).map_err(Error::file("read", &path))?;
+    for (Server { cluster, address, .. }, to) in changes {
+        text = replace(&text, cluster, address, to).ok_or_else(|| {
+            Error::Usage(format!(
+                "{} is unchanged: failed to replace {address} in cluster entry {cluster} only; run `kubectl config \
+                 set-cluster {cluster} --server={to}`",
+                path.display()
+            ))
+        })?;
+    }
+    // It stays readable for its users, also when root changes it.
+    let before = std::fs::metadata(&path).map_err(Error::file("read", &path))?;
+    files::write_private(&path, text.as_bytes())?;
+    chown(&path, Some(before.uid()), Some(before.gid()))
+        .and_then(|()| std::fs::set_permissions(&path, before.permissions()))
+        .map_err(Error::file("preserve the owner and mode of", &path))
+}
+
+/// The text with another URL in one cluster entry. Other entries and comments may have the same URL, so each occurrence is
+/// tried until the result parses as wanted.
+fn replace(text: &str, entry: &str, from: &Address, to: &Address) -> Option<String> {
+    let parse = |text: &str| serde_saphyr::from_str::<Value>(text).ok();
+    let mut wanted = parse(text)?;
+    let named = wanted.get_mut("clusters")?.as_array_mut()?.iter_mut().find(|named| named["name"] == entry)?;
+    *named.pointer_mut("/cluster/server")? = to.to_string().into();
+    let separates = |letter: char| letter.is_whitespace() || "\"',{}".contains(letter);
+    let mut start = 0;
+    for piece in text.split_inclusive(separates) {
+        let word = piece.trim_end_matches(separates);
+        if word.parse::<Address>().is_ok_and(|address| address == *from) {
+            let changed = format!("{}{to}{}", &text[..start], &text[start + word.len()..]);
+            if parse(&changed).as_ref() == Some(&wanted) {
+                return Some(changed);
+            }
+        }
+        start += piece.len();
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_url_of_the_one_entry_changes() {
+        let replaced = |text: &str| replace(text, "own", &"a:644".parse().unwrap(), &"b:1".parse().unwrap());
+        let yaml = |own: &str| {
+            format!(
+                "# büro https://a:644\r\nclusters:\r\n- name: other\r\n  cluster:\r\n    server: https://a:644\r\n\
+                 - name: own\r\n  cluster:\r\n    server: {own}\r\n"
+            )
+        };
+        assert_eq!(replaced(&yaml("https://a:644")), Some(yaml("https://b:1")));
+        assert_eq!(replaced(&yaml("https://a:6443")), None);
+        let json = |own: &str| format!(r#"{{"clusters":[{{"name":"own","cluster":{{"server":"{own}"}}}}]}}"#);
+        assert_eq!(replaced(&json("https://a:644")), Some(json("https://b:1")));
+        let shared = "clusters:\n- name: other\n  cluster: &c\n    server: https://a:644\n- name: own\n  cluster: *c\n";
+        assert_eq!(replaced(shared), None, "the other entry would change too");
+    }
+
+    #[test]
+    fn entries_spread_over_the_running_masters() {
+        // Each letter is a host.
+        let hosts =
+            |letters: &str| -> Vec<Address> { letters.chars().map(|it| Address::new(it, 1).unwrap()).collect() };
+        for (file, members, running, gone, expected) in [
+            ("abc", "a", "a", "bc", "aaa"),
+            ("aaa", "abc", "abc", "", "abc"),
+            ("aaa", "abc", "bc", "", "abc"),
+            ("aaa", "ab", "ab", "", "aba"),
+            ("xxx", "abc", "abc", "x", "abc"),
+            ("aax", "ab", "ab", "x", "aab"),
+            ("gga", "abc", "abc", "", "gga"),
+            ("abc", "abc", "a", "", "abc"),
+        ] {
+            let server = |(number, address): (usize, Address)| Server {
+                name: String::new(),
+                cluster: number.to_string(),
+                address,
+            };
+            let servers: Vec<Server> = hosts(file).into_iter().enumerate().map(server).collect();
+            let (mut result, running) = (hosts(file), hosts(running));
+            for (server, to) in plan(&servers.iter().collect::<Vec<_>>(), &hosts(members), &running, &hosts(gone)) {
+                result[server.cluster.parse::<usize>().unwrap()] = to.clone();
+            }
+            assert_eq!(result, hosts(expected), "{file} with the masters {members}");
+        }
+    }
+}

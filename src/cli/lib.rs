@@ -1,0 +1,119 @@
+//! The `barque` command: arguments in, exit code out.
+
+mod admin;
+mod args;
+mod daemons;
+mod error;
+mod flags;
+mod insight;
+mod kubeconfig;
+mod local;
+mod logging;
+mod machine;
+mod manual;
+mod output;
+mod progress;
+#[cfg(test)]
+mod reference;
+mod version;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use crate::args::{Cli, Command, MasterCommand};
+pub(crate) use crate::error::Error;
+
+/// Stack of a worker thread: addresses, of which only what is used takes memory.
+const STACK_BYTES: usize = 8 << 20;
+
+/// How long an idle thread of the blocking pool is kept. Jobs go to the idle threads in turn, so with tokio's 10 s a few jobs
+/// a second keep every thread of an earlier burst alive, each with its stack and its heap.
+const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(500);
+
+/// Exit code of a master that was removed, has diverged or is a clone: its service is not to be started again
+/// (config/barque-master.service).
+const NO_RESTART: u8 = 3;
+
+/// Exit code of `barque why` and `barque plan` with problems, so that scripts can tell them from a failure to ask.
+const PROBLEMS_FOUND: u8 = 3;
+
+/// Runs the command that the arguments of this process name. `commit` is the one that the program was built from.
+pub fn main(commit: Option<&'static str>) -> ExitCode {
+    version::set_commit(commit);
+    // clap itself ends with 2 on wrong usage, as the contract wants.
+    let cli = Cli::parse();
+    machine::program::ensure_system_path();
+    // Elections wait for masters, and every client for the gateway.
+    daemons::session::begin(cli.command.is_waited_for());
+    // Shells give 1,024 files: few for a database and thousands of connections. Who may not have more makes do.
+    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+    }
+    let outcome = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .worker_threads(cli.command.threads())
+        // Room for what is nested as deeply as it may be, also in builds without optimization.
+        .thread_stack_size(STACK_BYTES)
+        .thread_keep_alive(BLOCKING_KEEP_ALIVE)
+        .build()
+        .map_err(|source| Error::File { action: "start the runtime of", path: "barque".into(), source })
+        .and_then(|runtime| runtime.block_on(run(cli.command)));
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Error::ProblemsFound) => ExitCode::from(PROBLEMS_FOUND),
+        Err(error) => {
+            logging::report_failure(&error);
+            match error {
+                Error::Usage(_) => ExitCode::from(2),
+                Error::Master(error) if error.forbids_restart() => ExitCode::from(NO_RESTART),
+                _ => ExitCode::FAILURE,
+            }
+        }
+    }
+}
+
+async fn run(command: Command) -> Result<(), Error> {
+    match command {
+        Command::Init(args) => Box::pin(machine::setup::init::run(args)).await,
+        Command::Join(args) => Box::pin(machine::setup::join::run(args)).await,
+        Command::Up(args) => local::up::run(args).await,
+        Command::Leave(args) => Box::pin(machine::leave::run(args)).await,
+        Command::Down(args) => local::down::run(args).await,
+        Command::Status(args) => admin::status::run(args).await,
+        Command::Why(args) => Box::pin(insight::why::run(args)).await,
+        Command::Plan(args) => Box::pin(insight::plan::run(args)).await,
+        Command::History(args) => Box::pin(insight::history::run(args)).await,
+        Command::Undelete(args) => Box::pin(insight::history::undelete(args)).await,
+        Command::Dashboard(args) => Box::pin(insight::dashboard::run(args)).await,
+        Command::Master(args) => match args.command {
+            Some(MasterCommand::Remove(args)) => admin::removal::run(args).await,
+            Some(MasterCommand::Rebuild(args)) => admin::rebuild::run(args).await,
+            Some(MasterCommand::Restore(args)) => admin::restore::run(args).await,
+            None => daemons::master::run(args).await,
+        },
+        Command::Node(args) => daemons::node::run(args).await,
+        Command::Gateway(args) => daemons::gateway::run(args).await,
+        Command::Hollow(args) => Box::pin(daemons::hollow::run(args)).await,
+        Command::Token(args) => admin::token::run(args).await,
+        Command::Keys(args) => admin::keys::run(args).await,
+        Command::ApiAddress { command } => Box::pin(admin::api_address::run(command)).await,
+        Command::Ingress { command } => Box::pin(admin::ingress::run(command)).await,
+        Command::Backup(args) => admin::backup::run(args).await,
+        Command::Doctor { args, output } => Box::pin(machine::doctor::run(args, output)).await,
+        Command::Net(args) => admin::net::run(args).await,
+        Command::Upgrade(args) => admin::upgrade::run(args).await,
+        Command::Kubeconfig(args) => match (&args.update, &args.user) {
+            (Some(path), _) => kubeconfig::update::run(path, &args.servers).await,
+            (None, Some(user)) => Box::pin(kubeconfig::user::run(user, &args)).await,
+            (None, None) if args.install => kubeconfig::member::run().await,
+            (None, None) if args.servers.is_empty() => kubeconfig::member::print_for_others(args).await,
+            (None, None) => kubeconfig::run(args),
+        },
+        Command::Version(args) => version::run(&args),
+        Command::Completion(args) => manual::completion(&args),
+        Command::Man(args) => manual::man(&args),
+    }
+}

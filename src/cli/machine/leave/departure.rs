@@ -1,0 +1,258 @@
+//! The part of `leave` that involves the cluster: its checks, and the removal of the master and the Node.
+
+use std::net::{IpAddr, UdpSocket};
+use std::time::Duration;
+
+use client::{Address, Call, Client, Endpoints};
+use http::Method;
+use identity::{ReloadableCert, tls};
+use k8s_openapi::api::core::v1::Node;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::Error;
+use crate::admin::drain::{self, Workloads};
+use crate::admin::{quorum, removal, status};
+use crate::machine::member::{self, Member};
+use crate::machine::systemd;
+use crate::progress::Progress;
+
+/// Why the machine cannot leave in an orderly way.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// No master answers, there is no quorum, or the credentials are unusable.
+    Unreachable(String),
+    LastMaster,
+    /// The other masters would have no quorum; with the leader's reason.
+    NeededForQuorum(String),
+    /// This master answers at that address although the machine's service is stopped: the machine is probably a clone.
+    RunsElsewhere(String),
+    /// The cluster has a quorum and counts on this master, but a check failed.
+    Failed(String),
+}
+
+impl<E: Into<Error>> From<E> for Obstacle {
+    fn from(error: E) -> Self {
+        Self::Unreachable(error.into().to_string())
+    }
+}
+
+/// What the cluster still has of this machine.
+pub struct Departure {
+    client: Client,
+    master: Option<Seat>,
+    node: Option<OwnNode>,
+}
+
+/// A member of the Raft group, as in a master's status.
+#[derive(Debug, Clone, Deserialize)]
+struct Seat {
+    id: u64,
+    name: String,
+    voter: bool,
+}
+
+struct OwnNode {
+    name: String,
+    uid: Option<String>,
+    workloads: Workloads,
+}
+
+impl Departure {
+    /// Asks the cluster, at the addresses that the member knows and at `seen`. Changes nothing.
+    pub async fn examine(member: &Member, seen: &[String]) -> Result<Self, Obstacle> {
+        let client = connect(member, seen)?;
+        let views = status::masters(&client).await;
+        let Some(view) = status::best(&views) else {
+            let reasons: Vec<String> = views.into_iter().filter_map(|(.., view)| view.err()).collect();
+            return Err(Obstacle::Unreachable(format!("no master answers ({})", reasons.join("; "))));
+        };
+        client.endpoints().replace(views.iter().map(|(_, address, _)| address.clone()))?;
+        let mut master = None;
+        if let Some(id) = member.master.as_ref().and_then(|own| own.id) {
+            let seats: Vec<Seat> = decode(view["members"].clone(), "the list of masters")?;
+            // By id: a replacement of this master has its name.
+            master = seats.iter().find(|seat| seat.id == id).cloned();
+            let running = views.iter().find(|(.., view)| view.as_ref().is_ok_and(|view| view["id"] == id));
+            if let Some((_, address, _)) = running.filter(|_| master.is_some())
+                && systemd::state(systemd::MASTER).await?.main_pid.is_none()
+            {
+                return Err(Obstacle::RunsElsewhere(address.authority()));
+            }
+            if is_last_voter(&seats, id) {
+                return Err(Obstacle::LastMaster);
+            }
+            quorum::require(&client).await?;
+        }
+        // The cluster works. To stop its master without removing it could end that, so --force does not overrule these errors.
+        let has_seat = master.is_some();
+        let failed = |error: Error| if has_seat { Obstacle::Failed(error.to_string()) } else { error.into() };
+        if let Some(Seat { id, .. }) = master {
+            removal::check_releases(&views).map_err(failed)?;
+            match removal::request(&client, &id.to_string(), true).await {
+                Ok(_) => {}
+                Err(Error::Client(client::Error::Api { code: 409, message, .. })) => {
+                    return Err(Obstacle::NeededForQuorum(message));
+                }
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        let node = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
+            Some(record) => quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?,
+            None => None,
+        };
+        Ok(Self { client, master, node })
+    }
+
+    /// The addresses of the masters.
+    pub fn masters(&self) -> Vec<String> {
+        self.client.endpoints().addresses().iter().map(Address::authority).collect()
+    }
+
+    /// The pods and volumes that no other node would take over.
+    pub fn losses(&self) -> &[String] {
+        self.node.as_ref().map_or(&[], |node| &node.workloads.losses)
+    }
+
+    /// What would be done, for `--dry-run`.
+    pub fn steps(&self) -> Vec<String> {
+        let mut steps = Vec::new();
+        if let Some(OwnNode { name, workloads, .. }) = &self.node {
+            steps.push(format!("cordon node {name}"));
+            steps.extend(workloads.evicted.iter().map(|pod| format!("evict pod {pod}")));
+            steps.push(format!("delete node {name}"));
+        }
+        steps.extend(self.master.iter().map(|seat| format!("remove master {}", seat.name)));
+        steps
+    }
+
+    /// Cordons and drains the node. With `force`, pods that are still there at the timeout are only named.
+    pub async fn drain(&self, timeout: Duration, force: bool, progress: &mut Progress) -> Result<(), Error> {
+        let Some(OwnNode { name, .. }) = &self.node else { return Ok(()) };
+        progress.begin(&format!("drain node {name}"));
+        // Without an agent, evicted pods stay Terminating.
+        let wait_for_exit = systemd::state(systemd::NODE).await?.main_pid.is_some();
+        match quorum::guard(&self.client, drain::run(&self.client, name, timeout, wait_for_exit, progress)).await {
+            Err(error) if force => progress.note(&format!("continuing because of --force: {error}")),
+            Err(error) => {
+                return Err(Error::Machine(format!(
+                    "failed to drain node {name}: {error}\nThe machine is still a member. Run `barque leave` again (--timeout \
+                     waits longer, --force stops these pods anyway), or stay with `kubectl uncordon {name}`"
+                )));
+            }
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Removes the master. Returns what the user should know.
+    pub async fn remove_master(&self, progress: &mut Progress) -> Result<Option<String>, Error> {
+        let Some(Seat { id, name, .. }) = &self.master else { return Ok(None) };
+        progress.begin(&format!("remove master {name}"));
+        let answer = removal::request(&self.client, &id.to_string(), false).await?;
+        let count = |field: &str| answer[field].as_u64().unwrap_or_default();
+        Ok(Some(tolerance(count("voters"), count("tolerates"))))
+    }
+
+    /// Deletes the Node. Returns what the user has to do if the cluster does not let the node do that itself.
+    pub async fn delete_node(&self, progress: &mut Progress) -> Result<Option<String>, Error> {
+        let Some(OwnNode { name, uid, .. }) = &self.node else { return Ok(None) };
+        progress.begin(&format!("delete node {name}"));
+        let call = Call::new(Method::DELETE, format!("/api/v1/nodes/{name}"))
+            .json(&json!({"preconditions": {"uid": uid}}))
+            .deadline(quorum::DEADLINE)
+            .repeatable();
+        match quorum::guard(&self.client, self.client.json(call)).await {
+            Err(Error::Client(error)) if error.is_not_found() || error.is_conflict() => Ok(None),
+            Err(Error::Client(error)) if error.code() == Some(403) => Ok(Some(format!(
+                "The Node object remains ({error}). As an administrator, run:\n  kubectl delete node {name}"
+            ))),
+            Err(error) => Err(error),
+            Ok(_) => {
+                // The garbage collector does the same, but only after a minute in which they would still show as Running.
+                if let Err(error) = drain::delete_remaining_pods(&self.client, name).await {
+                    progress.note(&format!(
+                        "failed to delete the node's remaining pods, which go within a minute: {error}"
+                    ));
+                }
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// A client that does not depend on the node's gateway, which stops with the agent.
+fn connect(member: &Member, seen: &[String]) -> Result<Client, Error> {
+    let identity = member.identity()?.ok_or_else(|| Error::Machine("this machine has no credentials".into()))?;
+    let of_master = member.master.iter().flat_map(|own| [&own.api].into_iter().chain(&own.joined_through));
+    let of_node = member.node.iter().flat_map(|node| &node.masters);
+    let addresses = member::distinct_addresses(seen.iter().chain(of_master).chain(of_node).cloned())?;
+    let tls = tls::api_client(&identity.trust, Some(ReloadableCert::new(identity.credential)?))?;
+    Ok(Client::new(Endpoints::in_order(addresses)?, tls))
+}
+
+/// The Node of this name, unless it is gone or another machine has taken it over.
+async fn own_node(client: &Client, name: &str) -> Result<Option<OwnNode>, Error> {
+    let node: Node = match client.json(Call::get(format!("/api/v1/nodes/{name}")).deadline(quorum::DEADLINE)).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        found => decode(found?, "the Node")?,
+    };
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    if is_of_another_machine(&node, boot.trim(), |address| UdpSocket::bind((address, 0)).is_ok()) {
+        return Ok(None);
+    }
+    Ok(Some(OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads: drain::survey(client, name).await? }))
+}
+
+/// Whether a Node reports both another boot and an address that this machine lacks, as a replacement or a clone's original does.
+fn is_of_another_machine(node: &Node, boot: &str, is_local: impl Fn(IpAddr) -> bool) -> bool {
+    let Some(status) = &node.status else { return false };
+    let internal = status.addresses.iter().flatten().filter(|address| address.type_ == "InternalIP");
+    let addresses: Vec<IpAddr> = internal.filter_map(|address| address.address.parse().ok()).collect();
+    status.node_info.as_ref().is_some_and(|info| info.boot_id != boot)
+        && !addresses.is_empty()
+        && !addresses.into_iter().any(is_local)
+}
+
+fn is_last_voter(seats: &[Seat], id: u64) -> bool {
+    seats.iter().filter(|seat| seat.voter).map(|seat| seat.id).eq([id])
+}
+
+fn tolerance(voters: u64, tolerates: u64) -> String {
+    match (voters, tolerates) {
+        (1, _) => "The cluster has 1 master and tolerates no failure. Join two more.".into(),
+        (_, 0) => format!("The cluster has {voters} masters and tolerates no failure. Join another one."),
+        (_, 1) => format!("The cluster has {voters} masters and tolerates 1 failure."),
+        _ => format!("The cluster has {voters} masters and tolerates {tolerates} failures."),
+    }
+}
+
+fn decode<T: serde::de::DeserializeOwned>(value: serde_json::Value, what: &str) -> Result<T, client::Error> {
+    serde_json::from_value(value)
+        .map_err(|error| client::Error::Answer { what: what.into(), reason: error.to_string() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_does_not_keep_the_cluster_alive() {
+        let seats =
+            |voters: [bool; 2]| [1, 2].map(|id| Seat { id, name: String::new(), voter: voters[usize::from(id == 2)] });
+        assert!(is_last_voter(&seats([true, false]), 1));
+        assert!(!is_last_voter(&seats([true, false]), 2) && !is_last_voter(&seats([true, true]), 1));
+    }
+
+    #[test]
+    fn the_node_of_a_replacement_is_left_alone() {
+        let status = json!({"nodeInfo": {"bootID": "b"}, "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}]});
+        let node: Node = decode(json!({ "status": status }), "").unwrap();
+        for (boot, is_local, expected) in
+            [("b", true, false), ("b", false, false), ("c", true, false), ("c", false, true)]
+        {
+            assert_eq!(is_of_another_machine(&node, boot, |_| is_local), expected, "{boot} {is_local}");
+        }
+        assert!(!is_of_another_machine(&Node::default(), "b", |_| false));
+    }
+}

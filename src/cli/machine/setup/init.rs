@@ -1,0 +1,131 @@
+//! `barque init`: creates a cluster on this machine.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use configuration::Invitation;
+use identity::{JoinRole, files};
+use jiff::SignedDuration;
+use master::Network;
+
+use super::args::InitArgs;
+use super::config_files::Settings;
+use super::installation::{Installation, unchanged};
+use super::steps::{Admin, Setup};
+use super::summary::{self, HIGHLY_AVAILABLE};
+use super::{address, name, ranges, refused};
+use crate::admin::{api_address, token};
+use crate::progress::Progress;
+use crate::{Error, machine};
+
+const TOKEN_HOURS: u32 = 24;
+/// A saved token is printed again only if it is valid for this long.
+const TOKEN_REMAINING_MIN: SignedDuration = SignedDuration::from_mins(10);
+
+/// The file that marks a master as created by `init`, and holds the token that it has printed. It is in the data directory
+/// and is lost with it: `init` must not replace a lost master by a new cluster.
+pub fn marker(master_dir: &Path) -> PathBuf {
+    master_dir.join("init-token")
+}
+
+/// Runs the command.
+pub async fn run(args: InitArgs) -> Result<(), Error> {
+    let _lock = machine::lock("init")?;
+    let mut setup = Setup { progress: Progress::new(), found: Installation::read()?, roles: args.role };
+    let outcome = Box::pin(init(&mut setup, &args)).await;
+    setup.conclude(outcome)
+}
+
+async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
+    let marker = marker(&setup.found.master.dir);
+    setup.found.check_init(setup.roles, marker.exists()).map_err(refused)?;
+    let settings = plan(setup, args).await?;
+    let founding = setup.master_options(&settings)?;
+    if let (Some(address), Some(options)) = (args.api_address, &founding) {
+        setup.progress.begin("Checking the API address");
+        let checked = master::check_new_api_address(address.to_canonical(), options.api.listen, options.network).await;
+        checked.map_err(|reason| refused(format!("--api-address: {reason}")))?;
+    }
+    setup.offer_live_restore(args.machine.live_restore).await?;
+    if let Some(options) = founding {
+        setup.progress.begin("Creating the cluster and its keys");
+        files::write_private(&marker, b"")?;
+        master::enroll(&options, None).await?;
+    }
+    let admin = setup.start_master(&settings).await?;
+    if let Some(address) = args.api_address {
+        setup.progress.begin("Announcing the API address");
+        let (_, warnings) = api_address::set(&admin.client, address).await?;
+        warnings.iter().for_each(|warning| setup.progress.note(warning));
+    }
+    if setup.roles.has_node() {
+        setup.join_own_node(&settings, &admin).await?;
+        setup.start_node(&settings).await?;
+    }
+    let masters = setup.finish(&settings).await?.members.len();
+    let invitation = invite(&admin, &marker, HIGHLY_AVAILABLE.saturating_sub(masters)).await?;
+    let command = invitation.as_ref().map(|invitation| format!("barque join {}", invitation.expose()));
+    println!("{}", summary::next_steps(masters, command.as_deref()));
+    if let Some(expires) = invitation.and_then(|invitation| invitation.expires) {
+        println!("\nThe token gives full control of the cluster: keep it secret. It expires at {expires:.0}.");
+    }
+    Ok(())
+}
+
+/// Checks the machine and decides its name, its address and the cluster's ranges. Changes nothing.
+async fn plan(setup: &mut Setup, args: &InitArgs) -> Result<Settings, Error> {
+    let (flags, roles) = (&args.machine, setup.roles);
+    setup.found.check_flags(roles, flags).map_err(refused)?;
+    let address = flags.address.or(setup.found.address(roles)).map_or_else(address::discover, Ok).map_err(refused)?;
+    address::check(address, roles).map_err(refused)?;
+    setup.check_machine(address).await?;
+    let network = match &setup.found.master_file {
+        Some(file) => {
+            unchanged("--pod-range", file.pod_range.as_deref(), args.pod_range.as_deref()).map_err(refused)?;
+            unchanged("--service-range", file.service_range.as_deref(), args.service_range.as_deref())
+                .map_err(refused)?;
+            None
+        }
+        None => Some(choose_ranges(&mut setup.progress, args).await?),
+    };
+    let name = flags.name.clone().or_else(|| setup.found.name(address)).unwrap_or_else(|| name::of_host(address));
+    let masters = vec![SocketAddr::new(address, setup.found.ports().api).into()];
+    Ok(Settings { name, address, masters, network })
+}
+
+async fn choose_ranges(progress: &mut Progress, args: &InitArgs) -> Result<Network, Error> {
+    progress.begin("Choosing address ranges");
+    let used = ranges::used().await?;
+    let network = ranges::choose(args.pod_range.as_deref(), args.service_range.as_deref(), &used).map_err(refused)?;
+    let warnings = ranges::check(&network, &used)
+        .map_err(|collision| refused(format!("{collision}: choose another range, or omit the flag")))?;
+    progress.done();
+    eprintln!("    Pods get addresses from {}, Services from {}.", network.pods, network.services);
+    for warning in warnings {
+        progress.note(&warning);
+    }
+    Ok(network)
+}
+
+/// The token for the missing masters. A repeated `init` prints the same one, so that it admits no additional machines.
+async fn invite(admin: &Admin, marker: &Path, missing: usize) -> Result<Option<Invitation>, Error> {
+    if missing == 0 {
+        return Ok(None);
+    }
+    let fresh = token::prepare(&admin.client, &admin.trust, JoinRole::Master, TOKEN_HOURS).await?;
+    let saved = files::read_private(marker)?.and_then(|text| text.parse::<Invitation>().ok()).filter(|saved| {
+        saved.expires > Some(base::clock::now() + TOKEN_REMAINING_MIN)
+            && saved.token.authority_hash() == fresh.token.authority_hash()
+    });
+    if let Some(saved) = saved {
+        match token::uses_left(&admin.client, &saved.token).await {
+            Ok(left) => return Ok((left > 0).then_some(saved)),
+            // It was revoked, or `init` was interrupted before it was registered. Nobody may use it later.
+            Err(Error::Client(error)) if error.is_not_found() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    files::write_private(marker, fresh.expose().as_bytes())?;
+    token::register(&admin.client, &fresh, u32::try_from(missing).unwrap_or(1)).await?;
+    Ok(Some(fresh))
+}
