@@ -187,9 +187,11 @@ impl Proposer for Flawed {
         let is_traffic = |change: &Change| matches!(change, Change::Put { key, .. } if key.name.starts_with("key-"));
         if self.flaw == Flaw::EarlyLevel
             && transaction.changes.iter().any(is_traffic)
-            && let Ok(record) = objects::level::record(state::level::LEVEL + 1, "early", base::clock::now())
+            && let Ok(record) = objects::records::level::record(state::level::LEVEL + 1, "early", base::clock::now())
         {
-            transaction.changes.push(Change::Put { key: objects::level::record_key(), object: Arc::new(record) });
+            transaction
+                .changes
+                .push(Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) });
         }
         if !matches!(self.flaw, Flaw::UnfencedDuty | Flaw::SlowDuty) || !matches!(transaction.origin, Origin::Leader(_))
         {

@@ -14,8 +14,8 @@ use registry::Draft;
 use serde_json::json;
 use state::{Event, State, Stored};
 
-use crate::runner::{Controller, Requeue};
-use crate::writes::{background, kind_named, map_at};
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::{background, kind_named, map_at};
 use crate::{Context, Error};
 
 const NAME: &str = "cluster-dns-controller";

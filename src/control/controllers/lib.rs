@@ -4,55 +4,24 @@
 //! All run on the leader, within its tenure. They decide by the current state and never by the event that queued a key,
 //! so that a missed or repeated event does no harm.
 
-mod api_services;
-mod autoscaler;
-mod backlog;
-mod bootstrap_policy;
-mod certificates;
-mod cluster_authentication_trust;
-mod cluster_role_aggregation;
-mod controller_refs;
-mod crd;
-mod cronjob;
+mod access;
 mod custom_dns;
-mod custom_resources;
-mod daemonset;
-mod data_keys;
-mod deployment;
-mod disruption;
 pub mod error;
-mod finalizers;
+mod extensions;
+mod framework;
 mod garbage_collector;
-mod indexes;
-mod job;
 mod namespace;
 mod network;
 mod node;
 pub mod options;
-mod owner_index;
 mod pods;
 mod priority_classes;
-mod queue;
-mod reads;
-mod relations;
-mod replicaset;
 mod resource_quota;
 mod retention;
-mod revisions;
-mod runner;
-mod selector_index;
 mod service;
-mod service_account_tokens;
-mod service_accounts;
-mod signing_keys;
-mod statefulset;
-mod stepper;
 mod system_namespaces;
-mod token_cleaner;
-mod validating_policy_status;
 mod volumes;
-mod watches;
-mod writes;
+mod workloads;
 
 #[cfg(test)]
 mod tests;
@@ -66,11 +35,11 @@ use registry::Registry;
 use state::Stored;
 use store::{FencedStore, Liveness};
 
-pub use backlog::Backlog;
-pub use certificates::{CertificateRequest, Signer};
+pub use access::certificates::{CertificateRequest, Signer};
 pub use error::Error;
+pub use framework::backlog::Backlog;
+pub use framework::stepper::Stepper;
 pub use options::{Clock, Compact, ControllerStatus, MasterUrls, Options};
-pub use stepper::Stepper;
 
 /// What every controller needs to read, to write and to record Kubernetes Events.
 #[derive(Clone)]
@@ -128,32 +97,32 @@ pub async fn run(
     let context = Context { store, registry, recorder, options: Arc::new(options) };
     let group = TaskGroup::new("controllers");
     let health = Arc::new(node::NodeHealth::new(Arc::clone(&liveness), &context.options));
-    let indexes = Arc::new(indexes::Indexes::default());
-    let controllers: Vec<Arc<dyn runner::Controller>> = vec![
+    let indexes = Arc::new(framework::indexes::Indexes::default());
+    let controllers: Vec<Arc<dyn framework::runner::Controller>> = vec![
         Arc::new(system_namespaces::SystemNamespaces::new(context.clone())),
-        Arc::new(bootstrap_policy::BootstrapPolicy::new(context.clone())),
-        Arc::new(cluster_role_aggregation::ClusterRoleAggregation::new(context.clone())),
-        Arc::new(service_accounts::ServiceAccounts::new(context.clone())),
+        Arc::new(access::bootstrap_policy::BootstrapPolicy::new(context.clone())),
+        Arc::new(access::cluster_role_aggregation::ClusterRoleAggregation::new(context.clone())),
+        Arc::new(access::service_accounts::ServiceAccounts::new(context.clone())),
         Arc::new(namespace::Namespaces::new(context.clone())),
-        Arc::new(crd::CustomResourceDefinitions::new(context.clone())),
-        Arc::new(api_services::ApiServices::new(context.clone())),
-        Arc::new(cluster_authentication_trust::ClusterAuthenticationTrust::new(context.clone())),
+        Arc::new(extensions::crd::CustomResourceDefinitions::new(context.clone())),
+        Arc::new(extensions::api_services::ApiServices::new(context.clone())),
+        Arc::new(access::cluster_authentication_trust::ClusterAuthenticationTrust::new(context.clone())),
         Arc::new(garbage_collector::GarbageCollector::new(context.clone())),
-        Arc::new(deployment::Deployments::new(context.clone())),
-        Arc::new(replicaset::ReplicaSets::new(context.clone())),
-        Arc::new(replicaset::ReplicaSets::replication_controllers(context.clone())),
-        Arc::new(statefulset::StatefulSets::new(context.clone())),
-        Arc::new(daemonset::DaemonSets::new(context.clone())),
+        Arc::new(workloads::deployment::Deployments::new(context.clone())),
+        Arc::new(workloads::replicaset::ReplicaSets::new(context.clone())),
+        Arc::new(workloads::replicaset::ReplicaSets::replication_controllers(context.clone())),
+        Arc::new(workloads::statefulset::StatefulSets::new(context.clone())),
+        Arc::new(workloads::daemonset::DaemonSets::new(context.clone())),
         Arc::new(node::NodeLifecycle::new(context.clone(), Arc::clone(&health))),
         Arc::new(node::TaintEviction::new(context.clone(), Arc::clone(&health))),
         Arc::new(node::Failover::new(context.clone())),
         Arc::new(node::PolicySupport::new(context.clone())),
         Arc::new(node::NetworkEncryption::new(context.clone())),
-        Arc::new(token_cleaner::TokenCleaner::new(context.clone())),
-        Arc::new(job::Jobs::new(context.clone())),
-        Arc::new(cronjob::CronJobs::new(context.clone())),
-        Arc::new(disruption::DisruptionBudgets::new(context.clone())),
-        Arc::new(autoscaler::Autoscalers::new(context.clone(), Arc::clone(&liveness))),
+        Arc::new(access::token_cleaner::TokenCleaner::new(context.clone())),
+        Arc::new(workloads::job::Jobs::new(context.clone())),
+        Arc::new(workloads::cronjob::CronJobs::new(context.clone())),
+        Arc::new(workloads::disruption::DisruptionBudgets::new(context.clone())),
+        Arc::new(workloads::autoscaler::Autoscalers::new(context.clone(), Arc::clone(&liveness))),
         Arc::new(service::ServiceCidrs::new(context.clone())),
         Arc::new(service::KubernetesService::new(context.clone())),
         Arc::new(service::DnsService::new(context.clone())),
@@ -168,14 +137,14 @@ pub async fn run(
         Arc::new(volumes::SnapshotKinds::new(context.clone())),
         Arc::new(priority_classes::PriorityClasses::new(context.clone())),
         Arc::new(resource_quota::ResourceQuotas::new(context.clone())),
-        Arc::new(data_keys::DataKeyRotation::new(context.clone())),
-        Arc::new(certificates::Certificates::new(context.clone())),
-        Arc::new(signing_keys::SigningKeys::new(context.clone())),
-        Arc::new(service_account_tokens::ServiceAccountTokens::new(context.clone())),
-        Arc::new(validating_policy_status::ValidatingPolicyStatus::new(context.clone())),
+        Arc::new(access::data_keys::DataKeyRotation::new(context.clone())),
+        Arc::new(access::certificates::Certificates::new(context.clone())),
+        Arc::new(access::signing_keys::SigningKeys::new(context.clone())),
+        Arc::new(access::service_account_tokens::ServiceAccountTokens::new(context.clone())),
+        Arc::new(extensions::validating_policy_status::ValidatingPolicyStatus::new(context.clone())),
     ];
-    let indexed: Vec<Arc<dyn runner::Controller>> = vec![
-        Arc::clone(&indexes) as Arc<dyn runner::Controller>,
+    let indexed: Vec<Arc<dyn framework::runner::Controller>> = vec![
+        Arc::clone(&indexes) as Arc<dyn framework::runner::Controller>,
         Arc::new(node::PodGc::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(node::NodeRanges::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(service::LoadBalancers::new(context.clone(), Arc::clone(&indexes))),
@@ -187,18 +156,21 @@ pub async fn run(
         Arc::new(volumes::VolumeMoves::new(context.clone(), Arc::clone(&indexes))),
         Arc::new(volumes::VolumeAttachments::new(context.clone(), Arc::clone(&indexes))),
     ];
-    let activities = backlog::Activities::new(context.store.clone());
+    let activities = framework::backlog::Activities::new(context.store.clone());
     for controller in controllers {
         let reporter = activities.add(controller.name());
-        group.spawn(controller.name(), runner::supervise(controller, context.clone(), reporter, tenure.clone()));
+        group.spawn(
+            controller.name(),
+            framework::runner::supervise(controller, context.clone(), reporter, tenure.clone()),
+        );
     }
     // These start once the index is built, so that no lookup blocks an async worker meanwhile.
-    let building = reads::scan(context.store.current(), move |state| indexes.update(state));
+    let building = framework::reads::scan(context.store.current(), move |state| indexes.update(state));
     // After a panic they start all the same, and their supervisors retry.
     let built = std::panic::AssertUnwindSafe(building).catch_unwind().map(drop).boxed().shared();
     for controller in indexed {
         let (name, built) = (controller.name(), built.clone());
-        let running = runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
+        let running = framework::runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
         group.spawn(name, built.then(|()| running));
     }
     drop(built);

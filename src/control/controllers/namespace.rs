@@ -13,16 +13,16 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource, kind};
+use registry::{Draft, value_of};
 use state::{Event, EventKind, Revision, State, Stored, Term};
 use tokio::sync::Semaphore;
 
-use crate::custom_resources::{CustomResources, crds};
+use crate::extensions::custom_resources::{CustomResources, crds};
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::{delete_all, has_undeleted};
 use crate::pods::in_namespace;
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::{delete_all, has_undeleted};
 use crate::{Context, Error};
 use aggregated::api_services;
-use registry::{Draft, value_of};
 use report::Remaining;
 
 /// The finalizer of this controller in `spec.finalizers`.

@@ -12,7 +12,7 @@ use objects::allocation::Network;
 use state::{HistoryLimits, Revision};
 
 use crate::Signer;
-use crate::backlog::{Activities, Backlog};
+use crate::framework::backlog::{Activities, Backlog};
 
 /// Proposes to compact the history up to a revision; consensus implements it.
 pub type Compact = Arc<dyn Fn(Revision) -> BoxFuture<'static, Result<(), store::Error>> + Send + Sync>;

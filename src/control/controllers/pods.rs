@@ -8,15 +8,16 @@ use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use objects::{Resource, Status};
+use registry::Draft;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored, Term};
 use store::FencedStore;
 
-use crate::controller_refs::controller_ref;
-use crate::writes::{DELETIONS_MAX, background, kind_named};
-use crate::{Context, Error, reads};
-use registry::Draft;
+use crate::framework::controller_refs::controller_ref;
+use crate::framework::reads;
+use crate::framework::writes::{DELETIONS_MAX, background, kind_named};
+use crate::{Context, Error};
 
 /// Pods that one sync creates or deletes at most, as upstream's.
 pub(crate) const BURST_REPLICAS: usize = 500;
@@ -321,10 +322,10 @@ mod tests {
 
     use super::*;
     use crate::Options;
-    use crate::daemonset::DaemonSets;
-    use crate::replicaset::ReplicaSets;
-    use crate::runner::{Controller, Requeue};
-    use crate::statefulset::StatefulSets;
+    use crate::framework::runner::{Controller, Requeue};
+    use crate::workloads::daemonset::DaemonSets;
+    use crate::workloads::replicaset::ReplicaSets;
+    use crate::workloads::statefulset::StatefulSets;
 
     #[tokio::test]
     async fn a_full_cluster_is_reported_in_events_and_status() {

@@ -12,14 +12,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use objects::{Key, Resource, kind};
+use registry::value_of;
 use serde_json::Value;
 use state::{Event, EventKind, Revision, State};
 
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::watches::Cursor;
-use crate::writes::update_status;
-use crate::{Context, Error, reads};
-use registry::value_of;
+use crate::framework::reads;
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::watches::Cursor;
+use crate::framework::writes::update_status;
+use crate::{Context, Error};
 
 const QUOTAS: &str = "resourcequotas";
 

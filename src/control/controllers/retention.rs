@@ -10,7 +10,8 @@ use serde::Deserialize;
 use state::{Change, Precondition, State, Stored};
 use tokio::time::Instant;
 
-use crate::{Context, Error, reads};
+use crate::framework::reads;
+use crate::{Context, Error};
 
 /// The interval of compactions: short compared with the age of history, long compared with the cost.
 const COMPACT_EVERY: Duration = Duration::from_secs(5);

@@ -5,13 +5,13 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::json;
 use state::{Event, EventKind, State};
 
-use crate::runner::{Controller, Requeue};
-use crate::writes::kind_named;
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
-use registry::Draft;
 
 const NAMES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 

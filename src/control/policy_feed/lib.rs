@@ -11,12 +11,13 @@ mod limits;
 mod pods;
 mod watches;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use futures::FutureExt;
 use objects::{Key, Resource};
 use policies::feed::{Change, Group, GroupId, Members, OwnPod, Summary};
 use state::{Event, EventKind, State, Stored, Term};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use store::{Filter, Property, Store};
 
 pub use limits::Limits;
@@ -81,7 +82,7 @@ impl Feed {
             watches.add(Topic::OwnPods, store.watch_filtered(PODS, own, from)),
             watches.add(Topic::Policies, store.watch(POLICIES, from)),
             watches.add(Topic::Namespaces, store.watch(NAMESPACES, from)),
-            watches.add(Topic::Level, store.watch(objects::level::LEVELS, from)),
+            watches.add(Topic::Level, store.watch(objects::records::level::LEVELS, from)),
         ];
         let mut feed = Self {
             store,

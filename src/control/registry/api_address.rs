@@ -1,6 +1,6 @@
 //! Reads the floating address of the API from the state.
 
-use objects::api_address::{ApiAddress, record_key};
+use objects::records::api_address::{ApiAddress, record_key};
 use serde_json::Value;
 use state::{State, Stored};
 

@@ -5,8 +5,6 @@
 //! decision can be replayed.
 
 pub mod allocation;
-pub mod api_address;
-pub mod authorities;
 pub mod canonical;
 pub mod columns;
 pub mod conditions;
@@ -19,7 +17,6 @@ pub mod json;
 pub mod key;
 pub mod kind;
 mod kinds;
-pub mod level;
 pub mod lifecycle;
 pub mod managed_fields;
 pub mod merge_schema;
@@ -31,9 +28,8 @@ mod property_tests;
 pub mod protobuf;
 pub mod quantity;
 pub mod re2;
+pub mod records;
 pub mod references;
-pub mod removed_masters;
-pub mod saved_keys;
 pub mod schedule;
 pub mod sealing;
 pub mod selector;

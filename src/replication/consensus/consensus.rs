@@ -315,7 +315,7 @@ impl Consensus {
     }
 
     /// As the leader: removes a master for good, after `record` has written into the state that it is removed
-    /// ([`objects::removed_masters`]). To remove the leader itself, ask again: it transfers its leadership first.
+    /// ([`objects::records::removed_masters`]). To remove the leader itself, ask again: it transfers its leadership first.
     ///
     /// # Errors
     /// As [`Consensus::check_removal`], and what `record` returns; [`Error::Unavailable`] when this master does not lead, or

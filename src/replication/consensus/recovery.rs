@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use identity::Epoch;
-use objects::removed_masters;
+use objects::records::removed_masters;
 use openraft::{CommittedLeaderId, EntryPayload};
 use state::{Change, Command, Origin, RequestId, State, Transaction};
 use storage::{Batch, Durability, Owner, Storage};

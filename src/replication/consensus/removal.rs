@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use objects::removed_masters;
+use objects::records::removed_masters;
 use state::State;
 
 use crate::{Error, Member};

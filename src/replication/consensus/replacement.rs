@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use objects::removed_masters;
+use objects::records::removed_masters;
 use state::{Change, Command, Origin, Precondition, RequestId, Token, Transaction};
 use tokio::time::timeout;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bincode::enc::write::SizeWriter;
 use bincode::error::EncodeError;
-use objects::{Key, Object, level as records};
+use objects::records::level as records;
+use objects::{Key, Object};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Revision, level};

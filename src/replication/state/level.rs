@@ -4,7 +4,7 @@
 //! Masters of two releases run side by side during an upgrade, and replay the same log. So what a release adds begins
 //! only once the level is raised, which an administrator does when every master knows it (`barque upgrade finish`).
 //! Until then masters of the older release can come back. A new cluster starts at the newest level of its founder.
-//! The level is a record in the state ([`objects::level`]).
+//! The level is a record in the state ([`objects::records::level`]).
 
 /// The newest level that this release knows. Each one is described here, with the release that came before it.
 ///

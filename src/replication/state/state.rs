@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use objects::{Key, Resource, Sealer, level as records_of_level, sealing};
+use objects::records::level as records_of_level;
+use objects::{Key, Resource, Sealer, sealing};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 

@@ -361,8 +361,9 @@ fn a_rewrite_keeps_the_revision_and_makes_no_event() {
 
 #[test]
 fn a_level_that_is_not_known_ends_the_master() {
-    let key = objects::level::record_key();
-    let record = |level| Arc::new(objects::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).expect("a record"));
+    let key = objects::records::level::record_key();
+    let record =
+        |level| Arc::new(objects::records::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).expect("a record"));
     let raise = |level| {
         let change = Change::Put { key: key.clone(), object: record(level) };
         Command::Transact(vec![transaction(100 + u128::from(level), vec![], vec![change])])

@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::Stopping;
 use identity::{Authority, AuthorityBundle, DataKeys, Generation, Seal};
 use objects::Status;
-use objects::authorities::{Authorities as Record, record_key};
+use objects::records::authorities::{Authorities as Record, record_key};
 use serde::{Deserialize, Serialize};
 use state::{Revision, State};
 use store::Store;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use consensus::{Consensus, Leadership, MemberStatus};
-use objects::{Status, removed_masters};
+use objects::Status;
+use objects::records::removed_masters;
 use serde_json::{Value, json};
 use state::{Change, Precondition, Refusal};
 use store::{FencedStore, Store};

@@ -1,7 +1,7 @@
 //! Authorization: what callers may do, and the errors that they get.
 
 use identity::names;
-use objects::removed_masters;
+use objects::records::removed_masters;
 
 use super::*;
 
@@ -250,8 +250,8 @@ async fn e17_only_administrators_turn_encryption_and_agents_hear_of_it() {
     turn(admin(), off).await.expect(200);
     assert_eq!(heard().await, Value::Null);
 
-    let level = objects::level::record(state::level::POD_ENCRYPTION, "u", base::clock::now()).unwrap();
-    world.direct.write(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(level) }]);
+    let level = objects::records::level::record(state::level::POD_ENCRYPTION, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(level) }]);
     for body in ["{}", r#"{"enabled": "on"}"#, r#"{"enabled": true, "phase": "Required"}"#] {
         turn(admin(), body).await.expect(400);
     }

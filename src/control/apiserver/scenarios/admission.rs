@@ -298,8 +298,8 @@ async fn network_policies_get_a_warning_until_the_upgrade_is_finished() {
     let warnings = before.warnings();
     assert!(warnings.len() == 1 && warnings[0].contains("barque upgrade finish"), "{warnings:?}");
 
-    let record = objects::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
-    world.direct.write(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(record) }]);
+    let record = objects::records::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) }]);
     let after = world.post(NETWORK_POLICIES, &policy("after")).await;
     after.expect(201);
     assert!(after.warnings().is_empty(), "{:?}", after.warnings());

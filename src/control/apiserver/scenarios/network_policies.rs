@@ -1,7 +1,8 @@
 //! The stream from which nodes learn NetworkPolicies.
 
-use super::*;
 use policies::feed::{self, Batch};
+
+use super::*;
 
 const OF_N1: &str = "/barque/v1/policies?node=n1";
 
@@ -25,8 +26,8 @@ async fn a_node_reads_only_its_own_policies() {
 #[tokio::test]
 async fn a_large_update_comes_in_several_lines_and_changes_follow() {
     let world = World::new().await;
-    let record = objects::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
-    world.direct.write(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(record) }]);
+    let record = objects::records::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) }]);
     let block = |number: u32| json!({"ipBlock": {"cidr": format!("10.{}.{}.0/24", number / 256, number % 256)}});
     let path = "/apis/networking.k8s.io/v1/namespaces/d/networkpolicies";
     for name in ["a", "b", "c"] {

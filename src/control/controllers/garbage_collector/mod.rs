@@ -13,15 +13,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::lifecycle::DeleteOptions;
 use objects::{IndexedMeta, Key, Owner, Resource, kind};
+use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, Revision, State, Stored, Term};
 
-use crate::controller_refs::remove_owner_refs;
-use crate::custom_resources::{CustomResource, CustomResources};
-use crate::runner::{Controller, Requeue, keys_of, versions};
-use crate::{Context, Error, finalizers};
+use crate::extensions::custom_resources::{CustomResource, CustomResources};
+use crate::framework::controller_refs::remove_owner_refs;
+use crate::framework::finalizers;
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
+use crate::{Context, Error};
 use decide::{Action, Dependent, FOREGROUND, ORPHAN, OwnerState};
-use registry::Draft;
 
 /// The component in events, as upstream's.
 const REPORTER: &str = "garbage-collector-controller";

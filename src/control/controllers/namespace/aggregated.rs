@@ -13,15 +13,15 @@ use base::percent;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use objects::{Key, Resource, Status, conditions};
+use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Precondition, State, Stored};
 use tokio::time::{Instant, timeout_at};
 
 use super::report::{Remaining, listed};
-use crate::runner::Requeue;
-use crate::writes::map_at;
+use crate::framework::runner::Requeue;
+use crate::framework::writes::map_at;
 use crate::{Context, Error};
-use registry::{Draft, value_of};
 
 /// The condition of an APIService that says whether its server has namespaced resources whose objects can be deleted.
 const KEEPS: &str = "KeepsNamespacedObjects";

@@ -14,7 +14,7 @@ use registry::encryption_switch::{self, member, record_key};
 use serde_json::{Value, json};
 use state::{Event, State, Stored};
 
-use crate::runner::{Controller, Requeue, keys_of};
+use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
 
 const COMPONENT: &str = "network-encryption-controller";

@@ -22,16 +22,16 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::Value;
 use state::{Event, State, Stored};
 use store::heartbeat_interval::has_agent;
 use tokio::time::Instant;
 
+use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::pods::{PodInfo, on_node};
-use crate::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
 use outage::{LONG_TOLERATION, Outage};
-use registry::{Draft, value_of};
 use signs_of_life::{LEASE_NAMESPACE, LEASES, Signs};
 use summary::NodeSummary;
 

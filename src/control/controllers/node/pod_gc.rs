@@ -9,18 +9,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource, conditions};
+use registry::Draft;
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 use tokio::time::Instant;
 
 use super::summary::NodeSummary;
-use crate::indexes::Indexes;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::Relation;
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::forced;
 use crate::pods::{is_terminal, on_node};
-use crate::relations::Relation;
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::forced;
 use crate::{Context, Error};
-use registry::Draft;
 
 /// Terminated pods deleted in one sync.
 const BATCH: usize = 500;

@@ -9,13 +9,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::allocation::{Family, POD_RANGES, POD_RANGES_IPV6, PodRanges, pod_ranges, set_pod_ranges};
 use objects::{Key, Resource};
+use registry::{Draft, network, range_holder, value_of};
 use state::{Event, EventKind, Precondition, State, Stored};
 
-use crate::indexes::Indexes;
-use crate::relations::Relation;
-use crate::runner::{Controller, Requeue, keys_of};
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::Relation;
+use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
-use registry::{Draft, network, range_holder, value_of};
 
 const COMPONENT: &str = "node-ipam-controller";
 

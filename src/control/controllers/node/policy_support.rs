@@ -5,14 +5,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use objects::policy_enforcement::{AGENT_TOO_OLD, CONDITION};
-use objects::{Key, Resource, conditions, level};
+use objects::records::level;
+use objects::{Key, Resource, conditions};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, State};
 use store::heartbeat_interval::has_agent;
 
 use super::summary::NodeSummary;
-use crate::runner::{Controller, Requeue};
+use crate::framework::runner::{Controller, Requeue};
 use crate::{Context, Error};
 
 const COMPONENT: &str = "network-policy-support-controller";

@@ -9,13 +9,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::allocation::{ADDRESSES, Holder, NODE_PORTS, ServiceResource, held, is_ours};
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::Value;
 use state::{Event, Precondition, State, Stored};
 
 use super::services;
-use crate::runner::{Controller, Requeue, keys_of};
+use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::{Context, Error};
-use registry::{Draft, value_of};
 
 const COMPONENT: &str = "service-allocation-controller";
 

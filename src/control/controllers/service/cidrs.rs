@@ -9,13 +9,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::allocation::{ADDRESSES, AddressRange, DEFAULT_RANGE, RANGES};
 use objects::{Key, Resource, conditions};
+use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
 
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::{kind_named, map_at};
-use crate::{Context, Error, finalizers};
-use registry::Draft;
+use crate::framework::finalizers;
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::{kind_named, map_at};
+use crate::{Context, Error};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const IN_USE: &str =

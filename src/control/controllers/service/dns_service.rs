@@ -7,13 +7,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::allocation::{Holder, ServiceResource};
 use objects::{Key, Resource};
+use registry::value_of;
 use serde_json::json;
 use state::{Event, State};
 
 use super::{services, system_service};
-use crate::runner::{Controller, Requeue};
+use crate::framework::runner::{Controller, Requeue};
 use crate::{Context, Error};
-use registry::value_of;
 
 const NAME: &str = "kube-dns";
 const NAMESPACE: &str = "kube-system";

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use state::Stored;
 
-use crate::{Error, reads};
+use crate::Error;
+use crate::framework::reads;
 
 /// Name, protocol and number of a port.
 type NamedPort = (Box<str>, Box<str>, i32);

@@ -11,14 +11,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, State};
 
 use super::{SERVICE_NAME, SLICE_MANAGED_BY, endpoint_slices, endpoints, services, system_service};
-use crate::runner::{Controller, Requeue};
-use crate::writes::{background, kind_named};
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::{background, kind_named};
 use crate::{Context, Error};
-use registry::{Draft, value_of};
 
 const COMPONENT: &str = "kubernetes-service-controller";
 const NAME: &str = "kubernetes";

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::{Map, Value, json};
 use state::{Event, EventKind, State};
 
@@ -15,11 +16,10 @@ use super::endpoint_builder::EndpointBuilder;
 use super::endpoint_pod::EndpointPod;
 use super::selection::ServiceSelectors;
 use super::{HEADLESS, endpoints, labels_of, services};
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::{background, kind_named, map_at};
 use crate::pods::pods;
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::{background, kind_named, map_at};
 use crate::{Context, Error};
-use registry::Draft;
 
 /// Label of Endpoints that a controller manages.
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";

@@ -11,18 +11,18 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
 
 use super::floating_addresses::Allocator;
 use super::{EXCLUDED, SERVICE_NAME, endpoint_slices, nodes_of, services};
-use crate::indexes::Indexes;
-use crate::relations::{self, Relation, is_balanced, is_local};
-use crate::runner::{Controller, Requeue, keys_of, versions};
-use crate::watches::Cursor;
-use crate::writes::map_at;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{self, Relation, is_balanced, is_local};
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
+use crate::framework::watches::Cursor;
+use crate::framework::writes::map_at;
 use crate::{Context, Error};
-use registry::{Draft, value_of};
 
 const COMPONENT: &str = "service-lb-controller";
 

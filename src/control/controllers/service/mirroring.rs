@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, State, Stored};
 
@@ -15,10 +16,9 @@ use super::packing::Group;
 use super::{
     SERVICE_NAME, SLICE_MANAGED_BY, SliceWriter, endpoint_slices, endpoints, labels_of, managed_slices, services,
 };
-use crate::runner::{Controller, Requeue, keys_of, versions};
-use crate::writes::background;
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
+use crate::framework::writes::background;
 use crate::{Context, Error};
-use registry::Draft;
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 /// Label of Endpoints that are not mirrored.

@@ -31,14 +31,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::{Map, Value, json};
 use state::{State, Stored, Term};
 
-use crate::controller_refs::controller_ref;
-use crate::writes::{background, kind_named};
+use crate::framework::controller_refs::controller_ref;
+use crate::framework::writes::{background, kind_named};
 use crate::{Context, Error};
 use packing::{Slice, Step};
-use registry::{Draft, value_of};
 
 /// Label of an EndpointSlice with the name of its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";

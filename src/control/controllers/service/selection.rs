@@ -9,8 +9,8 @@ use state::{Event, EventKind, State, Stored};
 use super::endpoint_builder::EndpointBuilder;
 use super::endpoint_pod::EndpointPod;
 use super::services;
-use crate::runner::versions;
-use crate::selector_index::SelectorIndex;
+use crate::framework::runner::versions;
+use crate::framework::selector_index::SelectorIndex;
 
 /// The selectors of all Services, kept up to date by one controller.
 pub(super) struct ServiceSelectors(SelectorIndex);

@@ -19,8 +19,8 @@ use super::packing::Group;
 use super::selection::ServiceSelectors;
 use super::zones::{ZONE, Zones};
 use super::{HEADLESS, SERVICE_NAME, SLICE_MANAGED_BY, SliceWriter, endpoint_slices, labels_of, services};
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
 use crate::pods::{on_node, pods};
-use crate::runner::{Controller, Requeue, keys_of, versions};
 use crate::{Context, Error};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";

@@ -6,7 +6,7 @@ use registry::{Draft, value_of};
 use serde_json::Value;
 use state::State;
 
-use crate::writes::kind_named;
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
 
 /// Creates a Service and the records of its addresses.

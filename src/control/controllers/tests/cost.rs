@@ -267,7 +267,7 @@ async fn topology_hints_cost_the_same_in_a_larger_cluster() {
         count
     }
     let prepare: fn(&Cluster) = |cluster| {
-        let nodes = crate::runner::keys_of(cluster.world.store.current().list(&"nodes".into()));
+        let nodes = crate::framework::runner::keys_of(cluster.world.store.current().list(&"nodes".into()));
         for (key, zone) in nodes.iter().zip(["a", "b"].into_iter().cycle()) {
             cluster.overwrite(key, |node| {
                 node["metadata"]["labels"][ZONE] = json!(zone);
@@ -301,7 +301,8 @@ async fn pods_that_become_ready_in_a_burst_cause_few_status_writes() {
     cluster.add_workload("Deployment", "web", json!({"replicas": 20}));
     cluster.settle().await;
     let state = cluster.world.store.current();
-    let pods: Vec<Key> = crate::runner::keys_of(state.find(&"pods".into(), "default", Term::Label("app", "web")));
+    let pods: Vec<Key> =
+        crate::framework::runner::keys_of(state.find(&"pods".into(), "default", Term::Label("app", "web")));
     let set_ready = |pod: &Key, ready: &str| {
         cluster.overwrite(pod, |value| value["status"]["conditions"][0]["status"] = json!(ready));
     };

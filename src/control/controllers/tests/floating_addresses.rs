@@ -16,8 +16,8 @@ async fn settle() {
 }
 
 pub(super) fn raise_level(world: &World) {
-    let record = objects::level::record(state::level::FLOATING_ADDRESSES, "u", base::clock::now()).unwrap();
-    world.put(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(record) }]);
+    let record = objects::records::level::record(state::level::FLOATING_ADDRESSES, "u", base::clock::now()).unwrap();
+    world.put(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) }]);
 }
 
 /// Changes any part of a node, also its status.
@@ -114,7 +114,7 @@ fn has_warning(world: &World, object: &str, reason: &str, part: &str) -> bool {
 #[tokio::test(start_paused = true)]
 async fn the_kinds_appear_with_the_cluster_level_and_refuse_malformed_pools() {
     let world = World::start(&["n1"]).await;
-    let is_defined = |name| world.value(&Key::new(crate::custom_resources::crds(), "", name)).is_some();
+    let is_defined = |name| world.value(&Key::new(crate::extensions::custom_resources::crds(), "", name)).is_some();
     settle().await;
     assert!(!is_defined(POOLS) && !is_defined(RECORDS));
     raise_level(&world);

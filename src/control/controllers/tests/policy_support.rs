@@ -1,7 +1,7 @@
 //! Tests of the condition for agents that are too old for NetworkPolicies, with all controllers running.
 
-use objects::level;
 use objects::policy_enforcement::{AGENT_TOO_OLD, CONDITION};
+use objects::records::level;
 
 use super::*;
 

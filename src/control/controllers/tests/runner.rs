@@ -10,9 +10,9 @@ use objects::Resource;
 use state::Event;
 
 use super::*;
-use crate::backlog::Activities;
-use crate::reads::INLINE_MAX;
-use crate::runner::{Controller, Requeue, keys_of, supervise};
+use crate::framework::backlog::Activities;
+use crate::framework::reads::INLINE_MAX;
+use crate::framework::runner::{Controller, Requeue, keys_of, supervise};
 use crate::{Context, Error};
 
 /// A controller of ConfigMaps. While it lists them, another one is created.

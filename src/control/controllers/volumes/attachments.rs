@@ -13,17 +13,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
-use crate::indexes::Indexes;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{ATTACHMENTS, Relation, claims_of};
+use crate::framework::runner::{Controller, Requeue, versions};
+use crate::framework::writes::{background, kind_named};
 use crate::pods::{is_terminal, on_node};
-use crate::relations::{ATTACHMENTS, Relation, claims_of};
-use crate::runner::{Controller, Requeue, versions};
-use crate::writes::{background, kind_named};
 use crate::{Context, Error, EventText};
-use registry::Draft;
 
 const COMPONENT: &str = "attachdetach-controller";
 const DRIVERS: &str = "csidrivers.storage.k8s.io";

@@ -10,15 +10,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, conditions};
+use registry::{Draft, value_of};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, CLASSES, VOLUMES, read_classes};
-use crate::indexes::Indexes;
-use crate::relations::{Relation, claims_of, reserved_for};
-use crate::runner::{Controller, Requeue, keys_of, versions};
-use crate::{Context, Error, EventText, finalizers};
-use registry::{Draft, value_of};
+use crate::framework::finalizers;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{Relation, claims_of, reserved_for};
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
+use crate::{Context, Error, EventText};
 
 const COMPONENT: &str = "persistentvolume-controller";
 const PROTECTION: &str = "kubernetes.io/pvc-protection";

@@ -5,14 +5,14 @@ use ::claims::{DRIVER, LOCAL_CLASS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State};
 
 use super::{CLASSES, read_classes};
-use crate::runner::{Controller, Requeue};
-use crate::writes::kind_named;
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
-use registry::Draft;
 
 const DRIVERS: &str = "csidrivers.storage.k8s.io";
 

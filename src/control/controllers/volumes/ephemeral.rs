@@ -7,16 +7,16 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
 
 use super::CLAIMS;
-use crate::indexes::Indexes;
-use crate::relations::{Relation, claims_of};
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::kind_named;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{Relation, claims_of};
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
-use registry::{Draft, value_of};
 
 /// The controller.
 pub(crate) struct EphemeralClaims {

@@ -26,7 +26,7 @@ use ::claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
 use state::State;
 
-use crate::relations::{CLAIMS, VOLUMES};
+use crate::framework::relations::{CLAIMS, VOLUMES};
 
 const CLASSES: &str = "storageclasses.storage.k8s.io";
 

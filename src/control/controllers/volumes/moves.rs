@@ -9,15 +9,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Object, Resource};
+use registry::{Draft, kind_of, value_of};
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
-use crate::indexes::Indexes;
-use crate::relations::{Relation, claims_of, reserved_for};
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::background;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{Relation, claims_of, reserved_for};
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::background;
 use crate::{Context, Error, EventText};
-use registry::{Draft, kind_of, value_of};
 
 const COMPONENT: &str = "volume-move-controller";
 

@@ -9,16 +9,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, time};
+use registry::Draft;
 use serde_json::json;
 use state::{Event, EventKind, State, Stored, Term};
 
 use super::{CLAIMS, VOLUMES};
-use crate::indexes::Indexes;
-use crate::relations::Relation;
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::background;
-use crate::{Context, Error, EventText, finalizers};
-use registry::Draft;
+use crate::framework::finalizers;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::Relation;
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::background;
+use crate::{Context, Error, EventText};
 
 const COMPONENT: &str = "persistentvolume-controller";
 const PROTECTION: &str = "kubernetes.io/pv-protection";

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use objects::removed_masters;
+use objects::records::removed_masters;
 use state::{Change, Origin};
 use store::Store;
 

@@ -48,8 +48,8 @@ fn delete(resource: &str, name: &str) -> Change {
 impl World {
     fn at_level(level: u32) -> Self {
         let mut world = Self { state: State::default(), disk: BTreeMap::new(), now_ms: 1, index: 0 };
-        let object = Arc::new(objects::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).unwrap());
-        world.write(agent(), vec![Change::Put { key: objects::level::record_key(), object }]);
+        let object = Arc::new(objects::records::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).unwrap());
+        world.write(agent(), vec![Change::Put { key: objects::records::level::record_key(), object }]);
         world
     }
 

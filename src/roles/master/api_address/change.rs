@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use client::Address;
 use consensus::{Consensus, Leadership};
-use objects::api_address::{ApiAddress, record_key};
+use objects::records::api_address::{ApiAddress, record_key};
 use objects::{Resource, Status};
 use serde_json::{Value, json};
 use state::{Change, Precondition, State};
@@ -119,8 +119,8 @@ mod tests {
         let request = |address, port| requested(&store.current(), address, port).map_err(|status| status.message);
         assert!(request(one, 6443).unwrap_err().contains("barque upgrade finish"));
 
-        let level = objects::level::record(2, "u", base::clock::now()).unwrap();
-        direct.write(vec![Change::Put { key: objects::level::record_key(), object: Arc::new(level) }]);
+        let level = objects::records::level::record(2, "u", base::clock::now()).unwrap();
+        direct.write(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(level) }]);
         let record = request(one, 6443).unwrap();
         let object = Arc::new(record.record("u", base::clock::now()).unwrap());
         direct.write(vec![Change::Put { key: record_key(), object }]);

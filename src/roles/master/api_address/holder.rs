@@ -10,7 +10,7 @@ use consensus::Leadership;
 use identity::Authority;
 use network::announce::{Announcer, State};
 use network::kernel::ApiForwarding;
-use objects::api_address::ApiAddress;
+use objects::records::api_address::ApiAddress;
 use store::Store;
 use tokio::sync::watch;
 use tracing::{info, warn};

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use identity::{Authority, files};
-use objects::saved_keys;
+use objects::records::saved_keys;
 use state::{Change, Origin, Precondition, State};
 use store::Store;
 use tokio::time::Instant;

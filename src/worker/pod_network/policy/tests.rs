@@ -2,19 +2,21 @@
 
 mod random;
 
-use super::model::{Changed, Model};
-use super::resolve::{Holder, Holders, Resolver, Site};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
 use network::policy::Enforcement;
 use objects::{Key, Object, kind};
 use policies::feed::Change;
 use policy_feed::{Feed, Limits};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
-use std::time::Duration;
 use store::Store;
 use store::testing::DirectProposer;
+
+use super::model::{Changed, Model};
+use super::resolve::{Holder, Holders, Resolver, Site};
 
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 const MASTER: &str = "192.0.2.1:6443";
@@ -37,8 +39,9 @@ impl Masters {
     }
 
     fn raise_level(&self) {
-        let record = objects::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
-        self.direct.write(vec![state::Change::Put { key: objects::level::record_key(), object: Arc::new(record) }]);
+        let record = objects::records::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
+        self.direct
+            .write(vec![state::Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) }]);
     }
 
     fn describe(object: &Value) -> (&'static objects::Kind, Key) {

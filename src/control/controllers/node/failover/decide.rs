@@ -11,8 +11,8 @@ use objects::{Key, Owner};
 use serde_json::Value;
 use state::{State, Stored};
 
+use crate::framework::relations::{CLAIMS, VOLUMES};
 use crate::node::replacement::{self, Irreplaceable};
-use crate::relations::{CLAIMS, VOLUMES};
 
 pub(super) const SETS: &str = "statefulsets.apps";
 pub(super) const CLASSES: &str = "storageclasses.storage.k8s.io";

@@ -24,9 +24,9 @@ use super::decide::{NOT_READY, UNREACHABLE};
 use super::replacement::Irreplaceable;
 use super::signs_of_life::{LEASE_NAMESPACE, LEASES};
 use super::summary::NodeSummary;
+use crate::framework::runner::{Controller, Requeue, keys_of, versions};
+use crate::framework::writes::{forced, map_at};
 use crate::pods::{is_terminal, on_node, pods};
-use crate::runner::{Controller, Requeue, keys_of, versions};
-use crate::writes::{forced, map_at};
 use crate::{Context, Error};
 use decide::{CLASSES, Choice, Promise, SETS, Verdict};
 

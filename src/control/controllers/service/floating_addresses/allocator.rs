@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use state::{Event, EventKind, Precondition, State, Stored};
 
 use super::views::{PoolView, changes, is_enabled, record_key, record_of, service_key};
-use crate::indexes::Indexes;
-use crate::relations::{self, Relation, floating_condition, is_balanced, is_local};
-use crate::runner::{keys_of, versions};
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{self, Relation, floating_condition, is_balanced, is_local};
+use crate::framework::runner::{keys_of, versions};
+use crate::framework::writes::map_at;
 use crate::service::services;
-use crate::writes::map_at;
 use crate::{Context, Error};
 
 const COMPONENT: &str = "floating-address-controller";

@@ -4,15 +4,16 @@
 use floating::{GROUP, POOLS, RECORD_KIND, RECORDS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use objects::{Key, Resource, level};
+use objects::records::level;
+use objects::{Key, Resource};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State};
 
 use super::views::is_enabled;
-use crate::custom_resources::crds;
-use crate::runner::{Controller, Requeue};
-use crate::writes::kind_named;
+use crate::extensions::custom_resources::crds;
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
 
 /// The outline of an address, a CIDR or a range. The pool's status reports other mistakes.

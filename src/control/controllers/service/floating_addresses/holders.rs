@@ -15,9 +15,9 @@ use serde_json::json;
 use state::{Event, State, Stored};
 
 use super::views::{Machine, changes, is_enabled, record_of, service_key};
-use crate::indexes::Indexes;
-use crate::relations::{Relation, is_local};
-use crate::runner::{Controller, Requeue, keys_of};
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{Relation, is_local};
+use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::service::{SERVICE_NAME, endpoint_slices, nodes_of, services};
 use crate::{Context, Error};
 

@@ -10,15 +10,16 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use objects::allocation::RANGES;
-use objects::{Key, Resource, api_address, conditions, level};
+use objects::records::{api_address, level};
+use objects::{Key, Resource, conditions};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, State, Stored};
 
 use super::views::{Machine, PoolView, changes, is_enabled, record_of};
-use crate::runner::{Controller, Requeue};
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::map_at;
 use crate::service::endpoints;
-use crate::writes::map_at;
 use crate::{Context, Error};
 
 const COMPONENT: &str = "address-pool-controller";

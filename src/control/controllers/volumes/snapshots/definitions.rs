@@ -6,14 +6,14 @@ use ::claims::{DRIVER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State};
 
-use crate::custom_resources::crds;
-use crate::runner::{Controller, Requeue};
-use crate::writes::kind_named;
+use crate::extensions::custom_resources::crds;
+use crate::framework::runner::{Controller, Requeue};
+use crate::framework::writes::kind_named;
 use crate::{Context, Error};
-use registry::Draft;
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 /// The class of snapshots of local volumes, which is the default one for them.

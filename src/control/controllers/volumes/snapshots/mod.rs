@@ -16,17 +16,18 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource};
+use registry::{Draft, value_of};
 use serde_json::Value;
 use state::{Event, EventKind, State, Stored, Term};
 
 use super::{CLAIMS, VOLUMES};
-use crate::indexes::Indexes;
-use crate::relations::{Relation, copy_of, snapshot_source};
-use crate::runner::{Controller, Requeue, keys_of};
-use crate::writes::background;
-use crate::{Context, Error, EventText, finalizers};
+use crate::framework::finalizers;
+use crate::framework::indexes::Indexes;
+use crate::framework::relations::{Relation, copy_of, snapshot_source};
+use crate::framework::runner::{Controller, Requeue, keys_of};
+use crate::framework::writes::background;
+use crate::{Context, Error, EventText};
 use decide::{Step, decide};
-use registry::{Draft, value_of};
 
 const COMPONENT: &str = "snapshot-controller";
 /// The finalizer of a VolumeSnapshot: its data have not been deleted yet.
@@ -147,7 +148,7 @@ impl Snapshots {
             let own = ::claims::new_content(&value["spec"]["volumeSnapshotRef"], &value_of(volume)?, (None, "Delete"));
             draft.edit(stored, |value| {
                 for part in ["labels", "annotations"] {
-                    let all = crate::writes::map_at(&mut value["metadata"], part);
+                    let all = crate::framework::writes::map_at(&mut value["metadata"], part);
                     for (key, own) in own["metadata"][part].as_object().into_iter().flatten() {
                         all[key.as_str()] = own.clone();
                     }

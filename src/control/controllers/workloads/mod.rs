@@ -1,0 +1,11 @@
+//! The controllers of workloads, their autoscalers and their disruption budgets.
+
+pub(crate) mod autoscaler;
+pub(crate) mod cronjob;
+pub(crate) mod daemonset;
+pub(crate) mod deployment;
+pub(crate) mod disruption;
+pub(crate) mod job;
+pub(crate) mod replicaset;
+pub(crate) mod revisions;
+pub(crate) mod statefulset;
