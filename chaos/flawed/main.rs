@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use chaos::Flaw;
 use clap::Parser;
+use database::Storage;
 use serde::Deserialize;
 use state::{Change, Committed, Origin, Transaction};
-use storage::Storage;
 use store::proposer::BoxFuture;
 use store::{Error, NodeHeartbeat, Proposer, UsageRequest, UsageResponse};
 use tokio::sync::oneshot;

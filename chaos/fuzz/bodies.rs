@@ -4,12 +4,12 @@
 use std::sync::LazyLock;
 
 use apiserver::decoders;
+use crd::{Definition, definition as rules};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use jiff::Timestamp;
 use objects::canonical::{self, Warning};
 use objects::{Kind, Object, Status, columns, defaulting, kind, lifecycle, protobuf as wire, validation};
-use schemas::{Definition, definition as rules};
 use serde_json::Value;
 
 const POD: &[u8] = br#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a","labels":{"x":"y"}},"spec":{"containers":[{"name":"c","image":"i:1",
@@ -144,10 +144,10 @@ pub fn definition(data: &[u8]) {
     let (Some(version), Some(object)) = (read.versions.first(), parts.next()) else { return };
     let kind = read.kind_of(version);
     let schema = &*version.schema;
-    let Ok((mut object, _)) = schemas::object::decode(&kind, schema, object) else { return };
-    schemas::object::prepare_create(version, &mut object);
+    let Ok((mut object, _)) = crd::object::decode(&kind, schema, object) else { return };
+    crd::object::prepare_create(version, &mut object);
     schema.apply_defaults(&mut object);
-    schemas::object::create(&kind, version, &object);
+    crd::object::create(&kind, version, &object);
 }
 
 /// What a deletion is asked for: its query on the first line, and its body. A dry run stays a dry run.

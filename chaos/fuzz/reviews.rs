@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use apiserver::decoders::webhooks::Configuration;
-use schemas::conversion::{converted, review};
+use crd::conversion::{converted, review};
 use serde_json::{Value, json};
 
 /// What both kinds of webhooks are asked with.

@@ -5,14 +5,14 @@ use std::sync::LazyLock;
 
 use agent::Decoders;
 use apiserver::decoders;
-use expressions::{Bindings, Budget, Environment, Type, Value};
+use cel::{Bindings, Budget, Environment, Type, Value};
+use crd::jsonpath::JsonPath;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use objects::quantity::Quantity;
 use objects::schedule::{self as schedules, Schedule};
 use objects::selector::{Fields, Labels};
 use objects::{kind, time as times};
-use schemas::jsonpath::JsonPath;
 use serde_json::json;
 
 pub const SELECTOR: &[&[u8]] =

@@ -15,8 +15,8 @@ use harness::network::machines::{MACHINES, Machines, OUTSIDE, Role, Setup, wait}
 use harness::network::place::{inside, nft};
 use harness::network::pod::content;
 use harness::{Error, Timers, block_on, ensure_image};
-use network::announce::{self, Mac};
 use nix::sys::signal::Signal;
+use router::announce::{self, Mac};
 use serde_json::json;
 
 use super::site::{NAMESPACE, PORT, Site, servers, service};

@@ -14,10 +14,10 @@ use std::path::PathBuf;
 
 use harness::figures::Samples;
 use harness::{Error, World, world};
-use network::View;
-use network::kernel::{Encryption, Router};
-use network::rules::Planner;
 use nix::unistd::Uid;
+use router::View;
+use router::kernel::{Encryption, Router};
+use router::rules::Planner;
 
 /// The pods of the first host: one that asks, and three that answer.
 const CLIENT: u8 = 10;

@@ -68,7 +68,7 @@ pub enum Error {
     Identity(#[from] identity::Error),
     /// A node's router.
     #[error(transparent)]
-    Network(#[from] network::kernel::Error),
+    Network(#[from] router::kernel::Error),
 }
 
 impl Error {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use storage::{Batch, Durability, Storage};
+use database::{Batch, Durability, Storage};
 
 use super::Mounted;
 
@@ -12,7 +12,7 @@ const ENTRY_BYTES: usize = 1 << 20;
 /// Files of that log begin, are synced and go away in each round.
 const ENTRIES: u64 = 60;
 
-fn append(storage: &Storage, index: u64) -> Result<(), storage::Error> {
+fn append(storage: &Storage, index: u64) -> Result<(), database::Error> {
     let mut batch = Batch::new();
     batch.append(index, vec![7; ENTRY_BYTES]);
     storage.write(&batch, Durability::Synced)

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use explain::text::{counted, printable};
+use plan::{File, Request};
 use serde::Serialize;
-use simulation::{File, Request};
 
 use crate::Error;
 use crate::admin::{quorum, status};
@@ -19,7 +19,7 @@ const BYTES_MAX: u64 = 12 << 20;
 /// How deep `--recursive` goes; symbolic links can form a cycle.
 const DEPTH_MAX: usize = 16;
 
-type Plan = simulation::Plan<String>;
+type Plan = plan::Plan<String>;
 
 /// One row of `--lose-each`.
 #[derive(Serialize)]
@@ -44,7 +44,7 @@ pub async fn run(args: PlanArgs) -> Result<(), Error> {
         request::show(args.cluster.output, &losses, || table(&losses));
         losses.iter().all(|loss| loss.plan.ok)
     } else {
-        let plan: Plan = quorum::guard(&client, request::ask(&client, simulation::PATH, &request)).await?;
+        let plan: Plan = quorum::guard(&client, request::ask(&client, plan::PATH, &request)).await?;
         request::show(args.cluster.output, &plan, || plan.render());
         plan.ok
     };
@@ -68,7 +68,7 @@ async fn lose_each(client: &Client) -> Result<Vec<Loss>, Error> {
     for node in &names {
         progress.news(&format!("{} of {}", losses.len() + 1, names.len()));
         let request = Request::Lose { nodes: vec![(*node).to_owned()], dead_masters: dead_masters.clone() };
-        let plan = request::ask(client, simulation::PATH, &request).await;
+        let plan = request::ask(client, plan::PATH, &request).await;
         losses.push(Loss { node: (*node).to_owned(), plan: plan.inspect_err(|_| progress.fail())? });
     }
     progress.done();

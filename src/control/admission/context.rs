@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use expressions::{AccessCheck, Authorizer, Decision};
+use cel::{AccessCheck, Authorizer, Decision};
 use objects::Key;
 use rbac::{Attributes, Index, RbacKind, RoleRef, Subject, Target};
 use state::{State, Stored};

@@ -656,7 +656,7 @@ impl World {
 
     /// Deletes a definition as the API server does.
     fn delete_definition(&self, key: &Key) {
-        self.edit(key, |value| schemas::definition::begin_removal(value, base::clock::now()));
+        self.edit(key, |value| crd::definition::begin_removal(value, base::clock::now()));
         self.delete(key, Propagation::Background);
     }
 }

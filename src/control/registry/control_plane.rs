@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ::admission::{Context, RbacContext, User};
-use expressions::{AccessCheck, Authorizer, Decision};
+use cel::{AccessCheck, Authorizer, Decision};
 use identity::Caller;
 use objects::Kind;
 use rbac::Index;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use claims::UsedClaim;
-use fit::{Amounts, HostPort};
 use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, Toleration};
 use objects::Key;
+use placement::{Amounts, HostPort};
 
 use crate::NAME;
 use crate::pod_terms::Terms;

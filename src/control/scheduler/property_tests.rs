@@ -123,7 +123,7 @@ impl Reference {
         let image = 100 * (size.clamp(23 << 20, 1000 << 20) - (23 << 20)) / (977 << 20);
         let affinity = own.node_rules.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref());
         let preferred = affinity.into_iter().flat_map(|one| &one.preferred_during_scheduling_ignored_during_execution);
-        let preferred = preferred.flatten().filter(|term| fit::matches_term(&term.preference, &node.node));
+        let preferred = preferred.flatten().filter(|term| placement::matches_term(&term.preference, &node.node));
         let attraction =
             |term: &Term| term.weight * near(node, &term.topology_key, nodes, |one| self.selects(term, one));
         let taints = node.node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());

@@ -4,11 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use fit::verdict::Verdicts;
 use jiff::Timestamp;
 use objects::columns::human_duration;
 use objects::selector::Labels;
 use objects::{Key, Kind, Owner, Resource, kind};
+use placement::verdict::Verdicts;
 use policies::Policy;
 use state::{State, Stored, Term};
 

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use fit::verdict::{Obstacle, Verdicts};
 use objects::{Key, Object, kind};
+use placement::verdict::{Obstacle, Verdicts};
 use serde_json::{Value, json};
 use state::{Change, Command, Origin, RequestId, State, Transaction};
 

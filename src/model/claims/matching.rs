@@ -22,7 +22,7 @@ pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());
-    required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| fit::matches_term(term, node)))
+    required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| placement::matches_term(term, node)))
 }
 
 /// The best free volume for a claim among those that `usable` accepts: one that is kept for it, then the one with the fewest

@@ -5,13 +5,13 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use database::snapshot::{Reader, Writer};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use objects::Sealer;
 use serde::{Deserialize, Serialize};
 use state::State;
-use storage::snapshot::{Reader, Writer};
 
 use crate::recovery::Remains;
 use crate::{Error, Member, codec};
@@ -96,11 +96,11 @@ pub fn read(input: impl Read, path: &Path, sealer: Option<Arc<dyn Sealer>>) -> R
     let rest = std::io::copy(&mut reader.into_rest(), &mut std::io::sink());
     if !matches!(rest, Ok(0)) {
         let reason = "its end is missing or changed".into();
-        return Err(storage::Error::Damaged { place: path.to_owned(), reason }.into());
+        return Err(database::Error::Damaged { place: path.to_owned(), reason }.into());
     }
     if (state.len(), state.revision().0) != (head.objects, head.revision) {
         let reason = format!("it contains {} objects, but its header says {}", state.len(), head.objects);
-        return Err(storage::Error::Damaged { place: path.to_owned(), reason }.into());
+        return Err(database::Error::Damaged { place: path.to_owned(), reason }.into());
     }
     let (members, voters) = (head.members.clone(), head.voters.clone());
     let last = head.last;
@@ -114,7 +114,7 @@ fn head_of<R: Read>(reader: &mut Reader<R>, path: &Path) -> Result<Head, Error> 
         format: u32,
         release: String,
     }
-    let empty = || Err(storage::Error::Damaged { place: path.to_owned(), reason: "it is empty".into() });
+    let empty = || Err(database::Error::Damaged { place: path.to_owned(), reason: "it is empty".into() });
     let bytes = reader.next().unwrap_or_else(empty)?;
     let any: Any = serde_json::from_slice(&bytes).map_err(|error| record("the backup header", &error))?;
     if any.format > FORMAT {
@@ -131,7 +131,7 @@ fn record(what: &'static str, error: &serde_json::Error) -> Error {
 }
 
 fn failed(path: &Path, error: &std::io::Error) -> Error {
-    storage::Error::Disk { place: path.to_owned(), reason: format!("write failed: {error}") }.into()
+    database::Error::Disk { place: path.to_owned(), reason: format!("write failed: {error}") }.into()
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use database::{Batch, Durability, Storage};
 use openraft::EntryPayload;
-use storage::{Batch, Durability, Storage};
 
 use crate::raft_storage::state_machine::Applied;
 use crate::types::{Entry, Membership};
@@ -56,8 +56,8 @@ fn with_addresses(known: &openraft::Membership<u64, Member>, members: &[Member])
 mod tests {
     use std::collections::BTreeSet;
 
+    use database::Owner;
     use openraft::CommittedLeaderId;
-    use storage::Owner;
 
     use super::*;
     use crate::types::LogId;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use base::metrics::Exposition;
 use base::{Shutdown, Stopping, TaskGroup};
+use database::{Closed, Owner, Storage};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use state::{Command, Revision, State};
-use storage::{Closed, Owner, Storage};
 use store::{Liveness, Replica};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};

@@ -5,7 +5,7 @@
 pub enum Error {
     /// An error of the disk; the text names the file and the remedy.
     #[error(transparent)]
-    Storage(#[from] storage::Error),
+    Storage(#[from] database::Error),
     /// An error of the state on disk; the text names the remedy.
     #[error(transparent)]
     State(#[from] state::Error),

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use database::{Batch, Durability, Owner, Storage};
 use identity::Epoch;
 use objects::records::removed_masters;
 use openraft::{CommittedLeaderId, EntryPayload};
 use state::{Change, Command, Origin, RequestId, State, Transaction};
-use storage::{Batch, Durability, Owner, Storage};
 
 use crate::raft_storage::state_machine::Applied;
 use crate::raft_storage::writer::{table_from, table_of};

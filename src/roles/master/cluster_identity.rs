@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use consensus::Member;
+use database::Storage;
 use identity::Epoch;
-use storage::Storage;
 
 use crate::record::DATA;
 use crate::{Error, record};

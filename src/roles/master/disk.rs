@@ -13,8 +13,8 @@ use std::time::Duration;
 use base::Stopping;
 use base::metrics::Exposition;
 use consensus::Consensus;
+use database::CompactionSpace;
 use nix::sys::statvfs::statvfs;
-use storage::CompactionSpace;
 use store::Store;
 use tracing::{info, warn};
 

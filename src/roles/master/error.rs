@@ -76,7 +76,7 @@ pub enum Error {
     Identity(#[from] identity::Error),
     /// The disk.
     #[error(transparent)]
-    Storage(#[from] storage::Error),
+    Storage(#[from] database::Error),
     /// The audit log.
     #[error(transparent)]
     Audit(#[from] audit::Error),

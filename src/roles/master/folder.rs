@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use database::Storage;
 use identity::Authority;
 use rustix::fs::FlockOperation;
-use storage::Storage;
 
 use crate::Error;
 use crate::record::{AUTHORITY, DATA, FILE, KEYS, NEW_DATA, PENDING};

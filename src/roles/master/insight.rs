@@ -9,9 +9,9 @@ use explain::{Access, Inspector};
 use identity::Seal;
 use jiff::Timestamp;
 use objects::{Key, Status};
+use plan::Basis;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use simulation::Basis;
 use state::State;
 use store::{Store, UsageRequest};
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ fn compute(
         Topic::Undelete(body) => in_json(body, |wanted| explain::undelete::restoration(&view, wanted)),
         Topic::Plan(body, sandboxes) => {
             let basis = Basis { state, sandboxes: &**sandboxes, access: &caller, seal, voters };
-            in_json(body, |change| simulation::plan(&basis, change))
+            in_json(body, |change| plan::plan(&basis, change))
         }
         Topic::Page(query) => {
             let changed = i64::try_from(state.time_ms()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
 use explain::Placement;
-use fit::verdict::Verdicts;
 use objects::Key;
+use placement::verdict::Verdicts;
 use scheduler::Judge;
 use state::State;
 

@@ -36,9 +36,9 @@ use std::time::Duration;
 
 use base::Stopping;
 use consensus::Consensus;
+use database::Storage;
 use identity::Authority;
 use identity::epoch::founded_as;
-use storage::Storage;
 use store::{Liveness, Proposer, Store};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -51,6 +51,7 @@ pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;
 pub use consensus::{Member, Timers};
+pub use database::FORMAT as DATA_FORMAT;
 pub use error::Error;
 pub use folder::check_unused;
 pub use join::precheck::{NameHolder, Precheck, PrecheckRequest};
@@ -59,7 +60,6 @@ pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::restore;
 pub use state::level::{NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
-pub use storage::FORMAT as DATA_FORMAT;
 pub use store::STATE_BYTES_MAX;
 
 /// Longest transfer of leadership when a leader stops; beyond it an election is quicker.
@@ -127,7 +127,7 @@ pub struct Options {
 #[derive(Debug, Clone, Copy)]
 pub struct Overrides {
     /// Opens the data folder's database.
-    pub open: fn(&Path) -> Result<Storage, storage::Error>,
+    pub open: fn(&Path) -> Result<Storage, database::Error>,
     /// Wraps the proposer between the store and consensus.
     pub proposer: fn(Arc<dyn Proposer>) -> Arc<dyn Proposer>,
 }

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus::{Member, Remains};
+use database::{Owner, Storage};
 use identity::Epoch;
 use jiff::Timestamp;
 use state::{State, Stored};
-use storage::{Owner, Storage};
 
 use crate::health::FormerMasters;
 use crate::record::{DATA, NEW_DATA, Record};
@@ -68,7 +68,7 @@ impl NewData {
     pub fn copied(dir: &Path) -> Result<Self, Error> {
         let turn = folder::lock(dir)?;
         let folder = Folder::new(dir)?;
-        let original = Some(storage::copy(&dir.join(DATA), &folder.path)?);
+        let original = Some(database::copy(&dir.join(DATA), &folder.path)?);
         Ok(Self { storage: Storage::open(&folder.path)?, folder, _original: original, _turn: turn })
     }
 

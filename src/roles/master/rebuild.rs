@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use consensus::{Member, Remains};
+use database::{Owner, Storage};
 use identity::Epoch;
 use jiff::Timestamp;
-use storage::{Owner, Storage};
 
 use crate::new_data::{NewData, newest_change_ms};
 use crate::record::{DATA, Record};

@@ -1,6 +1,23 @@
 //! The shared state of an agent: its options, its connections to the cluster and the container runtime, caches, and its
 //! pods.
 
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use client::{Client, RevisionFloor};
+use k8s_openapi::api::core::v1::Pod;
+use placement::Amounts;
+use pod_network::PodNetwork;
+use pods::config::{ConfigCache, TokenCache};
+use pods::env::DownwardValues;
+use pods::events::{AgentEvent, EventRecorder, Involved};
+use pods::failure::Failure;
+use pods::{app_armor, view};
+use runtime::{PodRef, Runtime, Sandbox};
+use tokio::sync::{Semaphore, watch};
+
 use crate::Options;
 use crate::certificates::Authorities;
 use crate::data_folder::{DataFolder, UnknownPods};
@@ -14,22 +31,6 @@ use crate::pressure::Conditions;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::state::ShutdownState;
 use crate::stats::Stats;
-use client::{Client, RevisionFloor};
-use fit::Amounts;
-use k8s_openapi::api::core::v1::Pod;
-use pod_network::PodNetwork;
-use pods::app_armor;
-use pods::config::{ConfigCache, TokenCache};
-use pods::env::DownwardValues;
-use pods::events::{AgentEvent, EventRecorder, Involved};
-use pods::failure::Failure;
-use pods::view;
-use runtime::{PodRef, Runtime, Sandbox};
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Semaphore, watch};
 
 /// The shared state of an agent.
 pub(crate) struct Context {

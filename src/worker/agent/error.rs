@@ -1,8 +1,9 @@
 //! Errors that end an agent, or keep it from starting. Errors of single pods are not here: they appear in the pod's
 //! status.
 
-use base::files::DiskError;
 use std::path::PathBuf;
+
+use base::files::DiskError;
 
 /// An error that ends an agent, or keeps it from starting.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +48,7 @@ pub enum Error {
     Runtime(#[from] runtime::Error),
     /// The node's router cannot be removed.
     #[error("failed to remove the pod network: {0}")]
-    Network(#[from] network::kernel::Error),
+    Network(#[from] router::kernel::Error),
     /// An essential task of the agent has ended, because of a bug.
     #[error("agent task {0} exited unexpectedly: restart the agent and report this bug")]
     Task(String),

@@ -1,11 +1,13 @@
 //! Connects the agent to the crate `pod_network`.
 
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use pod_network::NodePods;
+use router::kernel::Router;
+
 use crate::Error;
 use crate::context::Context;
-use k8s_openapi::api::core::v1::Pod;
-use network::kernel::Router;
-use pod_network::NodePods;
-use std::sync::Arc;
 
 /// The part of an agent that its pod network uses.
 pub(crate) fn network_context(context: &Arc<Context>) -> pod_network::Context {

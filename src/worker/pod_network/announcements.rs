@@ -4,22 +4,24 @@
 //! Assignments are saved, so that an agent that starts without masters announces them again. If they are outdated, it
 //! yields to the current holder.
 
-use crate::Mode;
-use crate::context::Context;
-use base::{Stopping, blocking};
-use client::{ListWatch, Reflector, RevisionFloor};
-use floating::Record;
-use ipnet::IpNet;
-use network::announce::{self, Announcer, State};
-use network::rules::Floating;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::{Stopping, blocking};
+use client::{ListWatch, Reflector, RevisionFloor};
+use floating::Record;
+use ipnet::IpNet;
+use router::announce::{self, Announcer, State};
+use router::rules::Floating;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::Mode;
+use crate::context::Context;
 
 /// How long a stopping agent waits for other nodes to take its addresses.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(3);
@@ -289,7 +291,7 @@ fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use network::announce::Mac;
+    use router::announce::Mac;
     use serde_json::json;
 
     #[test]

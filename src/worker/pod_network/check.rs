@@ -1,6 +1,17 @@
 //! What a node finds out about its network when it is asked: the ways to other nodes, to its name server and to the
 //! API, and the way from one of its pods to a Service.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use ipnet::Ipv4Net;
+use router::policy::Dropped;
+use router::rules::{Own, Reach, endpoints, ipv6_endpoints};
+use router::{Port, Protocol, Service, View};
+use runtime::Sandbox;
+use tokio::time::timeout;
+
 use crate::collisions::{self, Collisions};
 use crate::context::Context;
 use crate::findings::{
@@ -8,15 +19,6 @@ use crate::findings::{
 };
 use crate::taken::Taken;
 use crate::{API_PORT, DNS_PORT, Mode, Routed, echo, masters, probe, v4};
-use futures::{StreamExt, stream};
-use ipnet::Ipv4Net;
-use network::policy::Dropped;
-use network::rules::{Own, Reach, endpoints, ipv6_endpoints};
-use network::{Port, Protocol, Service, View};
-use runtime::Sandbox;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// How many questions are under way at a time.
 const PARALLEL: usize = 128;
@@ -147,7 +149,7 @@ async fn connect(sandbox: &Sandbox, direct: Vec<SocketAddr>, way: &mut WayFindin
 ///
 /// # Errors
 /// When the kernel's sets cannot be read.
-pub async fn recent_drops(context: &Context) -> Result<Vec<Dropped>, network::kernel::Error> {
+pub async fn recent_drops(context: &Context) -> Result<Vec<Dropped>, router::kernel::Error> {
     let mode = context.network.mode.borrow().clone();
     let Mode::Routed(routed) = mode else { return Ok(Vec::new()) };
     routed.router.recent_drops().await
@@ -243,7 +245,7 @@ mod tests {
     use super::*;
     use crate::ClusterRanges;
     use crate::settings::Settings;
-    use network::{Node, Slice};
+    use router::{Node, Slice};
     use serde_json::json;
     use std::collections::BTreeMap;
     use std::sync::Arc;

@@ -1,15 +1,17 @@
 //! Whether a cluster's address ranges are free on a machine. Whatever the machine reaches within them, it would no
 //! longer reach: packets for it go to pods and Services.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use pods::dns;
+use router::kernel::{Neighbours, Router};
+
 use crate::context::Context;
 use crate::findings::Warning;
 use crate::settings::{ClusterRanges, Settings};
 use crate::upstream;
-use ipnet::IpNet;
-use network::kernel::{Neighbours, Router};
-use pods::dns;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 /// What a range has in common with a machine's network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,7 +48,7 @@ pub(crate) async fn check(context: &Context, settings: &Settings, had_router: bo
 ///
 /// # Errors
 /// When they cannot be read.
-pub(crate) async fn find(context: &Context, settings: &Settings) -> Result<Collisions, network::kernel::Error> {
+pub(crate) async fn find(context: &Context, settings: &Settings) -> Result<Collisions, router::kernel::Error> {
     let neighbours = Neighbours::read().await?;
     let mut servers = dns::name_servers(&std::fs::read_to_string(upstream()).unwrap_or_default());
     // A machine may ask the cluster's own name server, too.

@@ -4,21 +4,23 @@
 //! its router is asked for a connection to a closed port. The kernel refuses that at once, with or without an agent.
 //! Only silence means that the machine is dead.
 
-use crate::Routed;
-use crate::check::routers;
-use crate::context::Context;
-use client::endpoints::Condition;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
-use network::View;
-use network::rules::pods_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
+
+use client::endpoints::Condition;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use router::View;
+use router::rules::pods_of;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
+
+use crate::Routed;
+use crate::check::routers;
+use crate::context::Context;
 
 /// How often each suspected node is asked.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -112,7 +114,7 @@ async fn ask(permits: Arc<Semaphore>, routed: Arc<Routed>, node: String, router:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::{Node, Slice};
+    use router::{Node, Slice};
     use serde_json::json;
 
     #[test]

@@ -5,17 +5,19 @@
 //! other changes do not count, so a node that hears of none is not behind. Proxies that bypass the routers' rules are
 //! waited for at the same time ([`crate::proxies`]).
 
-use crate::check::routers;
-use crate::proxies::Backend;
-use crate::{Mode, PodNetwork, Routed, echo, v4};
-use network::{Endpoint, SlicePort, View};
-use runtime::PodRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use router::{Endpoint, SlicePort, View};
+use runtime::PodRef;
 use tokio::net::UdpSocket;
 use tokio::sync::OnceCell;
+
+use crate::check::routers;
+use crate::proxies::Backend;
+use crate::{Mode, PodNetwork, Routed, echo, v4};
 
 /// How long a pod waits for the leader to withdraw its endpoint.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(5);
@@ -199,7 +201,7 @@ async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) {
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use network::{Node, Slice};
+    use router::{Node, Slice};
     use serde_json::{Value, json};
 
     fn view(slices: &[(&str, u64, Value)]) -> View {

@@ -2,15 +2,16 @@
 //!
 //! The decisions are in `pod_encryption::follow`. This file gathers their input from the machine and the router.
 
-use network::View;
-use network::encryption::{PeerKey, PublicKey};
-use network::kernel::{Encryption, EncryptionStatus, KeyPair, Router, Unreached};
-use pod_encryption::follow::{self, Peer};
-use pod_encryption::{PORT, Phase, Report, Switch};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use pod_encryption::follow::{self, Peer};
+use pod_encryption::{PORT, Phase, Report, Switch};
+use router::View;
+use router::encryption::{PeerKey, PublicKey};
+use router::kernel::{Encryption, EncryptionStatus, KeyPair, Router, Unreached};
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -221,8 +222,8 @@ pub(crate) fn unsaved(report: Report, saved: Progress, error: &str) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::Node;
     use pod_encryption::{Member, Role};
+    use router::Node;
     use std::sync::Arc;
 
     const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";

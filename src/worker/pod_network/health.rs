@@ -2,13 +2,14 @@
 //! `healthCheckNodePort`, and whether it takes traffic at all, asked at port 10256. Answers are those of upstream's
 //! kube-proxy (`pkg/proxy/healthcheck`). Pure.
 
-use http::StatusCode;
-use jiff::Timestamp;
-use network::View;
-use objects::time;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
+
+use http::StatusCode;
+use jiff::Timestamp;
+use objects::time;
+use router::View;
+use serde_json::json;
 
 /// Tells a load balancer how many endpoints a node has, for those that weigh nodes by it.
 const WEIGHT: &str = "X-Load-Balancing-Endpoint-Weight";
@@ -131,7 +132,7 @@ fn ready_endpoints<'a>(view: &'a View, node: &str) -> HashMap<&'a str, BTreeSet<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::{Node, Service, Slice};
+    use router::{Node, Service, Slice};
     use serde_json::Value;
     use std::sync::Arc;
 

@@ -50,26 +50,28 @@ pub use maintain::maintain;
 pub use router_probes::RouterProbes;
 pub use settings::{ClusterRanges, Ipv6Ranges};
 
-use addresses::Addresses;
-use base::metrics::Exposition;
-use drain::Drains;
-use ipnet::{IpNet, Ipv4Net};
-use network::kernel::Router;
-use network::{Protocol, View};
-use numbers::Numbers;
-use pod_encryption::{Report, Switch};
-use pods::dns;
-use pods::observed::RuntimeSnapshot;
-use policy::Gate;
-use runtime::{PortMapping, SandboxSpec};
-use settings::Settings;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
-use taken::Taken;
+
+use base::metrics::Exposition;
+use ipnet::{IpNet, Ipv4Net};
+use pod_encryption::{Report, Switch};
+use pods::dns;
+use pods::observed::RuntimeSnapshot;
+use router::kernel::Router;
+use router::{Protocol, View};
+use runtime::{PortMapping, SandboxSpec};
 use tokio::sync::watch;
+
+use addresses::Addresses;
+use drain::Drains;
+use numbers::Numbers;
+use policy::Gate;
+use settings::Settings;
+use taken::Taken;
 
 /// The port of the API at its cluster IP, and that of the cluster's name server.
 const API_PORT: u16 = 443;
@@ -119,7 +121,7 @@ impl Routed {
         namespace: &Path,
         address: Ipv4Addr,
         ipv6: Option<Ipv6Addr>,
-    ) -> Result<(), network::kernel::Error> {
+    ) -> Result<(), router::kernel::Error> {
         self.router.attach(namespace, address, ipv6).await
     }
 }

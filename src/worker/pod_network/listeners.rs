@@ -1,11 +1,12 @@
 //! The ports at which programs listen: those of this machine, which host ports and node ports must not take away, and those
 //! of a pod.
 
-use network::Protocol;
-use network::kernel::socket_table;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+
+use router::Protocol;
+use router::kernel::socket_table;
 
 /// The state of a TCP socket that accepts connections.
 const LISTEN: &str = "0A";

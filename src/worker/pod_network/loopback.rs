@@ -3,13 +3,15 @@
 //! A node's uplink address stands for its own, and the API's cluster IP for those of the masters, whose certificates
 //! include it. The agent relays these ports, for clients within the cluster only.
 
-use crate::relays::{Relays, Targets};
-use crate::{API_PORT, DNS_PORT, Routed};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+
 use base::Stopping;
 use client::Address;
-use network::Protocol;
-use network::rules::HostPort;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use router::Protocol;
+use router::rules::HostPort;
+
+use crate::relays::{Relays, Targets};
+use crate::{API_PORT, DNS_PORT, Routed};
 
 /// The relays to this node's agent and to the masters.
 pub(crate) struct LoopbackRelays {

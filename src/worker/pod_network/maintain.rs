@@ -4,8 +4,25 @@
 //! Nothing here depends on a master that answers: the last state is saved, and an agent that starts without masters goes
 //! on from there.
 
-use crate::context::Context;
-use crate::context::NetworkOptions;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::path::PathBuf;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use base::{Backoff, Stopping, TaskGroup, blocking};
+use client::{Gateway, RevisionFloor};
+use ipnet::Ipv6Net;
+use pods::{dns, runtime_spec};
+use router::dns::Resolver;
+use router::kernel::{Encryption, Peer, Router, Setup};
+use router::rules::{HostPort, Own, Planner};
+use router::{Node, Protocol, View};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::context::{Context, NetworkOptions};
 use crate::encryption::{Follower, Progress};
 use crate::loopback::{self, LoopbackRelays};
 use crate::mirror::{Entrances, Mirror};
@@ -15,22 +32,6 @@ use crate::{
     API_PORT, DNS_PORT, Mode, Routed, SETTLE_MAX, collisions, dead_nodes, echo, listeners, masters, protocol, resets,
     taken, upstream, v4, withdrawals,
 };
-use base::{Backoff, Stopping, TaskGroup, blocking};
-use client::{Gateway, RevisionFloor};
-use ipnet::Ipv6Net;
-use network::dns::Resolver;
-use network::kernel::{Encryption, Peer, Router, Setup};
-use network::rules::{HostPort, Own, Planner};
-use network::{Node, Protocol, View};
-use pods::{dns, runtime_spec};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
-use std::path::PathBuf;
-use std::sync::{Arc, Once};
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// How often the router is checked: a firewall that reloads its rules removes those of others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -589,7 +590,7 @@ impl Upkeep {
 }
 
 /// Whether an error differs from the last one, which it replaces.
-fn is_new(last: &mut Option<String>, error: &network::kernel::Error) -> bool {
+fn is_new(last: &mut Option<String>, error: &router::kernel::Error) -> bool {
     let text = Some(error.to_string());
     let is_new = *last != text;
     *last = text;
@@ -603,7 +604,7 @@ async fn apply(
     view: &View,
     own: &Own,
     encryption: &Encryption,
-) -> Result<(), network::kernel::Error> {
+) -> Result<(), router::kernel::Error> {
     let (inside, outside) = planner.plan(view, own, router.host_table());
     router.apply(&inside, &outside).await?;
     if let Some((inside, outside)) = planner.plan_ipv6(view, own, router.host_table()) {

@@ -4,11 +4,12 @@
 // TODO: each update scans all Services and endpoints once, here and in `network/rules/planner.rs`, before only the
 // changed ones are planned.
 
-use client::Endpoints;
-use network::{Endpoint, View};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+use client::Endpoints;
+use router::{Endpoint, View};
 
 /// The Service that leads to the masters on purpose.
 const API: &str = "default/kubernetes";
@@ -45,7 +46,7 @@ fn without(mut view: View, masters: &BTreeSet<IpAddr>) -> View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::{Node, Slice};
+    use router::{Node, Slice};
     use serde_json::{Value, json};
     use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
 //! A node's copy of the cluster's Services, EndpointSlices and nodes.
 
-use client::{Client, ListWatch, Reflector, RevisionFloor};
-use network::{Node, Service, Slice, View};
-use serde_json::Value;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+use client::{Client, ListWatch, Reflector, RevisionFloor};
+use router::{Node, Service, Slice, View};
+use serde_json::Value;
 use tokio::sync::watch;
 
 /// The reflectors behind a [`View`].

@@ -1,15 +1,16 @@
 //! The network's numbers for Prometheus: those of rules for Services under the names of upstream's kube-proxy
 //! (`pkg/proxy/metrics/metrics.go`), those of the name server under CoreDNS', and Barque's own.
 
-use base::metrics::{Exposition, Histogram, Labels};
-use network::View;
-use network::dns::Counters;
-use pods::dns::CLUSTER_DOMAIN;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use base::metrics::{Exposition, Histogram, Labels};
+use pods::dns::CLUSTER_DOMAIN;
+use router::View;
+use router::dns::Counters;
 use tokio::time::Instant;
 
 /// The first bucket for the duration of a synchronization, as upstream's, and how many there are.
@@ -111,7 +112,7 @@ impl Numbers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::Node;
+    use router::Node;
     use serde_json::json;
     use std::collections::BTreeMap;
 
@@ -140,7 +141,7 @@ mod tests {
         let nodes = [node("a", "10.1.1.0/24"), node("b", "10.1.2.0/24"), node("c", "10.1.3.0/24"), node("d", "")];
         let view = View { nodes: Arc::new(BTreeMap::from(nodes)), ..View::default() };
         let numbers = Numbers::default();
-        numbers.set_gone(&view, &network::rules::pods_of(&view.nodes["b"]));
+        numbers.set_gone(&view, &router::rules::pods_of(&view.nodes["b"]));
         let mut text = Exposition::default();
         numbers.show(&view, "a", &mut text);
         let text = text.finish();

@@ -3,12 +3,14 @@
 //!
 //! A query is a tag and the connection's two socket addresses. Its reply has the same length, with the result as its tag.
 
-use crate::context::Context;
-use crate::{Routed, echo, probe};
-use network::View;
-use network::kernel::Connection;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, OnceLock};
+
+use router::View;
+use router::kernel::Connection;
+
+use crate::context::Context;
+use crate::{Routed, echo, probe};
 
 /// The UDP port. It is the number of the Identification Protocol (RFC 1413), which also describes connections.
 const PORT: u16 = 113;

@@ -1,17 +1,19 @@
 //! Questions of a node's router to others: packets that want an answer, and connections.
 
-use crate::findings::Probe;
-use identity::handshake;
-use network::kernel::{Router, connect_from};
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+use identity::handshake;
+use router::kernel::{Router, connect_from};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
+
+use crate::findings::Probe;
 
 /// How long an answer may take, and how often a question is repeated: a single packet may be lost.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(500);

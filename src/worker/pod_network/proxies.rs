@@ -4,15 +4,17 @@
 //! A proxy cannot be asked what it has applied, so it is recognized by its connections. A connection to a Service looks
 //! the same once it has left the client's node, so that node is asked ([`crate::origins`]).
 
-use crate::{Routed, origins};
-use futures::StreamExt;
-use network::kernel::{Connection, Error};
-use network::rules::Own;
-use network::{Protocol, SlicePort, View};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
+
+use futures::StreamExt;
+use router::kernel::{Connection, Error};
+use router::rules::Own;
+use router::{Protocol, SlicePort, View};
 use tokio::time::Instant;
+
+use crate::{Routed, origins};
 
 /// How long proxies get to notice that an endpoint terminates.
 const WAIT_MIN: Duration = Duration::from_secs(3);
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
     use crate::ClusterRanges;
     use crate::settings::Settings;
-    use network::Node;
+    use router::Node;
     use std::net::SocketAddrV4;
     use std::sync::Arc;
 

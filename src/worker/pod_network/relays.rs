@@ -1,16 +1,17 @@
 //! Ports on the machine's loopback addresses that lead to pods, and ports for pods that lead to loopback addresses. The
 //! kernel forwards nothing to or from such an address, so the agent passes the bytes on.
 
-use base::{Shutdown, Stopping};
-use ipnet::Ipv4Net;
-use network::Protocol;
-use network::kernel::Router;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use base::{Shutdown, Stopping};
+use ipnet::Ipv4Net;
+use router::Protocol;
+use router::kernel::Router;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};

@@ -1,13 +1,15 @@
 //! The end of connections with pods of dead machines: the rules reset those that send something, and this those that
 //! only wait.
 
-use crate::Routed;
-use network::kernel::Error;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
+
+use router::kernel::Error;
 use tokio::sync::watch;
+
+use crate::Routed;
 
 /// The pause between calls for many connections, and after a failure.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -1,13 +1,14 @@
 //! The address ranges that a node's network is made of, as the masters tell them and as they are saved for a start
 //! without masters.
 
-use ipnet::{Ipv4Net, Ipv6Net};
-use network::rules::Own;
-use network::{Ipv6, beside};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
+
+use ipnet::{Ipv4Net, Ipv6Net};
+use router::rules::Own;
+use router::{Ipv6, beside};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The position of the name server among the addresses of Services, as everywhere.
 const NAME_SERVER: usize = 10;

@@ -1,14 +1,16 @@
 //! Ports of Services at which a program of this machine listens. They stay the program's, so that they do not lead to
 //! the Service here: its events and `barque net check` say so.
 
-use crate::context::Context;
-use crate::findings::Warning;
-use crate::notices::report;
-use network::{Protocol, View};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+use router::{Protocol, View};
 use tokio::sync::watch;
+
+use crate::context::Context;
+use crate::findings::Warning;
+use crate::notices::report;
 
 /// The most ports that are told apart; a machine has few programs that listen.
 const TAKEN_MAX: usize = 256;
@@ -99,7 +101,7 @@ fn find(view: &View, address: IpAddr, busy: &BTreeSet<(Protocol, u16)>) -> BTree
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network::{Service, Slice};
+    use router::{Service, Slice};
     use serde_json::json;
     use std::collections::BTreeMap;
 

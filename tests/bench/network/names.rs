@@ -9,8 +9,8 @@ use base::Stopping;
 use harness::Error;
 use harness::figures::{Samples, table};
 use harness::network::question;
-use network::dns::Resolver;
-use network::kernel::Router;
+use router::dns::Resolver;
+use router::kernel::Router;
 use tokio::sync::watch;
 
 use super::place::{self, enter, run, runtime};

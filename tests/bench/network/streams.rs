@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use harness::figures::{Samples, table};
 use harness::{Error, World};
-use network::kernel::Router;
+use router::kernel::Router;
 
 use super::place::{self, enter};
 use super::{CLIENT, FAR, Places};

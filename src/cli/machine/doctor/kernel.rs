@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use network::kernel::Router;
+use router::kernel::Router;
 
 use super::check::Check;
 use super::check::Status::{Failure, Warning};

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use network::kernel::ApiForwarding;
 use node::join::Record;
 use node::{agent_folder, sim_folder};
+use router::kernel::ApiForwarding;
 use tokio::task::JoinSet;
 
 use super::data;

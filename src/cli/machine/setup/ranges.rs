@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use master::Network;
-use network::kernel::Neighbours;
 use objects::allocation::AddressRange;
+use router::kernel::Neighbours;
 use serde::Deserialize;
 
 use crate::Error;

@@ -1,6 +1,6 @@
 //! The variables of a request for CEL: `object`, `request`, `namespaceObject`, `authorizer` and others.
 
-use expressions::{AccessCheck, Authorization, Bindings, Value as Cel};
+use cel::{AccessCheck, Authorization, Bindings, Value as Cel};
 use objects::Kind;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use expressions::{AUTHORIZER, Bindings, Budget, DeclType, Environment, Error, Program, RESOURCE_CHECK, Type};
+use cel::{AUTHORIZER, Bindings, Budget, DeclType, Environment, Error, Program, RESOURCE_CHECK, Type};
 use objects::Cause;
 use serde_json::Value;
 
@@ -162,7 +162,7 @@ fn is_identifier(name: &str) -> bool {
     name.chars().all(plain)
         && !name.starts_with(|first: char| first.is_ascii_digit())
         // Escaping changes reserved words, and names with two underscores, which are allowed.
-        && (name.contains("__") || expressions::escape(name).is_some_and(|escaped| escaped == name))
+        && (name.contains("__") || cel::escape(name).is_some_and(|escaped| escaped == name))
 }
 
 /// Match conditions: a policy or webhook applies only if all are true.
@@ -187,7 +187,7 @@ impl MatchConditions {
     /// # Errors
     /// Upstream's text when none is false and one has failed.
     pub fn hold(&self, bindings: &Bindings<'_>) -> Result<bool, String> {
-        let mut budget = Budget::new(CONDITIONS_BUDGET, expressions::PER_CALL_LIMIT);
+        let mut budget = Budget::new(CONDITIONS_BUDGET, cel::PER_CALL_LIMIT);
         let mut errors = Vec::new();
         for (source, condition) in &self.0 {
             match condition.holds(bindings, &mut budget) {

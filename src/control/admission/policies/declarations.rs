@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use expressions::{DeclType, Field, ListSemantics, ListType as ListOf, ObjectType, Type, escape};
+use cel::{DeclType, Field, ListSemantics, ListType as ListOf, ObjectType, Type, escape};
 use objects::fields::{self, Label, ListType, Message};
 
 /// The protobuf message of metadata.
@@ -154,7 +154,7 @@ fn value(ty: fields::Type, name: &str, around: &mut Vec<&'static str>) -> Type {
 
 #[cfg(test)]
 mod tests {
-    use expressions::Environment;
+    use cel::Environment;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use expressions::{Bindings, Budget, DeclType, Program, Type};
+use cel::{Bindings, Budget, DeclType, Program, Type};
 use objects::{Cause, Status, canonical, patch};
 use serde::de::{Deserialize, Deserializer};
 use serde_json::Value;

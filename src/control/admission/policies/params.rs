@@ -1,6 +1,6 @@
 //! Parameter objects of policies, and who may refer to them.
 
-use expressions::AccessCheck;
+use cel::AccessCheck;
 use objects::selector::Labels;
 use objects::{Key, Resource, Status, kind, validation};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 //! As upstream's `k8s.io/apiserver/pkg/admission/plugin/policy/validating/typechecking.go`. The result is only shown in
 //! the policy's status; it does not change what the policy does.
 
-use expressions::{DeclType, Type, schema_decl_type};
+use cel::{DeclType, Type, schema_decl_type};
 use objects::{fields, kind};
 use serde_json::{Value, json};
 use state::State;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use expressions::{Bindings, Budget, Error, Program, Type};
+use cel::{Bindings, Budget, Error, Program, Type};
 use objects::{Cause, Status};
 use serde::de::{Deserialize, Deserializer};
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ mod webhooks;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use expressions::{AccessCheck, Authorizer, Decision};
+use cel::{AccessCheck, Authorizer, Decision};
 use jiff::Timestamp;
 use objects::{Key, Object, kind};
 use serde_json::json;

@@ -9,7 +9,7 @@ mod review;
 use std::sync::Arc;
 use std::time::Duration;
 
-use expressions::{Bindings, Value as Cel};
+use cel::{Bindings, Value as Cel};
 use objects::{Kind, Status};
 use serde::de::{Deserialize, Deserializer};
 use serde_json::Value;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ::admission::Context;
-use expressions::{AccessCheck, Authorizer, Decision};
+use cel::{AccessCheck, Authorizer, Decision};
 use identity::Caller;
 use rbac::Index;
 use registry::{Registry, Writer};

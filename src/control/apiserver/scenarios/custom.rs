@@ -1,6 +1,6 @@
 //! Custom resources, from the creation of their definition to its deletion.
 
-use schemas::definition::{self, TakenNames};
+use crd::definition::{self, TakenNames};
 
 use super::refusal_table::*;
 use super::*;

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use crd::definition::{self, CLEANUP_FINALIZER, Removal, TakenNames};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource, kind};
 use registry::{Draft, value_of};
-use schemas::definition::{self, CLEANUP_FINALIZER, Removal, TakenNames};
 use serde_json::Value;
 use state::{Event, EventKind, Revision, State, Stored};
 use tokio::sync::Mutex;

@@ -32,7 +32,7 @@ pub(super) fn resolve(tolerations: &[Toleration], template: &[Toleration], secon
             continue;
         }
         effective.retain(|one| *one != default);
-        if !fit::tolerates(&effective, key, "", "NoExecute") {
+        if !placement::tolerates(&effective, key, "", "NoExecute") {
             effective.push(Toleration { toleration_seconds: Some(seconds), ..default });
         }
     }
@@ -61,7 +61,8 @@ mod tests {
             ("none", vec![], vec![], vec![]),
         ] {
             let effective = resolve(&pod, &template, 77);
-            let matching = effective.iter().filter(|one| fit::toleration_matches(one, UNREACHABLE, "", "NoExecute"));
+            let matching =
+                effective.iter().filter(|one| placement::toleration_matches(one, UNREACHABLE, "", "NoExecute"));
             assert_eq!(matching.map(|one| one.toleration_seconds).collect::<Vec<_>>(), expected, "{case}");
         }
     }

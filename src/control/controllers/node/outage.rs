@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use fit::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE, REBOOTING, RUNTIME_UNREACHABLE, SHUTTING_DOWN};
+use placement::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE, REBOOTING, RUNTIME_UNREACHABLE, SHUTTING_DOWN};
 
 /// How long pods wait for a node that is expected back: upstream's default `tolerationSeconds`.
 pub(super) const LONG_TOLERATION: Duration = Duration::from_secs(300);

@@ -77,7 +77,7 @@ fn fits_elsewhere(spec: &PodSpec, own: &str, state: &State) -> bool {
         spec.node_selector.iter().flatten().map(|(key, value)| vec![Term::Label(key, value)]).collect();
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
-    any_other_node(state, own, &labels, required, |node| fit::matches_node_affinity(spec, node))
+    any_other_node(state, own, &labels, required, |node| placement::matches_node_affinity(spec, node))
 }
 
 /// Whether a node other than `own` is accepted. Reads only nodes that have the `labels`, and the labels and names that

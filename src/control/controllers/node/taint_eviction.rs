@@ -75,7 +75,7 @@ fn stay(taints: &[&Taint], tolerations: &[Toleration], since: impl Fn(&Taint) ->
 }
 
 fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    fit::toleration_matches(toleration, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
+    placement::toleration_matches(toleration, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
 }
 
 impl TaintEviction {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use fit::Amounts;
 use k8s_openapi::api::core::v1::{Node, Service};
 use objects::Key;
+use placement::Amounts;
 use state::{Event, EventKind, State, Stored};
 
 use super::hints::{Capacity, Mode, Obstacle};

@@ -317,7 +317,9 @@ async fn e13_addresses_are_spread_leave_a_failed_node_and_never_move_back() {
     settle().await;
     assert_eq!(holders(&world), "n2 n2 n3 n3 n2 n3");
 
-    overwrite_node(&world, "n2", |node| node["status"]["conditions"] = ready(fit::ready_reason::AGENT_RESTARTING));
+    overwrite_node(&world, "n2", |node| {
+        node["status"]["conditions"] = ready(placement::ready_reason::AGENT_RESTARTING)
+    });
     settle().await;
     assert_eq!(holders(&world), "n1 n1 n3 n3 n1 n3");
 

@@ -1,6 +1,6 @@
 //! Tests of restarts, reboots and failures of nodes, with all controllers running on a simulated clock.
 
-use fit::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE, REBOOTING, RUNTIME_UNREACHABLE, SHUTTING_DOWN};
+use placement::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE, REBOOTING, RUNTIME_UNREACHABLE, SHUTTING_DOWN};
 use store::RouterProbes;
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Conversion of custom resources between versions, by the webhook of their definition.
 //!
 //! Reads convert stored objects into the requested version, writes convert them into the stored version last. Kinds
-//! without a webhook cost nothing. `schemas::conversion` checks the responses. Where a conversion fails, the request
+//! without a webhook cost nothing. `crd::conversion` checks the responses. Where a conversion fails, the request
 //! fails: no object is returned, left out or stored unconverted.
 
 use std::collections::{HashMap, VecDeque};
@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use base::LogLimit;
+use crd::conversion;
 use objects::custom::ConversionWebhook;
 use objects::{Kind, Object, Status};
-use schemas::conversion;
 use serde::Deserialize;
 use serde_json::Value;
 use state::Stored;

@@ -1,9 +1,8 @@
 //! Defaults, validation and deletion of CustomResourceDefinitions, by the rules in `schemas`. Other kinds pass.
 
+use crd::definition;
 use jiff::Timestamp;
-use objects::validation;
-use objects::{Cause, Kind, Resource, Status};
-use schemas::definition;
+use objects::{Cause, Kind, Resource, Status, validation};
 use serde_json::Value;
 
 use super::crd_cel::CEL;

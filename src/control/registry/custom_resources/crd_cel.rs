@@ -5,20 +5,20 @@
 
 use std::sync::Arc;
 
-use expressions::{
+use cel::{
     Bindings, Budget, DeclType, Environment, Error, PER_CALL_LIMIT, Type, Value, max_cardinality, schema_decl_type,
 };
-use schemas::rules::{CompileError, CompiledRule, Outcome, Rule, RuleContext, RuleInput, RuleProgram, Verdict};
+use crd::rules::{CompileError, CompiledRule, Outcome, Rule, RuleContext, RuleInput, RuleProgram, Verdict};
 
 /// Longest message of a message expression, in characters; upstream cuts there.
 const MESSAGE_CHARS_MAX: usize = 5 * 1024;
 
-/// The CEL implementation of [`schemas::RuleCompiler`].
-pub const CEL: &dyn schemas::RuleCompiler = &Cel;
+/// The CEL implementation of [`crd::RuleCompiler`].
+pub const CEL: &dyn crd::RuleCompiler = &Cel;
 
 struct Cel;
 
-impl schemas::RuleCompiler for Cel {
+impl crd::RuleCompiler for Cel {
     fn compile(&self, site: &RuleContext<'_>) -> Vec<Result<CompiledRule, CompileError>> {
         let root = site.root || site.schema.extensions.embedded_resource;
         let schema = site.schema.to_value();
@@ -49,11 +49,11 @@ fn compile(rule: &Rule, shape: &DeclType, cardinality: u64) -> Result<CompiledRu
             Some(program)
         }
     };
-    let uses = |program: &expressions::Program| program.uses().contains("oldSelf");
+    let uses = |program: &cel::Program| program.uses().contains("oldSelf");
     Ok(CompiledRule {
         uses_old_self: uses(&program) || message.as_ref().is_some_and(uses),
         cost: program.estimate().saturating_mul(cardinality),
-        message_cost: message.as_ref().map_or(0, expressions::Program::estimate),
+        message_cost: message.as_ref().map_or(0, cel::Program::estimate),
         program: Arc::new(Ready { rule: program, message, ty: shape.ty.clone() }),
     })
 }
@@ -61,8 +61,8 @@ fn compile(rule: &Rule, shape: &DeclType, cardinality: u64) -> Result<CompiledRu
 /// A rule and its message expression, with the type of the value that they are evaluated on.
 #[derive(Debug)]
 struct Ready {
-    rule: expressions::Program,
-    message: Option<expressions::Program>,
+    rule: cel::Program,
+    message: Option<cel::Program>,
     ty: Type,
 }
 

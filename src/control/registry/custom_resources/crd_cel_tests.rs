@@ -113,7 +113,7 @@ fn definitions_of_well_known_projects_are_accepted() {
     for (project, spec) in
         [("gateway", gateway), ("transport", transport), ("database", database), ("monitor", monitor)]
     {
-        assert_eq!(told(schemas::definition::create(&definition(&spec), Some(CEL))), Vec::<String>::new(), "{project}");
+        assert_eq!(told(crd::definition::create(&definition(&spec), Some(CEL))), Vec::<String>::new(), "{project}");
     }
 }
 
@@ -124,10 +124,10 @@ fn rules_that_cost_too_much_are_refused_in_upstreams_words() {
     // 2.7 million for each of twenty: more than one rule may cost, less than all may.
     let once = |most| list(Some(most), ruled(text(4096), &["self.contains('x')", "self.contains(self)"]));
     let place = "….properties[spec].items.x-kubernetes-validations[1].rule";
-    let found = told(schemas::definition::create(&definition(&once(20)), Some(CEL)));
+    let found = told(crd::definition::create(&definition(&once(20)), Some(CEL)));
     assert_eq!(found, [format!("{place}: Forbidden: estimated rule cost exceeds budget by factor of 5.4x {hint}")]);
     // All together: the dearest are named as well.
-    let found = told(schemas::definition::create(&definition(&once(400)), Some(CEL)));
+    let found = told(crd::definition::create(&definition(&once(400)), Some(CEL)));
     assert_eq!(
         found,
         [
@@ -146,7 +146,7 @@ fn rules_that_cost_too_much_are_refused_in_upstreams_words() {
         let old = definition(&once(most));
         let mut new = old.clone();
         new["spec"]["names"]["shortNames"] = json!(["o"]);
-        assert_eq!(told(schemas::definition::update(&old, &new, Some(CEL))), Vec::<String>::new());
-        assert_eq!(told(schemas::definition::update(&definition(&once(10)), &new, Some(CEL))).len(), faults);
+        assert_eq!(told(crd::definition::update(&old, &new, Some(CEL))), Vec::<String>::new());
+        assert_eq!(told(crd::definition::update(&definition(&once(10)), &new, Some(CEL))).len(), faults);
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ::crd::definition::{Definition, version_order};
+use ::crd::served::{self, DefinitionState};
 use objects::Kind;
-use schemas::definition::{Definition, version_order};
-use schemas::served::{self, DefinitionState};
 use state::{Revision, State, Stored};
 use store::{Store, Watch};
 use tracing::warn;

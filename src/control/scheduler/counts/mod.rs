@@ -7,8 +7,10 @@ mod topology;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fit::verdict::{Obstacle, TopologyRule};
+use placement::verdict::{Obstacle, TopologyRule};
+
 use rules::{Rule, repelling_keys};
+
 pub(crate) use topology::Topologies;
 use topology::Topology;
 

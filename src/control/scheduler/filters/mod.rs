@@ -14,7 +14,7 @@ mod taint_toleration;
 pub(crate) use node_affinity::matches_node_affinity;
 pub(crate) use taint_toleration::{tolerates, tolerates_taints};
 
-use fit::verdict::Obstacle;
+use placement::verdict::Obstacle;
 
 use crate::{NodeInfo, PodInfo};
 
@@ -40,7 +40,7 @@ pub(crate) fn obstacles(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     obstacles.dedup();
     obstacles.extend((!matches_node_affinity(pod, node)).then_some(Obstacle::NodeSelector));
     let conflicts = node.pods.iter().filter_map(|other| {
-        let port = fit::port_conflict(&pod.template.host_ports, &other.template.host_ports)?;
+        let port = placement::port_conflict(&pod.template.host_ports, &other.template.host_ports)?;
         Some((port, (other.template.namespace.clone(), other.name.clone())))
     });
     let first = conflicts.min_by(|left, right| left.1.cmp(&right.1));
@@ -53,7 +53,7 @@ pub(crate) fn obstacles(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
 /// Whether `node` passes the filters that do not depend on its pods.
 pub(crate) fn fits_when_empty(pod: &PodInfo, node: &NodeInfo) -> bool {
     check_without_pods(pod, node).is_ok()
-        && pod.template.requests.insufficient(&fit::Amounts::default(), &node.allocatable).is_empty()
+        && pod.template.requests.insufficient(&placement::Amounts::default(), &node.allocatable).is_empty()
 }
 
 fn check_without_pods(pod: &PodInfo, node: &NodeInfo) -> Result<(), Vec<Reason>> {

@@ -13,5 +13,5 @@ pub(super) fn check(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
 
 /// Whether the node selector and the required node affinity of the pod match the node.
 pub(crate) fn matches_node_affinity(pod: &PodInfo, node: &NodeInfo) -> bool {
-    pod.template.node_rules.as_deref().is_none_or(|spec| fit::matches_node_affinity(spec, &node.node))
+    pod.template.node_rules.as_deref().is_none_or(|spec| placement::matches_node_affinity(spec, &node.node))
 }

@@ -1,6 +1,6 @@
 //! Filter TaintToleration: a node is excluded by taints that the pod does not tolerate.
 
-use fit::verdict::Obstacle;
+use placement::verdict::Obstacle;
 
 use super::Reason;
 use crate::{NodeInfo, PodInfo};
@@ -58,5 +58,5 @@ fn untolerated(key: &str, value: &str) -> Reason {
 
 /// Whether a pod tolerates a taint.
 pub(crate) fn tolerates(pod: &PodInfo, key: &str, value: &str, effect: &str) -> bool {
-    fit::tolerates(&pod.template.tolerations, key, value, effect)
+    placement::tolerates(&pod.template.tolerations, key, value, effect)
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use fit::verdict::{Obstacle, Verdicts};
 use objects::Key;
+use placement::verdict::{Obstacle, Verdicts};
 use state::State;
 
 use super::mirror::Mirror;

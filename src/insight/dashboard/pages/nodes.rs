@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use explain::Inspector;
 use explain::text::amount;
 use explain::views::{self, Basic, Node};
-use fit::Amounts;
 use k8s_openapi::api::core::v1 as api;
 use maud::{Markup, html};
+use placement::Amounts;
 use state::{Stored, Term};
 
 use crate::route::Route;

@@ -1,7 +1,7 @@
 //! Nodes that are not Ready, are short of something, or lack their network.
 
-use fit::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE};
 use objects::{Key, policy_enforcement};
+use placement::ready_reason::{AGENT_RESTARTING, AGENT_UNREACHABLE};
 use state::Stored;
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};

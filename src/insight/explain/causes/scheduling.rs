@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use fit::InsufficientResource;
-use fit::verdict::{Obstacle, PodName, TopologyRule, Verdicts};
 use objects::Key;
+use placement::InsufficientResource;
+use placement::verdict::{Obstacle, PodName, TopologyRule, Verdicts};
 use serde_json::json;
 use state::Term;
 

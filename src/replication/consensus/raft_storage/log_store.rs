@@ -8,9 +8,9 @@ use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use database::Storage;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
-use storage::Storage;
 use tokio::sync::Notify;
 
 use crate::codec;
@@ -233,7 +233,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let newest = self.tail().entries.back().map(|entry| entry.log_id);
         let storage = self.storage.clone();
         blocking(move || {
-            let disk = |error: storage::Error| disk_error(ErrorVerb::Read, &error);
+            let disk = |error: database::Error| disk_error(ErrorVerb::Read, &error);
             let purged: Option<LogId> = match storage.last_purged().map_err(disk)? {
                 Some(bytes) => Some(read_record("the last purged log id", &bytes)?),
                 None => None,

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use database::Storage;
+use database::snapshot::Reader;
 use openraft::{ErrorVerb, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use state::{Row, State};
-use storage::Storage;
-use storage::snapshot::Reader;
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -30,7 +30,7 @@ pub struct SnapshotFile {
     /// Whether the file is temporary, to be removed unless it becomes a snapshot.
     temporary: bool,
     /// The check of the file, which begins when all of it is received.
-    checking: Option<JoinHandle<Result<(), storage::Error>>>,
+    checking: Option<JoinHandle<Result<(), database::Error>>>,
 }
 
 impl SnapshotFile {
@@ -89,7 +89,7 @@ impl AsyncWrite for SnapshotFile {
             ready!(Pin::new(&mut self.file).poll_flush(context))?;
         }
         let path = self.path.clone();
-        let checking = self.checking.get_or_insert_with(|| spawn_blocking(move || storage::snapshot::check(&path)));
+        let checking = self.checking.get_or_insert_with(|| spawn_blocking(move || database::snapshot::check(&path)));
         let checked = ready!(Pin::new(checking).poll(context));
         self.checking = None;
         Poll::Ready(checked.map_err(io::Error::other)?.map_err(|error| {
@@ -148,7 +148,7 @@ fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<PathBuf, Error
 /// Reads the metadata of the snapshot at `path`.
 pub fn read_meta(path: &Path) -> Result<Meta, Error> {
     let head = Reader::open(path)?.next().unwrap_or_else(|| {
-        Err(storage::Error::Damaged { place: path.to_owned(), reason: "the snapshot is empty".into() })
+        Err(database::Error::Damaged { place: path.to_owned(), reason: "the snapshot is empty".into() })
     })?;
     codec::decode("the snapshot header", &head)
 }

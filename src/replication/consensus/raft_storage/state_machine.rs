@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use database::Storage;
 use objects::Sealer;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use serde::{Deserialize, Serialize};
 use state::State;
-use storage::Storage;
 use store::Replica;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
@@ -223,7 +223,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 fn check_snapshot(storage: &Storage, path: PathBuf) -> Result<(Meta, PathBuf), Error> {
-    storage::snapshot::check(&path)?;
+    database::snapshot::check(&path)?;
     let meta = read_meta(&path)?;
     let purged: Option<LogId> = match storage.last_purged()? {
         Some(bytes) => Some(codec::decode("the last purged log id", &bytes)?),
@@ -233,7 +233,7 @@ fn check_snapshot(storage: &Storage, path: PathBuf) -> Result<(Meta, PathBuf), E
         return Ok((meta, path));
     }
     let reason = "the log does not reach back to it".into();
-    Err(storage::Error::Damaged { place: path, reason }.into())
+    Err(database::Error::Damaged { place: path, reason }.into())
 }
 
 /// Checks the file, then replaces the rows, then makes the file the newest snapshot.

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use database::{Batch, Storage};
 use openraft::storage::LogFlushed;
 use state::{Row, Write};
-use storage::{Batch, Storage};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::codec;
@@ -248,7 +248,7 @@ impl Step {
         if self.batch.is_empty() {
             return Ok(());
         }
-        let durability = if self.synced { storage::Durability::Synced } else { storage::Durability::Ordered };
+        let durability = if self.synced { database::Durability::Synced } else { database::Durability::Ordered };
         let began = Instant::now();
         context.storage.write(&self.batch, durability).map_err(|error| error.to_string())?;
         if self.synced {
@@ -282,21 +282,21 @@ impl Step {
 }
 
 /// Translates a table of the state into one of the storage.
-pub fn table_of(table: state::Table) -> storage::Table {
+pub fn table_of(table: state::Table) -> database::Table {
     match table {
-        state::Table::Objects => storage::Table::Objects,
-        state::Table::History => storage::Table::History,
-        state::Table::Requests => storage::Table::Requests,
-        state::Table::Machine => storage::Table::Machine,
+        state::Table::Objects => database::Table::Objects,
+        state::Table::History => database::Table::History,
+        state::Table::Requests => database::Table::Requests,
+        state::Table::Machine => database::Table::Machine,
     }
 }
 
 /// Translates a table of the storage into one of the state.
-pub fn table_from(table: storage::Table) -> state::Table {
+pub fn table_from(table: database::Table) -> state::Table {
     match table {
-        storage::Table::Objects => state::Table::Objects,
-        storage::Table::History => state::Table::History,
-        storage::Table::Requests => state::Table::Requests,
-        storage::Table::Machine => state::Table::Machine,
+        database::Table::Objects => state::Table::Objects,
+        database::Table::History => state::Table::History,
+        database::Table::Requests => state::Table::Requests,
+        database::Table::Machine => state::Table::Machine,
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use database::Storage;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader, ServerState};
-use storage::Storage;
 use store::Replica;
 use tokio::sync::watch;
 use tokio::time::Instant;

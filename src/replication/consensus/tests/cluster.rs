@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use database::{Closed, Storage};
 use identity::{Authority, ReloadableCert, tls};
 use objects::{Key, Object, kind};
 use serde_json::json;
 use state::{Change, Committed, Origin, Precondition, RequestId, State, Transaction};
-use storage::{Closed, Storage};
 use store::{Liveness, Proposer, Replica, Store};
+
 pub use testkit::until as wait_until;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;

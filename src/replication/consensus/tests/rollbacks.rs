@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use storage::Storage;
+use database::Storage;
 use testkit::until;
 
 use super::cluster::{Cluster, Node, key};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use database::{Closed, Storage};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, StorageError};
-use storage::{Closed, Storage};
 
 use super::cluster::PATIENCE;
 use crate::codec;

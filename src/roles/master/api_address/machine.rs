@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use network::announce;
-use network::kernel::ApiForwarding;
 use objects::allocation::Network;
+use router::announce;
+use router::kernel::ApiForwarding;
 
 use super::rules::{self, InUse};
 
@@ -46,6 +46,6 @@ pub async fn check_unanswered(address: IpAddr) -> Result<(), String> {
 }
 
 /// The message for an error of nftables.
-pub fn forwarding_failed(error: network::kernel::Error) -> String {
+pub fn forwarding_failed(error: router::kernel::Error) -> String {
     format!("{error}; a master needs nftables and CAP_NET_ADMIN to forward the API address")
 }

@@ -16,17 +16,18 @@ use std::time::Duration;
 use base::Stopping;
 use consensus::backup::{self, Head};
 use consensus::{Consensus, Remains};
+use database::PacedFile;
 use identity::{Authority, Epoch, files as private};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use storage::PacedFile;
 use store::Proposer;
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
 use crate::disk::Disk;
 use crate::{Record, authorities};
+
 pub use elsewhere::Elsewhere;
 pub use file_kind::{FileKind, check_backup_target};
 pub use reading::{Verified, export_keys, read, read_keys, verify};

@@ -105,7 +105,7 @@ pub fn read(path: &Path, keys: Option<&Authority>) -> Result<(Head, Remains), Er
 /// What is wrong, without the advice for a master's own data.
 fn reason(error: consensus::Error) -> String {
     match error {
-        consensus::Error::Storage(storage::Error::Damaged { reason, .. } | storage::Error::Disk { reason, .. }) => {
+        consensus::Error::Storage(database::Error::Damaged { reason, .. } | database::Error::Disk { reason, .. }) => {
             format!("it is corrupted: {reason}. {OTHER_BACKUP}")
         }
         consensus::Error::Record { what, reason } => {

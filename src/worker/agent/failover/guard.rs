@@ -1,27 +1,29 @@
 //! The enforcement of permits: stops the pods whose permit has expired, and feeds the watchdogs. It needs only the data
 //! folder and the container runtime, so it starts before everything else and outlives the agent.
 
-use super::options::FailoverOptions;
-use super::permits::{Confirmation, Permit, Permits, is_requested};
-use super::watchdog::{SYSFS, Watchdog};
-use base::{Stopping, blocking};
-use client::{Call, Client};
-use fit::failover::{PODS, RENEW_TIME, STOPPED_AFTER_MS};
-use futures::StreamExt;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
-use http::Method;
-use k8s_openapi::api::core::v1::Pod;
-use runtime::Runtime;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, fs};
+
+use base::{Stopping, blocking};
+use client::{Call, Client};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use placement::failover::{PODS, RENEW_TIME, STOPPED_AFTER_MS};
+use runtime::Runtime;
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use volumes::PodFolders;
+
+use super::options::FailoverOptions;
+use super::permits::{Confirmation, Permit, Permits, is_requested};
+use super::watchdog::{SYSFS, Watchdog};
 
 /// The file with the permits, in the agent's data folder.
 const FILE: &str = "failover.json";
@@ -428,7 +430,7 @@ mod tests {
     #[test]
     fn a_damaged_file_expires_the_pods_that_asked_for_a_lease() {
         let dir = tempfile::tempdir().unwrap();
-        for (uid, annotations) in [("leased", json!({fit::failover::REQUESTED: "true"})), ("other", json!({}))] {
+        for (uid, annotations) in [("leased", json!({placement::failover::REQUESTED: "true"})), ("other", json!({}))] {
             let folder = PodFolders::unopened(dir.path()).pod_dir(uid);
             fs::create_dir_all(&folder).unwrap();
             let pod = json!({"metadata": {"uid": uid, "annotations": annotations}, "spec": {"containers": []}});

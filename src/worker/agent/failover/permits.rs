@@ -1,14 +1,15 @@
 //! The permits of leased pods: until when each may run. Pure; times are durations since the machine booted.
 
-use k8s_openapi::api::core::v1::Pod;
-use pods::view;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
+use pods::view;
+use serde::{Deserialize, Serialize};
+
 /// Whether the leader asks for a lease for this pod.
 pub(crate) fn is_requested(pod: &Pod) -> bool {
-    pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(fit::failover::REQUESTED))
+    pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(placement::failover::REQUESTED))
 }
 
 /// The permit of one pod.

@@ -1,15 +1,17 @@
 //! The part of a write of the node's Lease that concerns failover: which pods it names, and what follows from it.
 
-use super::guard::{FailoverGuard, lock, try_uptime};
-use super::permits::{Confirmation, is_requested};
-use crate::context::Context;
-use fit::failover::{PODS, RENEW_TIME, STOPPED_AFTER_MS};
-use k8s_openapi::api::core::v1::Pod;
-use pods::view;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use placement::failover::{PODS, RENEW_TIME, STOPPED_AFTER_MS};
+use pods::view;
+use serde_json::{Value, json};
+
+use super::guard::{FailoverGuard, lock, try_uptime};
+use super::permits::{Confirmation, is_requested};
+use crate::context::Context;
 
 /// The interval at which the Lease has to be renewed; `None` while no pod depends on it.
 pub(crate) fn renewal_interval(context: &Context) -> Option<Duration> {

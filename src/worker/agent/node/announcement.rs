@@ -1,12 +1,13 @@
 //! The announcement of a restart of the agent: it is the reason of the node's `Ready` condition, so that the leader does
 //! not take the silence that follows for a dead machine. The next agent's first status overwrites it.
 
-use crate::limits::{ANNOUNCEMENT_DEADLINE, WRITE_PAUSE};
 use client::{Call, Client, Error};
-use fit::ready_reason;
 use http::Method;
 use objects::conditions;
+use placement::ready_reason;
 use serde_json::{Value, json};
+
+use crate::limits::{ANNOUNCEMENT_DEADLINE, WRITE_PAUSE};
 
 /// Announces that the agent of `node` has stopped and that its containers keep running. Takes three seconds at most.
 ///

@@ -1,16 +1,18 @@
 //! The Node object and its status. Pure.
 
-use crate::pressure::{Conditions, Pressure};
-use crate::{MachineStop, Options};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+
 use client::Rollback;
-use fit::Amounts;
 use jiff::Timestamp;
 use objects::quantity::Quantity;
 use objects::{conditions, policy_enforcement, time};
+use placement::Amounts;
 use runtime::Info;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+
+use crate::pressure::{Conditions, Pressure};
+use crate::{MachineStop, Options};
 
 /// The reported kubelet version: that of the API, and Barque's after the plus sign.
 pub(crate) const VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
@@ -197,15 +199,15 @@ fn policy_condition(last: &Value, problems: &NodeProblems) -> (&'static str, &'s
 fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
     let ready = match &problems.runtime {
         _ if problems.shutdown == Some(MachineStop::Reboot) => {
-            ("False", fit::ready_reason::REBOOTING, "The machine is rebooting.".to_owned())
+            ("False", placement::ready_reason::REBOOTING, "The machine is rebooting.".to_owned())
         }
         _ if problems.shutdown.is_some() => {
-            ("False", fit::ready_reason::SHUTTING_DOWN, "The machine is shutting down.".to_owned())
+            ("False", placement::ready_reason::SHUTTING_DOWN, "The machine is shutting down.".to_owned())
         }
         None => ("True", "KubeletReady", "kubelet is posting ready status".to_owned()),
         Some(error) if problems.containers_survive => (
             "False",
-            fit::ready_reason::RUNTIME_UNREACHABLE,
+            placement::ready_reason::RUNTIME_UNREACHABLE,
             format!("container runtime is down: {error}. Pods still run, and are kept for up to five minutes."),
         ),
         Some(error) => ("False", "KubeletNotReady", format!("container runtime is down: {error}")),

@@ -1,9 +1,9 @@
 //! The admission of a pod to this node, with the checks and messages of upstream's kubelet. The scheduler uses the same
 //! rule (`fit`).
 
-use fit::{Amounts, HostPort, port_conflict};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use objects::sysctls::SAFE;
+use placement::{Amounts, HostPort, port_conflict};
 use pods::failure::Failure;
 use pods::view;
 
@@ -32,7 +32,7 @@ pub(crate) fn admit<'a>(
     wanted.other.retain(|name, _| allocatable.other.contains_key(name));
     match wanted.insufficient(&used, allocatable).first() {
         None => Ok(()),
-        Some(fit::InsufficientResource { resource, requested, used, capacity }) => rejected(
+        Some(placement::InsufficientResource { resource, requested, used, capacity }) => rejected(
             format!("OutOf{resource}"),
             format!(
                 "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, capacity: {capacity}"
@@ -56,7 +56,7 @@ pub(crate) fn selects_nodes(pod: &Pod) -> bool {
 /// Rejects a pod whose node selector or required node affinity excludes this node: one with `nodeName` has not passed
 /// the scheduler.
 pub(crate) fn check_affinity(pod: &Pod, node: &Node) -> Result<(), Failure> {
-    if fit::matches_node_affinity(view::spec(pod), node) {
+    if placement::matches_node_affinity(view::spec(pod), node) {
         return Ok(());
     }
     let message = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";

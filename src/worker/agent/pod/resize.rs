@@ -3,12 +3,14 @@
 //! As in upstream's `pkg/kubelet/allocation`, a resize that the node cannot grant stays pending, and the containers
 //! keep what they have.
 
-use super::admission::admit;
-use fit::Amounts;
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use placement::Amounts;
 use pods::failure::Failure;
 use pods::{runtime_spec, view};
-use std::collections::BTreeMap;
+
+use super::admission::admit;
 
 /// The requests and limits of a pod's containers, by name.
 pub(crate) type Allocation = BTreeMap<String, ResourceRequirements>;

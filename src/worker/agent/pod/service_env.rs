@@ -1,11 +1,12 @@
 //! The environment variables by which a pod finds Services, as upstream's `pkg/kubelet/envvars` makes them. Pure.
 
-use k8s_openapi::api::core::v1::Pod;
-use network::{Port, Service};
-use pods::view;
-use runtime::EnvVar;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use k8s_openapi::api::core::v1::Pod;
+use pods::view;
+use router::{Port, Service};
+use runtime::EnvVar;
 
 /// The Service of the API: its namespace and its name.
 const API: (&str, &str) = ("default", "kubernetes");

@@ -1,11 +1,12 @@
 //! What a planned shutdown of the machine means for a pod. Pure.
 
-use super::record::PodRecord;
-use super::termination::Eviction;
 use k8s_openapi::api::core::v1::Pod;
 use pods::failure::Failure;
 use pods::observed::ObservedPod;
 use pods::view::{self, RestartPolicy};
+
+use super::record::PodRecord;
+use super::termination::Eviction;
 
 /// The lowest priority of critical pods (upstream's `SystemCriticalPriority`).
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -61,7 +62,7 @@ pub(crate) fn rejection(pod: &Pod) -> Option<Failure> {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let was_scheduled = conditions.any(|condition| condition.type_ == "PodScheduled");
     let tolerations = view::spec(pod).tolerations.as_deref().unwrap_or_default();
-    let returns = !was_scheduled || fit::tolerates(tolerations, "node.kubernetes.io/not-ready", "", "NoSchedule");
+    let returns = !was_scheduled || placement::tolerates(tolerations, "node.kubernetes.io/not-ready", "", "NoSchedule");
     (is_replaceable(pod) && !returns).then(|| Failure {
         reason: "NodeShutdown".to_owned(),
         message: "Pod was rejected: Pod was rejected as the node is shutting down.".to_owned(),

@@ -1,10 +1,12 @@
 //! The node's pressure conditions, and the admission of pods while they hold. Pure.
 
-use super::thresholds::Pressure;
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::Pod;
 use pods::failure::Failure;
 use pods::view;
-use std::collections::BTreeMap;
+
+use super::thresholds::Pressure;
 
 /// The lowest priority of critical pods (upstream's `SystemCriticalPriority`).
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -27,7 +29,7 @@ impl Conditions {
             let class = pod.status.as_ref().and_then(|it| it.qos_class.as_deref());
             *pressure == Pressure::Memory
                 && (class.unwrap_or_else(|| view::qos_class(pod)) != "BestEffort"
-                    || fit::tolerates(tolerations, "node.kubernetes.io/memory-pressure", "", "NoSchedule"))
+                    || placement::tolerates(tolerations, "node.kubernetes.io/memory-pressure", "", "NoSchedule"))
         };
         if is_critical(pod) || self.pressures.keys().all(is_harmless) {
             return Ok(());

@@ -1,16 +1,18 @@
 //! Which pod is evicted for a shortage, and when the next one may follow. Pure.
 
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::Pod;
+use placement::Amounts;
+use pods::observed::ObservedPod;
+use pods::view;
+
 use super::conditions::is_critical;
 use super::thresholds::{Pressure, Signal};
 use super::tracker::{Shortage, Source};
 use crate::pod::record::PodRecord;
 use crate::pod::termination::Eviction;
-use fit::Amounts;
-use k8s_openapi::api::core::v1::Pod;
-use pods::observed::ObservedPod;
-use pods::view;
-use std::cmp::Reverse;
-use std::time::{Duration, Instant};
 
 /// How long the next eviction waits for the previous victim beyond its grace period, as upstream (`podCleanupTimeout`).
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! How a machine's resources are divided between its pods and everything else. Pure.
 
-use fit::Amounts;
 use objects::quantity::Quantity;
+use placement::Amounts;
 use runtime::{PodsCgroup, PodsLimits};
 
 const MIB: u64 = 1 << 20;

@@ -3,15 +3,17 @@
 
 pub(crate) mod budget;
 
+use std::sync::Arc;
+use std::time::Instant;
+
+use base::Stopping;
+use placement::Amounts;
+
 use crate::context::Context;
 use crate::instruments::CGROUP_OPERATIONS;
 use crate::limits::PODS_CGROUP_RETRY;
 use crate::{Options, Signal};
-use base::Stopping;
 use budget::{Budget, EvictionMargins, Machine};
-use fit::Amounts;
-use std::sync::Arc;
-use std::time::Instant;
 
 /// The budget of a node with this `capacity`; `disk_bytes` is the size of the disk for pods.
 pub(crate) fn plan(options: &Options, info: &runtime::Info, capacity: &Amounts, disk_bytes: u64) -> Budget {

@@ -1,8 +1,9 @@
 //! Tests of the agent's part in failover leases.
 
+use placement::failover::{PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
+
 use super::*;
 use crate::{FailoverGuard, FailoverOptions, Supervisor};
-use fit::failover::{PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n";
 const OTHER: &str = "/api/v1/namespaces/ns/pods/other";

@@ -1,5 +1,20 @@
 //! Keeps the kernel's rules up to date with the model and the node's sandboxes, and saves the model.
 
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Backoff, TaskGroup};
+use ipnet::IpNet;
+use pods::observed::RuntimeSnapshot;
+use router::View;
+use router::kernel::Router;
+use router::policy::Enforcement;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
 use super::follow::{Message, follow};
 use super::gate::{Link, Progress};
 use super::model::{Changed, Model};
@@ -7,19 +22,6 @@ use super::resolve::{Holder, Holders, Resolver, Site};
 use super::saved::{self, Saved};
 use crate::context::Context;
 use crate::{Mode, Routed, v4};
-use base::{Backoff, TaskGroup};
-use ipnet::IpNet;
-use network::View;
-use network::kernel::Router;
-use network::policy::Enforcement;
-use pods::observed::RuntimeSnapshot;
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
 
 /// Most updates that wait for the enforcer. It applies all of them at once.
 const QUEUE_MAX: usize = 64;

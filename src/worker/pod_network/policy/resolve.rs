@@ -3,14 +3,16 @@
 //! The addresses of this node's pods come from its sandboxes and never from the masters, who learn of them later. So a
 //! local peer is allowed from its first packet on, and an address that is reused inherits nothing.
 
-use super::model::{Changed, Model};
-use ipnet::IpNet;
-use network::policy::{Builtin, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
-use policies::feed::{GroupId, Member, NodePolicy, NodeRule, OwnPod};
-use policies::{NamedPort, Port, Protocol};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+
+use ipnet::IpNet;
+use policies::feed::{GroupId, Member, NodePolicy, NodeRule, OwnPod};
+use policies::{NamedPort, Port, Protocol};
+use router::policy::{Builtin, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
+
+use super::model::{Changed, Model};
 
 /// The pods that have the node's addresses, by IPv4 address.
 pub(super) type Holders = BTreeMap<Ipv4Addr, Holder>;
@@ -235,11 +237,11 @@ fn port_key((name, protocol): (&str, Protocol)) -> String {
 }
 
 /// The same protocol as the crate `network` names it.
-pub(super) fn protocol(protocol: Protocol) -> network::Protocol {
+pub(super) fn protocol(protocol: Protocol) -> router::Protocol {
     match protocol {
-        Protocol::Tcp => network::Protocol::Tcp,
-        Protocol::Udp => network::Protocol::Udp,
-        Protocol::Sctp => network::Protocol::Sctp,
+        Protocol::Tcp => router::Protocol::Tcp,
+        Protocol::Udp => router::Protocol::Udp,
+        Protocol::Sctp => router::Protocol::Sctp,
     }
 }
 

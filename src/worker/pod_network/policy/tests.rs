@@ -7,10 +7,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use network::policy::Enforcement;
 use objects::{Key, Object, kind};
 use policies::feed::Change;
 use policy_feed::{Feed, Limits};
+use router::policy::Enforcement;
 use serde_json::{Value, json};
 use store::Store;
 use store::testing::DirectProposer;

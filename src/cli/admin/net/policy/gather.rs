@@ -8,7 +8,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use network::policy::Dropped;
+use router::policy::Dropped;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

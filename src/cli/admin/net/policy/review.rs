@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use explain::text::names;
 use k8s_openapi::api::core::v1 as api;
-use network::policy::Dropped;
 use policies::{Connection, Direction, End, Pod, Policy, Protocol, Side, judge, label_set};
+use router::policy::Dropped;
 
 use super::allowance::{Allowance, field, manifest};
 use super::facts::PolicyFacts;
@@ -317,8 +317,8 @@ fn recent_drop(node: &str, dropped: &Dropped) -> RecentDrop {
     RecentDrop {
         node: node.to_owned(),
         direction: match dropped.direction {
-            network::policy::Direction::Ingress => "ingress",
-            network::policy::Direction::Egress => "egress",
+            router::policy::Direction::Ingress => "ingress",
+            router::policy::Direction::Egress => "egress",
         },
         destination: dropped.destination,
         protocol: dropped.port.map(|(protocol, _)| protocol.as_str()),

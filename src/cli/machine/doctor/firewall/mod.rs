@@ -2,7 +2,7 @@
 
 mod rules;
 
-use network::encryption;
+use router::encryption;
 use serde::Deserialize;
 use serde_json::Value;
 

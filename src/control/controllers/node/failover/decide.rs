@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use fit::failover::{CLASS_PARAMETER, LEASE, OPT_IN, PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use objects::{Key, Owner};
+use placement::failover::{CLASS_PARAMETER, LEASE, OPT_IN, PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
 use serde_json::Value;
 use state::{State, Stored};
 

@@ -10,11 +10,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fit::failover::{LEASE, OPT_IN, PODS, REQUESTED};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use objects::{Key, Resource, conditions};
+use placement::failover::{LEASE, OPT_IN, PODS, REQUESTED};
 use registry::{Draft, value_of};
 use serde_json::json;
 use state::{Event, EventKind, Revision, State, Stored, Term};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use fit::ready_reason::AGENT_RESTARTING;
 use floating::{Pool, PoolSpec, RECORDS, Record, ServiceRef};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use objects::{Key, policy_enforcement};
+use placement::ready_reason::AGENT_RESTARTING;
 use serde::Deserialize;
 use state::{Event, EventKind, State, Stored};
 
@@ -140,7 +140,7 @@ mod tests {
             (vec![ready, ("PodsOnBridge", "False", "")], "", true, true),
             (vec![ready], "true", false, true),
             (vec![("Ready", "True", AGENT_RESTARTING)], "", false, true),
-            (vec![("Ready", "False", fit::ready_reason::SHUTTING_DOWN)], "", false, true),
+            (vec![("Ready", "False", placement::ready_reason::SHUTTING_DOWN)], "", false, true),
             (vec![("Ready", "Unknown", "")], "", false, true),
             (vec![], "", false, true),
             (vec![ready, ("PodsOnBridge", "True", "")], "", true, false),

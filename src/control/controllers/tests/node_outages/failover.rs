@@ -1,6 +1,6 @@
 //! Tests of the leader's part in failover leases.
 
-use fit::failover::{OPT_IN, PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
+use placement::failover::{OPT_IN, PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
 
 use super::*;
 

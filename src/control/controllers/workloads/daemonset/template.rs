@@ -59,14 +59,17 @@ pub(super) fn pinned_node(spec: &PodSpec) -> Option<&str> {
 /// Whether a node should run a pod of this spec.
 pub(super) fn placement(spec: &PodSpec, node: &Node) -> Placement {
     let named = spec.node_name.as_deref().filter(|name| !name.is_empty());
-    if named.is_some_and(|name| Some(name) != node.metadata.name.as_deref()) || !fit::matches_node_affinity(spec, node)
+    if named.is_some_and(|name| Some(name) != node.metadata.name.as_deref())
+        || !placement::matches_node_affinity(spec, node)
     {
         return Placement::Never;
     }
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let mut untolerated = taints
-        .filter(|taint| !fit::tolerates(tolerations, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect))
+        .filter(|taint| {
+            !placement::tolerates(tolerations, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
+        })
         .map(|taint| taint.effect.as_str())
         .filter(|effect| *effect != "PreferNoSchedule")
         .peekable();

@@ -1,11 +1,13 @@
 //! Random changes of pods, namespaces and policies: what the nodes enforce agrees with the reference.
 
-use super::super::resolve::protocol;
-use super::*;
-use network::policy::{Builtin, Direction, Peer, Ports, Rule};
-use policies::{Connection, End, Protocol, judge};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+
+use policies::{Connection, End, Protocol, judge};
+use router::policy::{Builtin, Direction, Peer, Ports, Rule};
+
+use super::super::resolve::protocol;
+use super::*;
 
 const NAMESPACES: [&str; 3] = ["a", "b", "kube-system"];
 const PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];

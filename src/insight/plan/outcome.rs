@@ -7,9 +7,9 @@ use std::sync::Arc;
 use explain::text::{counted, printable};
 use explain::views::{self, PodHealth, Workload};
 use explain::{Cause, Finding, Inspector, ObjectRef, Placement, Question};
-use fit::verdict::Verdicts;
 use jiff::SignedDuration;
 use objects::{Key, Status};
+use placement::verdict::Verdicts;
 use scheduler::Judge;
 use state::{State, Stored};
 

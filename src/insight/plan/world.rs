@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use apiserver::{Sandbox, Sandboxes};
 use explain::{Access, Inspector, Placement};
-use fit::verdict::Verdicts;
 use identity::Seal;
 use objects::{Key, Kind, Status};
+use placement::verdict::Verdicts;
 use state::State;
 use store::FencedStore;
 
