@@ -9,6 +9,7 @@ use cel::{Bindings, Budget, Environment, Type, Value};
 use crd::jsonpath::JsonPath;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use network_model::dns_config;
 use objects::quantity::Quantity;
 use objects::schedule::{self as schedules, Schedule};
 use objects::selector::{Fields, Labels};

@@ -137,7 +137,7 @@ pub enum Error {
     Runtime(#[from] ::runtime::Error),
     /// Hollow nodes.
     #[error(transparent)]
-    Hollow(#[from] ::hollow::Error),
+    Hollow(#[from] ::node::hollow::Error),
     /// A node agent.
     #[error(transparent)]
     Agent(#[from] ::agent::Error),

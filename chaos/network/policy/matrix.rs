@@ -8,7 +8,8 @@ use harness::Error;
 use harness::network::idle_pods::IdlePod;
 use harness::network::machines::{API_PORT, MACHINES, Machines, OUTSIDE};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use policies::{Connection, End, Policy, Protocol, judge};
+use network_model::policies;
+use network_model::policies::{Connection, End, Policy, Protocol, judge};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use configuration::LogFile;
-use hollow::{Cluster, Fleet};
 use nix::sys::resource::{Resource, getrlimit};
+use node::hollow;
+use node::hollow::{Cluster, Fleet};
 
 use crate::admin::{quorum, status};
 use crate::daemons::hollow_args::HollowArgs;

@@ -6,6 +6,7 @@
 
 mod access;
 mod api;
+pub mod audit;
 mod barque_api;
 mod cluster;
 mod context;

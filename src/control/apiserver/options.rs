@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use objects::allocation::{AddressRange, NODE_PORT_RANGE, SERVICE_RANGE};
 
+use crate::audit;
+
 /// How many times the limits on connections and watches all agents have together: enough for 5,000 nodes on one master.
 pub(crate) const NODES_FACTOR: usize = 8;
 

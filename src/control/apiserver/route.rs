@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use network_model::{pod_encryption, policies};
 use objects::{Kind, Status};
+use registry::Target;
 
 use crate::describe::discovery;
 use crate::http::query::{free_name, path_segment};
 use crate::outbound::aggregation::Delegate;
-use registry::Target;
 
 /// What a path stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,10 +5,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use dns_config::{LAST_VALID, Mistakes, NAMESPACE, Rules, SOURCE};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use network_model::dns_config;
+use network_model::dns_config::{LAST_VALID, Mistakes, NAMESPACE, Rules, SOURCE};
 use objects::{Key, Resource};
 use registry::Draft;
 use serde_json::json;

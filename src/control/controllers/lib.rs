@@ -29,9 +29,9 @@ mod tests;
 use std::sync::Arc;
 
 use base::{Stopping, TaskGroup};
-use events::{Note, Recorder, Regarding};
 use futures::FutureExt;
-use registry::Registry;
+use registry::events::{Note, Recorder, Regarding};
+use registry::{Registry, events};
 use state::Stored;
 use store::{FencedStore, Liveness};
 

@@ -315,6 +315,8 @@ async fn delete_one(
 
 #[cfg(test)]
 mod tests {
+    use registry::events;
+
     use objects::{Key, Object, canonical, defaulting, kind};
     use registry::value_of;
     use state::Change;

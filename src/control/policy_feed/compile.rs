@@ -1,13 +1,14 @@
 //! Turns the selectors of a policy into groups. Done once for each revision of a policy, and shared by all nodes.
 
-use k8s_openapi::api::networking::v1::NetworkPolicy;
-use objects::selector::Labels;
-use policies::feed::{GroupId, NodePolicy, NodeRule};
-use policies::{Direction, Peer, Policy, Port, Ports, Protocol, Rule};
-use sha2::{Digest, Sha256};
-use state::Stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use network_model::policies::feed::{GroupId, NodePolicy, NodeRule};
+use network_model::policies::{Direction, Peer, Policy, Port, Ports, Protocol, Rule};
+use objects::selector::Labels;
+use sha2::{Digest, Sha256};
+use state::Stored;
 
 /// A policy in the form that nodes get.
 pub(crate) struct Compiled {
@@ -25,7 +26,7 @@ pub(crate) struct Compiled {
 pub(crate) struct Definition {
     pub scope: Scope,
     pub pods: Labels,
-    /// As [`policies::feed::Group::ports`].
+    /// As [`network_model::policies::feed::Group::ports`].
     pub ports: Arc<BTreeSet<(String, Protocol)>>,
 }
 

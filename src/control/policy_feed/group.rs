@@ -1,12 +1,13 @@
 //! A group of pods that one node follows. It keeps no members: an event has the pod before and after the change.
 
-use objects::selector::Labels;
-use objects::{Key, Resource};
-use policies::Pod;
-use policies::feed::{Group, Member};
-use state::{Event, EventKind, State, Stored};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use network_model::policies::Pod;
+use network_model::policies::feed::{Group, Member};
+use objects::selector::Labels;
+use objects::{Key, Resource};
+use state::{Event, EventKind, State, Stored};
 use store::{Filter, Property};
 
 use crate::NAMESPACES;

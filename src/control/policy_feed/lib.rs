@@ -1,5 +1,5 @@
 //! What one node has to know to enforce NetworkPolicies, derived from the state and kept up to date. The messages are
-//! those of [`policies::feed`].
+//! those of [`network_model::policies::feed`].
 //!
 //! The node's own pods and their policies are computed anew from one state whenever one of them changes, so a pod always
 //! comes with policies that are at least as new as the pod. Peers follow events: each group has filtered watches, and a
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use network_model::policies::feed::{Change, Group, GroupId, Members, OwnPod, Summary};
 use objects::{Key, Resource};
-use policies::feed::{Change, Group, GroupId, Members, OwnPod, Summary};
 use state::{Event, EventKind, State, Stored, Term};
 use store::{Filter, Property, Store};
 

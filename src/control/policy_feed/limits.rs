@@ -1,8 +1,9 @@
 //! The limits of one node's feed. Namespaces share them: the one that uses most is refused first.
 
-use policies::feed::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use network_model::policies::feed::GroupId;
 
 use crate::compile::{Compiled, Definition};
 

@@ -1,10 +1,11 @@
 //! What policies need of stored pods.
 
-use k8s_openapi::api::core::v1::Pod;
-use policies::NamedPort;
-use state::Stored;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use network_model::policies::NamedPort;
+use state::Stored;
 
 /// The resource of pods.
 pub(crate) const PODS: &str = "pods";

@@ -1,10 +1,11 @@
 //! Many watches of the store as one stream. A change polls only the watch that it concerns.
 
+use std::sync::Arc;
+
 use futures::StreamExt;
 use futures::stream::{self, AbortHandle, BoxStream, SelectAll};
-use policies::feed::GroupId;
+use network_model::policies::feed::GroupId;
 use state::Event;
-use std::sync::Arc;
 
 /// What a watch is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use floating::{POOLS, PoolSpec};
+use network_model::floating::{POOLS, PoolSpec};
 use serde::Deserialize;
 use state::State;
 

@@ -5,8 +5,8 @@
 
 use std::sync::{Arc, LazyLock};
 
+use network_model::pod_encryption::{Member, Switch};
 use objects::{Key, Kind, Object, lifecycle, time};
-use pod_encryption::{Member, Switch};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use state::{State, Stored};
@@ -50,6 +50,8 @@ pub fn member(node: &Stored) -> Arc<Member> {
 
 #[cfg(test)]
 mod tests {
+    use network_model::pod_encryption;
+
     use objects::policy_enforcement::{AGENT_TOO_OLD, CONDITION};
 
     use super::*;

@@ -26,6 +26,7 @@ mod draft;
 pub mod encryption_switch;
 pub mod errors;
 mod escalation;
+pub mod events;
 pub mod eviction;
 mod extensions;
 mod object;

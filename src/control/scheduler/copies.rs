@@ -1,7 +1,8 @@
 //! Claims whose volumes begin with the data of a snapshot or of another claim: where these data are, and why they cannot be had.
 
-use claims::{Copied, DataSource};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use placement::claims;
+use placement::claims::{Copied, DataSource};
 
 use crate::filters::Reason;
 use crate::storage::Storage;

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use claims::Class;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use objects::selector::Labels;
+use placement::claims;
+use placement::claims::Class;
 
 use crate::selectors::read_selector;
 

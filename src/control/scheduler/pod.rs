@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use claims::UsedClaim;
 use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, Toleration};
 use objects::Key;
-use placement::{Amounts, HostPort};
+use placement::claims::UsedClaim;
+use placement::{Amounts, HostPort, claims};
 
 use crate::NAME;
 use crate::pod_terms::Terms;

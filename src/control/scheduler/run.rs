@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Stopping};
-use engine::Engine;
-use registry::Registry;
+use registry::{Registry, events};
 use state::State;
 use store::FencedStore;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+
+use engine::Engine;
 use writes::{Writer, Writes};
 
 /// Unschedulable pods are tried again after this time even without a relevant change, as upstream does.

@@ -3,9 +3,10 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use claims::{Classes, MOVE_TO, SnapshotData};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
+use placement::claims;
+use placement::claims::{Classes, MOVE_TO, SnapshotData};
 use serde_json::Value;
 
 use crate::drivers::Drivers;

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use claims::{Class, Classes, Copied, MoveState, UsedClaim};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
+use placement::claims;
+use placement::claims::{Class, Classes, Copied, MoveState, UsedClaim};
 use serde_json::{Value, json};
 
-use crate::copies;
 use crate::drivers::{DriverVolume, driver_of};
 use crate::filters::Reason;
 use crate::storage::{ClaimBinding, ClaimKey, Storage, VolumeChoice};
-use crate::{NodeInfo, PodInfo, Snapshot};
+use crate::{NodeInfo, PodInfo, Snapshot, copies};
 
 /// What a pod needs of its node for its claims.
 #[derive(Debug, Default)]

@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use network_model::policies::Policy;
 use objects::columns::human_duration;
 use objects::selector::Labels;
 use objects::{Key, Kind, Owner, Resource, kind};
 use placement::verdict::Verdicts;
-use policies::Policy;
 use state::{State, Stored, Term};
 
 use crate::checks::{Check, Outcome};

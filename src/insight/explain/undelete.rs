@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use objects::{Key, Status, conditions};
+use placement::claims;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use state::journal::{DEFINITIONS, Entry, Verb};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use placement::claims;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use state::Stored;

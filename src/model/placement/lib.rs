@@ -5,6 +5,7 @@
 //! controllers that choose or drain nodes. Pure; the callers choose the words of a refusal.
 
 pub mod amounts;
+pub mod claims;
 pub mod failover;
 pub mod nodes;
 pub mod ports;

@@ -172,6 +172,8 @@ impl Certificates {
 
 #[cfg(test)]
 mod tests {
+    use apiserver::audit;
+
     use identity::{handshake, names};
     use objects::allocation::Network;
     use state::Change;

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use apiserver::audit;
+
 /// Why a master cannot start, or had to end.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

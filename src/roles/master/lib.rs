@@ -44,7 +44,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-pub use ::audit;
+pub use ::apiserver::audit;
 pub use api_address::check_new_api_address;
 pub use apiserver::api_level as kubernetes_version;
 pub use bootstrap::{enroll, is_joining};

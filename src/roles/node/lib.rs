@@ -6,6 +6,7 @@ mod assembly;
 mod error;
 mod failover;
 mod folder;
+pub mod hollow;
 pub mod join;
 mod name;
 mod pressure;

@@ -38,6 +38,7 @@ mod server;
 mod shared_limits;
 mod shutdown;
 mod stats;
+mod usage;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issue_node_credential};
 pub use data_folder::{forget_authorities, read_authorities, read_epoch, read_masters};

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use base::{Stopping, blocking};
 use client::{ListWatch, Reflector, RevisionFloor};
-use floating::Record;
 use ipnet::IpNet;
+use network_model::floating;
+use network_model::floating::Record;
 use router::announce::{self, Announcer, State};
 use router::rules::Floating;
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,17 @@
 //! Follows the administrator's DNS rules, and saves them for a start without masters.
 
-use crate::context::Context;
-use base::{Backoff, Stopping, blocking, task};
-use client::{Client, ListWatch, Reflector, RevisionFloor};
-use dns_config::{Data, LAST_VALID, NAMESPACE, Rules};
-use serde::Deserialize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::{Backoff, Stopping, blocking, task};
+use client::{Client, ListWatch, Reflector, RevisionFloor};
+use network_model::dns_config;
+use network_model::dns_config::{Data, LAST_VALID, NAMESPACE, Rules};
+use serde::Deserialize;
 use tokio::sync::watch;
+
+use crate::context::Context;
 
 /// The file beside the router's state.
 const FILE: &str = "dns.json";

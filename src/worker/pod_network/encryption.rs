@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pod_encryption::follow::{self, Peer};
-use pod_encryption::{PORT, Phase, Report, Switch};
+use network_model::pod_encryption::follow::{self, Peer};
+use network_model::pod_encryption::{PORT, Phase, Report, Switch};
 use router::View;
 use router::encryption::{PeerKey, PublicKey};
 use router::kernel::{Encryption, EncryptionStatus, KeyPair, Router, Unreached};
@@ -222,7 +222,7 @@ pub(crate) fn unsaved(report: Report, saved: Progress, error: &str) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pod_encryption::{Member, Role};
+    use network_model::pod_encryption::{Member, Role};
     use router::Node;
     use std::sync::Arc;
 

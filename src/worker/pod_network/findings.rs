@@ -1,7 +1,9 @@
 //! What a node finds out about its network: the JSON of the agent's server, which `barque net` reads.
 
-use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use network_model::pod_encryption;
+use serde::{Deserialize, Serialize};
 
 /// The outcome of a question over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

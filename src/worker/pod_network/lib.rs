@@ -58,7 +58,8 @@ use std::time::Duration;
 
 use base::metrics::Exposition;
 use ipnet::{IpNet, Ipv4Net};
-use pod_encryption::{Report, Switch};
+use network_model::pod_encryption;
+use network_model::pod_encryption::{Report, Switch};
 use pods::dns;
 use pods::observed::RuntimeSnapshot;
 use router::kernel::Router;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use base::{Backoff, Stopping, TaskGroup, blocking};
 use client::{Gateway, RevisionFloor};
 use ipnet::Ipv6Net;
+use network_model::dns_config;
 use pods::{dns, runtime_spec};
 use router::dns::Resolver;
 use router::kernel::{Encryption, Peer, Router, Setup};

@@ -1,12 +1,13 @@
 //! Encryption between machines: the phases of the cluster's switch, and public keys.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-pub use pod_encryption::{PORT, Phase};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+pub use network_model::pod_encryption::{PORT, Phase};
 
 /// A node's public key. As text it is base64, as `wg` prints it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use network_model::{floating, pod_encryption};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -1,15 +1,17 @@
 //! The record of the volumes that a pod has got from the cluster: those of its claims, and those of servers and drivers that it
 //! names itself. It lies in the pod's folder, so that the pod starts again while no master answers, and nothing stays mounted.
 
-use crate::local::{LocalVolume, is_device_of};
-use crate::pod_folders::PodFolders;
-use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use placement::claims;
+use serde::{Deserialize, Serialize};
+
+use crate::local::{LocalVolume, is_device_of};
+use crate::pod_folders::PodFolders;
 
 /// A volume, as this node knows it.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,23 +1,25 @@
 //! The volumes that a pod gets from the cluster: found in the API, made available on this node, recorded (`claimed.rs`), and taken
 //! from the pod when it has ended.
 
-use crate::claimed::{ClaimedVolume, ClaimedVolumes};
-use crate::context::Context;
-use crate::csi;
-use crate::group::give_to_group;
-use crate::local::LocalVolume;
-use crate::mounts::is_listed;
-use crate::nfs;
-use crate::one_node::OneNodeVolume;
-use crate::provide::{provide, take_back};
+use std::time::Duration;
+
 use base::blocking;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, Container, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeSpec, Pod, SecretReference, Volume,
 };
+use placement::claims;
 use pods::view;
 use runtime::PodRef;
-use std::time::Duration;
+
+use crate::claimed::{ClaimedVolume, ClaimedVolumes};
+use crate::context::Context;
+use crate::group::give_to_group;
+use crate::local::LocalVolume;
+use crate::mounts::is_listed;
+use crate::one_node::OneNodeVolume;
+use crate::provide::{provide, take_back};
+use crate::{csi, nfs};
 
 /// How long the start of a pod waits for a copy of its volume until an event says so.
 const COPY_WAIT: Duration = Duration::from_secs(20);

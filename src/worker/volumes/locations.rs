@@ -1,13 +1,16 @@
 //! Where the volumes of a pod are on this node, for measuring them.
 
+use std::path::PathBuf;
+
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use placement::claims;
+use pods::view;
+
 use crate::claimed::ClaimedVolumes;
 use crate::claims::is_provided;
 use crate::local::LocalVolume;
 use crate::pod_folders::PodFolders;
 use crate::setup::volume_path;
-use k8s_openapi::api::core::v1::{Pod, Volume};
-use pods::view;
-use std::path::PathBuf;
 
 /// A volume of a pod on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,25 +5,28 @@
 
 // TODO: a move calls the target node twice before its pods stop; once would do.
 
-use crate::claimed::ClaimedVolumes;
-use crate::claims::release_claims;
-use crate::context::Context;
-use crate::local::{LocalVolume, Round};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
 use base::{Backoff, Stopping, blocking, within};
-use claims::MoveState;
 use client::{PatchKind, Reflector};
 use futures::StreamExt;
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use placement::claims;
+use placement::claims::MoveState;
 use pods::events::{AgentEvent, Involved};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpStream;
+
+use crate::claimed::ClaimedVolumes;
+use crate::claims::release_claims;
+use crate::context::Context;
+use crate::local::{LocalVolume, Round};
 
 /// The most rounds while pods use a volume, and how small one has to be for the rest to be sent at once.
 const ROUNDS_MAX: usize = 4;

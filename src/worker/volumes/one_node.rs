@@ -4,11 +4,14 @@
 //! deleted by force and still run. So a node lists the volume in its status first, and then reads what the others list: of two
 //! that come at once, at least one sees the other.
 
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use placement::claims;
+use serde::Deserialize;
+
 use crate::context::Context;
 use crate::csi;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use serde::Deserialize;
-use std::time::Duration;
 
 /// How long the start of a pod waits until its Node lists a volume.
 const LISTED_DEADLINE: Duration = Duration::from_secs(20);

@@ -1,20 +1,21 @@
 //! One volume of a pod made available on this node, whatever its kind, and taken from the pod again.
 
-use crate::claimed::ClaimedVolume;
-use crate::context::Context;
-use crate::csi;
-use crate::local::LocalVolume;
-use crate::mounts::is_listed;
-use crate::nfs;
+use std::path::PathBuf;
+use std::{fs, io};
+
 use base::blocking;
 use client::PatchKind;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use objects::time;
+use placement::claims;
 use runtime::PodRef;
 use serde_json::json;
-use std::fs;
-use std::io;
-use std::path::PathBuf;
+
+use crate::claimed::ClaimedVolume;
+use crate::context::Context;
+use crate::local::LocalVolume;
+use crate::mounts::is_listed;
+use crate::{csi, nfs};
 
 /// A volume that is available.
 #[derive(Debug)]

@@ -1,10 +1,12 @@
 //! Local volumes that other nodes move to this one.
 
-use crate::context::Context;
-use crate::local::LocalVolume;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use placement::claims;
+
+use crate::context::Context;
+use crate::local::LocalVolume;
 
 /// Receives a round of the volume `name`, of `size` bytes in all, from the node `from`. The data are on the disk when this
 /// returns.

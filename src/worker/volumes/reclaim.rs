@@ -1,17 +1,20 @@
 //! The growth and the end of this node's local volumes: a volume that is given more capacity in the API grows, also while pods
 //! use it, and the data of one that is deleted there are put away.
 
-use crate::context::Context;
-use crate::local::LocalVolume;
-use crate::provide::record_size;
-use base::Stopping;
-use client::{ListWatch, PatchKind, Reflector, RevisionFloor};
-use k8s_openapi::api::core::v1::PersistentVolume;
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::Stopping;
+use client::{ListWatch, PatchKind, Reflector, RevisionFloor};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use placement::claims;
+use serde_json::json;
 use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::local::LocalVolume;
+use crate::provide::record_size;
 
 /// How often deleted volumes are looked at, and failed steps retried.
 const INTERVAL: Duration = Duration::from_secs(60);

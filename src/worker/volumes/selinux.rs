@@ -1,16 +1,19 @@
 //! SELinux labels of volumes. An engine with `--selinux-enabled` denies containers all files without a container label,
 //! and does not label the mounts that its API is given.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
+use placement::claims;
+use pods::view;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
 use crate::claimed::ClaimedVolumes;
 use crate::payload::is_refreshed;
 use crate::pod_folders::PodFolders;
 use crate::setup::volume_path;
 use crate::tree;
-use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
-use pods::view;
-use rustix::fs::{XattrFlags, getxattr, setxattr};
-use std::io;
-use std::path::{Path, PathBuf};
 
 const ATTRIBUTE: &str = "security.selinux";
 /// The label that Docker's mount option `z` gives. It has no categories, so pods can share a volume.

@@ -1,18 +1,21 @@
 //! Snapshots of this node's local volumes: taken when the API asks for them, and deleted with their VolumeSnapshotContent.
 
-use crate::claimed::ClaimedVolumes;
-use crate::context::Context;
-use crate::local::{LocalVolume, Uncopied};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
 use base::Stopping;
-use claims::{DATA_FINALIZER, SnapshotData};
 use client::{ListWatch, PatchKind, Reflector, RevisionFloor};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use objects::time;
+use placement::claims;
+use placement::claims::{DATA_FINALIZER, SnapshotData};
 use serde_json::{Value, json};
-use std::convert::Infallible;
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::claimed::ClaimedVolumes;
+use crate::context::Context;
+use crate::local::{LocalVolume, Uncopied};
 
 const CONTENTS: &str = "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents";
 /// How often failed steps are retried.

@@ -98,7 +98,7 @@ mod tests {
     fn tests_run_the_pinned_minor_release() {
         let version = |image: &'static str| image.rsplit_once(':').unwrap().1.trim_start_matches('v');
         let minor = |image| version(image).rsplit_once('.').unwrap().0;
-        assert_eq!(minor(PINNED_IMAGE), minor(chaos::TRAEFIK_IMAGE));
+        assert_eq!(minor(PINNED_IMAGE), minor(harness::TRAEFIK_IMAGE));
     }
 
     #[test]

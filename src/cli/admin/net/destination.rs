@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
-use policies::Protocol;
+use network_model::policies::Protocol;
 
 use super::target::{Target, is_label};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::{Call, Client};
 use explain::text::{names, paragraph};
 use http::Method;
-use pod_encryption::{NodeStatus, PATH, Phase, Reason, Status};
+use network_model::pod_encryption::{NodeStatus, PATH, Phase, Reason, Status};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -184,7 +184,7 @@ fn render(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pod_encryption::{Member, Report, Role, Switch};
+    use network_model::pod_encryption::{Member, Report, Role, Switch};
 
     use super::*;
 

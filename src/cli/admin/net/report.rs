@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-use pod_encryption::Phase;
+use explain::text::{names, paragraph};
+use network_model::pod_encryption;
+use network_model::pod_encryption::Phase;
 use pod_network::{NodeFindings, PeerFindings, Probe, RouterFindings, Warning};
 use serde::Serialize;
 
 use super::pairs::{Cut, Pairs, sum_up};
-use explain::text::{names, paragraph};
 
 /// The widest name of a node in the table; longer ones are cut.
 const NAME_WIDTH: usize = 44;

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use client::Client;
 use explain::{Finding, Question, Severity};
 use k8s_openapi::api::core::v1::{Pod, Service};
+use network_model::policies::Protocol;
 use pod_network::WayFindings;
-use policies::Protocol;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use ::audit::{Exchange, Level, Log, Record, RequestAuditConfig, Stage};
 use bytes::Bytes;
 use futures::FutureExt;
 use http::header::USER_AGENT;
@@ -22,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::attributes::{Attributes, Decision};
+use crate::audit::{Exchange, Level, Log, Record, RequestAuditConfig, Stage};
 use crate::http::body::{self, Encoding, Incoming};
 use crate::http::reply::{self, Body, Response};
 use crate::http::yaml;
@@ -300,7 +300,7 @@ impl Known {
             self.exchange.status = json!({"metadata": {}, "code": code});
         }
         // The message of an error may quote the body.
-        if ::audit::is_confidential(&self.requested.attributes())
+        if crate::audit::is_confidential(&self.requested.attributes())
             && let Some(status) = self.exchange.status.as_object_mut()
         {
             status.retain(|key, _| !matches!(key.as_str(), "message" | "details"));

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use identity::{Caller, names};
+use network_model::dns_config;
 use objects::{Key, Resource, Status};
 use rbac::{Index, Target, User};
 use state::Stored;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::{Key, Resource, references};
+use placement::claims;
 use serde::Deserialize;
 use serde_json::Value;
 use state::{State, Stored, Term};

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use network_model::pod_encryption;
+use network_model::pod_encryption::Member;
 use objects::Status;
-use pod_encryption::Member;
 use registry::Writer;
 use registry::encryption_switch::{self, record_key};
 use serde::Deserialize;

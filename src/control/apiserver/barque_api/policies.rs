@@ -1,4 +1,4 @@
-//! The stream from which a node learns the NetworkPolicies of its pods: see [`policies::feed`].
+//! The stream from which a node learns the NetworkPolicies of its pods: see [`network_model::policies::feed`].
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use network_model::policies::feed::{Change, PATH};
 use objects::{Resource, Status};
-use policies::feed::{Change, PATH};
 use policy_feed::{Feed, Limits};
 use tokio::time::{Instant, sleep_until};
 

@@ -1,6 +1,7 @@
 //! Authorization: what callers may do, and the errors that they get.
 
 use identity::names;
+use network_model::pod_encryption;
 use objects::records::removed_masters;
 
 use super::*;

@@ -4,7 +4,6 @@ use std::fs;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 
-use ::audit::{Log, Mode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt;
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
+use crate::audit::{Log, Mode};
 
 const CM: &str = "/api/v1/namespaces/d/configmaps";
 const PODS: &str = "/api/v1/namespaces/d/pods";
@@ -27,11 +27,14 @@ struct Audited {
 }
 
 /// Of everything this much; whether before anything is done, too.
-fn kept(folder: &Path, level: &str, early: bool) -> ::audit::Options {
+fn kept(folder: &Path, level: &str, early: bool) -> crate::audit::Options {
     let omitted = if early { json!([]) } else { json!(["RequestReceived"]) };
     let policy =
         json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": omitted, "rules": [{"level": level}]});
-    ::audit::Options { policy: serde_json::from_value(policy).unwrap(), ..::audit::Options::in_folder(folder) }
+    crate::audit::Options {
+        policy: serde_json::from_value(policy).unwrap(),
+        ..crate::audit::Options::in_folder(folder)
+    }
 }
 
 impl Audited {
@@ -169,7 +172,8 @@ async fn nothing_is_written_that_could_not_be_written_down() {
     let world = World::new().await;
     let full = |mode: Mode| {
         // Writes to this device fail as on a full disk.
-        let options = ::audit::Options { path: "/dev/full".into(), mode, ..kept(Path::new("/"), "Metadata", true) };
+        let options =
+            crate::audit::Options { path: "/dev/full".into(), mode, ..kept(Path::new("/"), "Metadata", true) };
         world.beside(Options { audit: Some(Log::open(options).unwrap()), ..Options::default() })
     };
     let strict = full(Mode::Blocking);

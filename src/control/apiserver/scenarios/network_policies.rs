@@ -1,6 +1,6 @@
 //! The stream from which nodes learn NetworkPolicies.
 
-use policies::feed::{self, Batch};
+use network_model::policies::feed::{self, Batch};
 
 use super::*;
 

@@ -2,11 +2,12 @@
 
 use std::sync::LazyLock;
 
-use ::claims::{COPY_OF, MADE, SNAPSHOTS, UsedClaim};
-use floating::{RECORDS, Record};
+use ::placement::claims::{COPY_OF, MADE, SNAPSHOTS, UsedClaim};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use network_model::floating;
+use network_model::floating::{RECORDS, Record};
 use objects::allocation::{POD_RANGES, POD_RANGES_IPV6, PodRanges};
 use objects::{Key, Resource};
 use serde::Deserialize;
@@ -82,10 +83,13 @@ pub(crate) fn of(stored: &Stored) -> Vec<Relation> {
         "services" => stored.typed::<Service>().ok().filter(|one| is_balanced(one)).map(|one| of_load_balancer(&one)),
         RECORDS => stored.decode::<Record>().ok().map(of_floating_address),
         CLAIMS => stored.typed::<PersistentVolumeClaim>().ok().map(|claim| {
-            vec![::claims::bound_volume(&claim).map_or(Relation::Unbound, |name| Relation::BoundTo(name.to_owned()))]
+            vec![
+                ::placement::claims::bound_volume(&claim)
+                    .map_or(Relation::Unbound, |name| Relation::BoundTo(name.to_owned())),
+            ]
         }),
         VOLUMES => stored.typed::<PersistentVolume>().ok().map(|volume| {
-            let moving = ::claims::move_of(&volume).map(|_| Relation::Moving);
+            let moving = ::placement::claims::move_of(&volume).map(|_| Relation::Moving);
             let claim = reserved_for(&volume).map_or(Relation::Free, Relation::ReservedFor);
             [claim].into_iter().chain(moving).chain(copy_of(&volume).map(Relation::CopyOf)).collect()
         }),
@@ -139,7 +143,7 @@ pub(crate) fn claims_of(pod: &Stored) -> Vec<UsedClaim> {
     if !std::str::from_utf8(pod.object.bytes()).is_ok_and(may_have) {
         return Vec::new();
     }
-    pod.typed::<Pod>().map(|pod| ::claims::of_pod(&pod).collect()).unwrap_or_default()
+    pod.typed::<Pod>().map(|pod| ::placement::claims::of_pod(&pod).collect()).unwrap_or_default()
 }
 
 /// The number of a Node's ranges of pod addresses.

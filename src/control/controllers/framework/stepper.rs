@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use events::{Note, Recorder};
 use identity::Seal;
 use jiff::SignedDuration;
 use objects::{Key, Object, kind};
+use registry::events::{Note, Recorder};
 use registry::{Draft, Registry};
 use state::Revision;
 use store::FencedStore;

@@ -264,6 +264,8 @@ fn remove_finalizer(draft: &mut Draft, stored: &Arc<Stored>, finalizer: &str) ->
 
 #[cfg(test)]
 mod tests {
+    use registry::events;
+
     use base::Stopping;
     use state::Change;
     use store::FencedStore;

@@ -299,6 +299,8 @@ fn namespaced_resources(list: &Value) -> Result<Vec<NamespacedResource>, Discove
 
 #[cfg(test)]
 mod tests {
+    use registry::events;
+
     use std::sync::Mutex;
 
     use base::Stopping;

@@ -217,6 +217,8 @@ fn has_taint(node: &Value, key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use registry::events;
+
     use store::FencedStore;
     use store::testing::DirectProposer;
 

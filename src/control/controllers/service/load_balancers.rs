@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
+use network_model::floating;
 use objects::{Key, Resource};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};

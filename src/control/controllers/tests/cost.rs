@@ -1,5 +1,6 @@
 //! Tests that a change costs the controllers about as much in a cluster ten times as large, counted in objects visited.
 
+use network_model::floating;
 use state::Term;
 
 use super::*;

@@ -2,7 +2,7 @@
 //!
 //! The clock is simulated: it advances only when all controllers are idle.
 
-use pod_encryption::{ANNOTATION, CONDITION, Phase, Report, Switch};
+use network_model::pod_encryption::{ANNOTATION, CONDITION, Phase, Report, Switch};
 use registry::encryption_switch::{self, record_key};
 
 use super::*;

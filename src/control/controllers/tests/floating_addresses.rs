@@ -2,7 +2,8 @@
 //!
 //! The clock is simulated: it advances only when all controllers are idle.
 
-use floating::{CONDITION, CONFLICTS, NETWORKS, POOLS, RECORDS, STOPPING};
+use network_model::floating;
+use network_model::floating::{CONDITION, CONFLICTS, NETWORKS, POOLS, RECORDS, STOPPING};
 use objects::Kind;
 
 use super::*;

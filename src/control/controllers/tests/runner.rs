@@ -7,6 +7,7 @@ use std::thread::ThreadId;
 use base::Stopping;
 use futures::FutureExt;
 use objects::Resource;
+use registry::events;
 use state::Event;
 
 use super::*;

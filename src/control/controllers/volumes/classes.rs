@@ -1,7 +1,7 @@
 //! The class of local volumes and the description of their driver: created at the start of a tenure, and again after a
 //! deletion.
 
-use ::claims::{DRIVER, LOCAL_CLASS};
+use ::placement::claims::{DRIVER, LOCAL_CLASS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};

@@ -22,7 +22,7 @@ pub(crate) use snapshots::{SnapshotKinds, Snapshots};
 
 use std::sync::Arc;
 
-use ::claims::Classes;
+use ::placement::claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
 use state::State;
 

@@ -1,5 +1,7 @@
 //! Growth of local volumes: a claim that asks for more gets it if its node has the room.
 
+use placement::claims;
+
 use super::{Grant, room};
 use crate::Snapshot;
 use crate::storage::{asks_for_more, claim_key};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use placement::claims;
 
 use super::{Grant, room};
 use crate::filters::fits;

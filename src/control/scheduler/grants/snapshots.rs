@@ -2,6 +2,7 @@
 //! them is written to.
 
 use objects::Key;
+use placement::claims;
 
 use super::{Grant, room};
 use crate::Snapshot;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use claims::SnapshotData;
+use placement::claims::SnapshotData;
 use serde_json::{Value, json};
 
 use super::*;

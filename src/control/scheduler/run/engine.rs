@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use events::Note;
+use placement::claims;
+use registry::events::Note;
 use state::State;
 use tokio::time::Instant;
 

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use events::Recorder;
 use objects::{Key, conditions};
+use placement::claims;
+use registry::events::Recorder;
 use registry::value_of;
 use serde_json::{Value, json};
 use state::Change;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use events::Recorder;
 use registry::Registry;
+use registry::events::Recorder;
 use store::FencedStore;
 use tokio::time::Instant;
 

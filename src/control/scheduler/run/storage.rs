@@ -1,8 +1,9 @@
 //! Reading of claims, volumes, snapshots and storage drivers into the snapshot, one object at a time.
 
-use claims::{SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use k8s_openapi::api::storage::v1::StorageClass;
 use objects::Key;
+use placement::claims;
+use placement::claims::{SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use registry::value_of;
 use serde::de::DeserializeOwned;
 use state::{State, Stored};

@@ -4,14 +4,15 @@ use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::Node;
 use objects::Key;
+use placement::claims;
 use state::Transaction;
+use store::Store;
+use store::testing::DirectProposer;
 
 use super::tests::{node, pod, put, registry, until};
 use super::*;
 use crate::NodeInfo;
 use crate::fixtures::dice;
-use store::Store;
-use store::testing::DirectProposer;
 
 const GIB: i64 = 1 << 30;
 

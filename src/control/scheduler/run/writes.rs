@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use claims::{ROOM_GRANTED, SNAPSHOT_CONTENTS};
-use events::{Note, Recorder, Regarding};
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use objects::{Key, kind};
+use placement::claims;
+use placement::claims::{ROOM_GRANTED, SNAPSHOT_CONTENTS};
+use registry::events::{Note, Recorder, Regarding};
 use registry::{Draft, Error, Registry, value_of};
 use serde_json::Value;
 use state::{Refusal, State, Stored};

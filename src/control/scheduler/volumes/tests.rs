@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
+use placement::claims;
+use placement::claims::Classes;
 use serde_json::{Value, json};
 
 use crate::fixtures::{node, plan, pod, snapshot};

@@ -1,5 +1,6 @@
 //! Objects that do not go away: grace periods, dead nodes, finalizers, dependents, the content of namespaces.
 
+use placement::claims;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use state::{Stored, Term};

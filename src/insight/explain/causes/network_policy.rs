@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as api;
+use network_model::policies::{Connection, Direction, End, LabelSet, NamedPort, Pod, Policy, Protocol, judge};
 use objects::Key;
-use policies::{Connection, Direction, End, LabelSet, NamedPort, Pod, Policy, Protocol, judge};
 use state::Stored;
 
 use crate::finding::{Cause, Finding, ObjectRef};

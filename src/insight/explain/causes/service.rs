@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use network_model::policies;
+use network_model::policies::Protocol;
 use objects::selector::Labels;
-use policies::Protocol;
 use serde_json::json;
 use state::Stored;
 

@@ -1,10 +1,11 @@
 //! Claims that are missing or unbound, and volumes on nodes that are gone.
 
-use claims::{Classes, UsedClaim};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use objects::Key;
 use objects::selector::Labels;
+use placement::claims;
+use placement::claims::{Classes, UsedClaim};
 use state::Stored;
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};

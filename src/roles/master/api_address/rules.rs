@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use network_model::floating;
 use objects::allocation::Network;
 
 const REMEDY: &str = "choose an unused address in the masters' network";

@@ -11,17 +11,19 @@ pub(crate) use own_images::OwnImages;
 pub(crate) use pulled_images::PulledImages;
 pub(crate) use unknown_pods::{STOP, UnknownPods};
 
-use crate::certificates::Authorities;
-use crate::{Error, Options};
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
 use base::files::{create_private_folder, replace_file};
 use client::Seen;
 use identity::Epoch;
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io::Write;
-use std::path::{Path, PathBuf};
 use volumes::PodFolders;
+
+use crate::certificates::Authorities;
+use crate::{Error, Options, usage};
 
 /// The file with the authorities that replace those with which the node has joined.
 const AUTHORITIES: &str = "authorities.json";

@@ -1,13 +1,15 @@
 //! The removal of unused images. Only those that this agent has brought to the engine are ever removed.
 
+use std::collections::BTreeSet;
+use std::sync::{MutexGuard, PoisonError};
+
+use jiff::Timestamp;
+use pods::view;
+
 use super::state::Images;
 use crate::context::Context;
 use crate::data_folder::OwnImages;
-use jiff::Timestamp;
-use pods::view;
-use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
-use usage::FileSystem;
+use crate::usage::FileSystem;
 
 /// By how much the saved times of last use may lag.
 const SAVE_LAG_SECONDS: i64 = 3600;

@@ -7,7 +7,7 @@ use client::Rollback;
 use jiff::Timestamp;
 use objects::quantity::Quantity;
 use objects::{conditions, policy_enforcement, time};
-use placement::Amounts;
+use placement::{Amounts, claims};
 use runtime::Info;
 use serde_json::{Map, Value, json};
 

@@ -1,14 +1,16 @@
 //! Usage reports to the masters, for `metrics.k8s.io` and autoscalers. A report that fails is not repeated: the next
 //! sample replaces it.
 
-use crate::context::{Context, UsageRecipient};
-use crate::stats::{ContainerStats, CpuRate, PodStats, Summary};
+use std::sync::Arc;
+use std::time::Duration;
+
 use base::Stopping;
 use client::Call;
 use http::Method;
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::context::{Context, UsageRecipient};
+use crate::stats::{ContainerStats, CpuRate, PodStats, Summary};
 
 /// The deadline of a report: a little longer than a master waits for a leader.
 const REPORT_DEADLINE: Duration = Duration::from_secs(4);
@@ -75,6 +77,8 @@ fn pod_report(stats: &PodStats, timestamp_ms: i64) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use crate::usage;
+
     use super::*;
     use crate::stats::{Cpu, NodeStats};
     use runtime::PodRef;

@@ -4,18 +4,21 @@
 //! The result is the largest of three lower bounds: the last complete walk, a walk of the first entries, and the files
 //! that the pod has open for writing, which may be deleted ones.
 
-use super::readings::Meters;
-use super::thresholds::Signal;
-use crate::stats::PodStats;
-use k8s_openapi::api::core::v1::Pod;
-use pods::observed::ObservedPod;
-use pods::view;
-use runtime::Runtime;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use usage::{DiskUsage, Hierarchy, directory_usage, rotated_file_usage};
+
+use k8s_openapi::api::core::v1::Pod;
+use pods::observed::ObservedPod;
+use pods::view;
+use runtime::Runtime;
+
+use super::readings::Meters;
+use super::thresholds::Signal;
+use crate::stats::PodStats;
+use crate::usage;
+use crate::usage::{DiskUsage, Hierarchy, directory_usage, rotated_file_usage};
 
 /// The directory entries that are visited for all pods together, and at least for each directory.
 const ENTRIES_MAX: usize = 20_000;

@@ -1,12 +1,14 @@
 //! The readings of all signals. They come from the kernel's memory, so they are taken without the blocking pool, which may
 //! be busy or unable to start a thread.
 
-use super::thresholds::Signal;
-use super::tracker::{Reading, Source};
-use runtime::PodsCgroup;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use usage::{FileSystem, Hierarchy, machine};
+
+use runtime::PodsCgroup;
+
+use super::thresholds::Signal;
+use super::tracker::{Reading, Source};
+use crate::usage::{FileSystem, Hierarchy, machine};
 
 /// Where the signals are read.
 #[derive(Debug, Clone)]

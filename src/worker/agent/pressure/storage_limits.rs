@@ -1,12 +1,13 @@
 //! The limits of a pod's ephemeral storage, with the messages of upstream's kubelet. Pure.
 
-use super::conditions::is_critical;
-use crate::pod::termination::Eviction;
-use crate::stats::PodStats;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use objects::quantity::Quantity;
 use pods::view;
+
+use super::conditions::is_critical;
+use crate::pod::termination::Eviction;
+use crate::stats::PodStats;
 
 /// The largest page size. The kernel rounds the size of a tmpfs up to whole pages.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
@@ -74,8 +75,8 @@ mod tests {
     use super::*;
     use crate::pod::fixtures;
     use crate::stats::{ContainerStats, VolumeStats};
+    use crate::usage::DiskUsage;
     use serde_json::{Value, json};
-    use usage::DiskUsage;
 
     /// The usage in MiB of the volume `v`, and of the layer and the logs of the container `a`.
     fn stats([volume, rootfs, logs]: [u64; 3]) -> PodStats {

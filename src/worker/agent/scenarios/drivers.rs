@@ -1,18 +1,21 @@
 //! An agent with a storage driver, whose gRPC server is tonic's.
 
-use super::*;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use prost::Message;
 use std::collections::BTreeSet;
 use std::future::Ready;
 use std::path::PathBuf;
 use std::sync::Mutex;
+
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use placement::claims;
+use prost::Message;
 use tonic::body::Body;
 use tonic::{Response, Status};
 use volumes::csi::messages::{
     Capabilities, Capability, CapabilityRpc, EXPAND_VOLUME, Empty, ExpandVolume, NodeInfo, PluginInfo, PublishVolume,
     RegistrationStatus, ReleaseVolume, STAGE_UNSTAGE_VOLUME, StageVolume, Topology, VOLUME_MOUNT_GROUP,
 };
+
+use super::*;
 
 const CLAIM: &str = "/api/v1/namespaces/ns/persistentvolumeclaims/data";
 pub(super) const VOLUME: &str = "/api/v1/persistentvolumes/pv";

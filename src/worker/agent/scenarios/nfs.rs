@@ -1,10 +1,13 @@
 //! A file system that never answers stands for a dead NFS server.
 
+use std::os::fd::AsRawFd;
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use placement::claims;
+use testkit::require;
+
 use super::drivers::{VOLUME, delete, phase, prepare, told, using_claim};
 use super::*;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use std::os::fd::AsRawFd;
-use testkit::require;
 
 fn on_nfs(name: &str) -> Value {
     let mut spec = server();

@@ -1,14 +1,10 @@
 //! `/metrics`: this node's pods, volumes and operations, under the names of upstream's kubelet
 //! (`pkg/kubelet/metrics/metrics.go`), and the metrics of its network. Also `/metrics/probes` and `/metrics/slis`.
 
-use super::state::ServerState;
-use crate::instruments::{
-    CGROUP_OPERATIONS, EVICTIONS, POD_OPERATIONS, POD_STARTS, PROBES, ProbeSeries, RELIST_INTERVALS, RELISTS,
-    RENEWAL_ERRORS, STORAGE_OPERATIONS,
-};
-use crate::node::VERSION;
-use crate::stats::{Summary, VolumeStats};
-use crate::{Certificates, StoredCertificate};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use base::metrics::{self, Exposition, Labels};
@@ -16,9 +12,15 @@ use http::header::CONTENT_TYPE;
 use k8s_openapi::api::core::v1::Pod;
 use pods::observed::RuntimeSnapshot;
 use pods::view;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+
+use super::state::ServerState;
+use crate::instruments::{
+    CGROUP_OPERATIONS, EVICTIONS, POD_OPERATIONS, POD_STARTS, PROBES, ProbeSeries, RELIST_INTERVALS, RELISTS,
+    RENEWAL_ERRORS, STORAGE_OPERATIONS,
+};
+use crate::node::VERSION;
+use crate::stats::{Summary, VolumeStats};
+use crate::{Certificates, StoredCertificate, usage};
 
 pub(super) async fn handle(State(server): State<ServerState>) -> Response {
     let context = &server.context;

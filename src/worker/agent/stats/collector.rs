@@ -1,17 +1,19 @@
 //! One sample: reads the CPU and memory of each container's cgroup, and keeps what rates and counters need.
 
-use super::figures::Figures;
-use super::meter::Meter;
-use super::summary::{ContainerStats, Cpu, CpuRate, NodeStats, PodStats};
-use jiff::Timestamp;
-use pods::observed::{ObservedPod, RuntimeSnapshot};
-use runtime::{PodRef, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
-use usage::machine::MachineMemory;
-use usage::process::OwnUsage;
-use usage::{Cgroup, Memory};
+
+use jiff::Timestamp;
+use pods::observed::{ObservedPod, RuntimeSnapshot};
+use runtime::{PodRef, State};
+
+use super::figures::Figures;
+use super::meter::Meter;
+use super::summary::{ContainerStats, Cpu, CpuRate, NodeStats, PodStats};
+use crate::usage::machine::MachineMemory;
+use crate::usage::process::OwnUsage;
+use crate::usage::{Cgroup, Memory};
 
 /// Where the usage of a running sandbox or container is read.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
 //! What only scrapers need, and is therefore read only when one asks: network, block I/O, throttling, limits, swap.
 
-use super::collector::Source;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use usage::process::{self, Interface};
-use usage::{CpuLimits, DeviceIo, Throttling, machine};
+
+use super::collector::Source;
+use crate::usage::process::{self, Interface};
+use crate::usage::{CpuLimits, DeviceIo, Throttling, machine};
 
 /// The details of a node and its pods.
 #[derive(Debug, Clone, Default)]

@@ -1,11 +1,12 @@
 //! The measurement of volumes whose server may never respond: each on a thread of its own, which may be left behind.
 
-use super::figures::{Figure, Figures, Key};
-use crate::limits::{EXTERNAL_VOLUME_INTERVAL, EXTERNAL_VOLUME_THREADS_MAX, EXTERNAL_VOLUME_WAIT};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use usage::FileSystem;
+
+use super::figures::{Figure, Figures, Key};
+use crate::limits::{EXTERNAL_VOLUME_INTERVAL, EXTERNAL_VOLUME_THREADS_MAX, EXTERNAL_VOLUME_WAIT};
+use crate::usage::FileSystem;
 
 /// The requests to external volumes.
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! The newest storage figures of all pods. The storage task writes them, and samples copy them.
 
-use super::summary::{PodStats, VolumeStats};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use usage::{DiskUsage, FileSystem};
+
+use super::summary::{PodStats, VolumeStats};
+use crate::usage::{DiskUsage, FileSystem};
 
 /// A change of this many bytes is published without waiting for the next periodic sample.
 const NOTABLE_BYTES: u64 = 1 << 20;

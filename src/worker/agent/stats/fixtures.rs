@@ -1,10 +1,12 @@
 //! One pod whose cgroups are files in a temporary directory.
 
+use std::fs;
+
 use pods::observed::{ObservedPod, RuntimeSnapshot};
 use runtime::{Container, Listing, PodRef, Resources, Sandbox, State};
-use std::fs;
 use tempfile::TempDir;
-use usage::{Cgroup, Hierarchy};
+
+use crate::usage::{Cgroup, Hierarchy};
 
 pub(super) struct FakeNode {
     root: TempDir,

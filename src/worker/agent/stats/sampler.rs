@@ -1,19 +1,21 @@
 //! When usage is read: the periodic tasks, and samples on request.
 
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, LazyLock};
+
+use base::{Stopping, TaskGroup};
+use pods::observed::RuntimeSnapshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
 use super::collector::Machine;
 use super::details::{self, Details};
 use super::storage::{self, Storage};
 use super::summary::{NodeStats, Summary};
 use crate::context::Context;
 use crate::limits::{SAMPLE_INTERVAL, SAMPLE_PAUSE, STORAGE_INTERVAL, WALK_PAUSE, WALK_SLICE};
-use base::{Stopping, TaskGroup};
-use pods::observed::RuntimeSnapshot;
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, LazyLock};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use usage::{FileSystem, Hierarchy, machine, process};
+use crate::usage::{FileSystem, Hierarchy, machine, process};
 
 static HIERARCHY: LazyLock<Hierarchy> = LazyLock::new(Hierarchy::detect);
 

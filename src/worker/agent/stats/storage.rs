@@ -3,16 +3,19 @@
 //! Each round measures everything that is small. A large directory is continued between rounds, in turn with the other
 //! large ones, so that it delays nothing but its own figure.
 
-use super::external::ExternalVolumes;
-use super::figures::{Figure, Figures, Key, Part};
-use crate::limits::WALK_STEP_ENTRIES;
-use pods::observed::ObservedPod;
-use runtime::Runtime;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
-use usage::{DiskUsage, FileSystem, Walk};
+
+use pods::observed::ObservedPod;
+use runtime::Runtime;
 use volumes::{Backing, Location};
+
+use super::external::ExternalVolumes;
+use super::figures::{Figure, Figures, Key, Part};
+use crate::limits::WALK_STEP_ENTRIES;
+use crate::usage;
+use crate::usage::{DiskUsage, FileSystem, Walk};
 
 /// What is measured for a figure.
 #[derive(Debug, Clone, PartialEq, Eq)]

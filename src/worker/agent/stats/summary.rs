@@ -1,10 +1,12 @@
 //! One sample of the usage of a node and its pods. A figure is `None` where it could not be read, or not yet.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use runtime::PodRef;
-use std::time::Duration;
-use usage::machine::ProcessIds;
-use usage::{DiskUsage, FileSystem, Memory};
+
+use crate::usage::machine::ProcessIds;
+use crate::usage::{DiskUsage, FileSystem, Memory};
 
 /// The usage of a node and its pods.
 #[derive(Debug, Clone, Default, PartialEq)]

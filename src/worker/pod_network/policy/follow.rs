@@ -1,13 +1,15 @@
 //! Follows the stream of this node's policies, at whichever master answers.
 
-use crate::context::Context;
-use base::Backoff;
-use client::{Error, EventKind};
-use policies::feed::{Batch, Change, PATH};
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::Backoff;
+use client::{Error, EventKind};
+use network_model::policies::feed::{Batch, Change, PATH};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+
+use crate::context::Context;
 
 /// The pause before another stream is opened.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));

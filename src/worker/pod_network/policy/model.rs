@@ -1,10 +1,11 @@
 //! What the masters have told this node, as it is saved. Pure.
 
-use policies::feed::{Change, Group, GroupId, Member, Members, NodePolicy, OwnPod, Summary};
-use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use network_model::policies::feed::{Change, Group, GroupId, Member, Members, NodePolicy, OwnPod, Summary};
+use serde::{Deserialize, Serialize};
 
 /// The node's pods, their policies, and the peers of those.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

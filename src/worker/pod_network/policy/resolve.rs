@@ -8,8 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use policies::feed::{GroupId, Member, NodePolicy, NodeRule, OwnPod};
-use policies::{NamedPort, Port, Protocol};
+use network_model::policies;
+use network_model::policies::feed::{GroupId, Member, NodePolicy, NodeRule, OwnPod};
+use network_model::policies::{NamedPort, Port, Protocol};
 use router::policy::{Builtin, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
 
 use super::model::{Changed, Model};

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use network_model::policies::feed::Change;
 use objects::{Key, Object, kind};
-use policies::feed::Change;
 use policy_feed::{Feed, Limits};
 use router::policy::Enforcement;
 use serde_json::{Value, json};

@@ -1,13 +1,15 @@
 //! The administrator's rules as the resolver applies them to names outside the cluster.
 
-use super::answer::TTL;
-use super::upstream::Upstream;
-use dns_config::{Match, Rules};
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use hickory_proto::op::Query;
 use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use std::collections::HashMap;
-use std::sync::Arc;
+use network_model::dns_config::{Match, Rules};
+
+use super::answer::TTL;
+use super::upstream::Upstream;
 
 /// One version of the rules.
 #[derive(Debug)]

@@ -1,5 +1,16 @@
 //! The resolver: answers each question from the newest view, or finds out who else knows.
 
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use base::random;
+use hickory_proto::op::{Query, ResponseCode};
+use hickory_proto::rr::{Name, Record, RecordType};
+use network_model::dns_config::Rules;
+use tokio::sync::watch;
+
 use super::answer::{alias, authority};
 use super::counters::Counted;
 use super::custom::{Custom, Decision};
@@ -9,15 +20,6 @@ use super::outside::Outside;
 use super::upstream::Upstream;
 use super::{Answer, Counters, Error, Index, answer, locked};
 use crate::View;
-use base::random;
-use dns_config::Rules;
-use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::{Name, Record, RecordType};
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use tokio::sync::watch;
 
 /// How many names may stand for one another in a row.
 const ALIASES: usize = 8;

@@ -3,6 +3,21 @@
 //! All steps may be repeated: the specification wants drivers to answer a repetition as the first call. So a step whose answer was
 //! lost is simply done again.
 
+use std::collections::HashMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base::Backoff;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment};
+use placement::claims;
+use pods::view;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
 use super::call::call;
 use super::drivers::Driver;
 use super::messages::{
@@ -10,18 +25,6 @@ use super::messages::{
     VolumeCapability,
 };
 use crate::context::Context;
-use base::Backoff;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
-use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment};
-use pods::view;
-use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
-use std::collections::HashMap;
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// How long a pod's start waits until its volume is attached, and how often it looks.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(60);

@@ -1,7 +1,9 @@
 //! What the node needs to know of a local volume.
 
-use super::OTHERS;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use placement::claims;
+
+use super::OTHERS;
 
 /// A local volume.
 #[derive(Debug, Clone, PartialEq, Eq)]

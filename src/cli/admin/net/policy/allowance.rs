@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use policies::{Connection, Direction, End, Pod, Protocol};
+use network_model::policies;
+use network_model::policies::{Connection, Direction, End, Pod, Protocol};
 use serde_json::{Map, Value, json};
 
 /// Labels that differ between the pods of a workload, or change with its next release.

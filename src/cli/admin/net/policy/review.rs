@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use explain::text::names;
 use k8s_openapi::api::core::v1 as api;
-use policies::{Connection, Direction, End, Pod, Policy, Protocol, Side, judge, label_set};
+use network_model::policies::{Connection, Direction, End, Pod, Policy, Protocol, Side, judge, label_set};
 use router::policy::Dropped;
 
 use super::allowance::{Allowance, field, manifest};

@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use floating::{
+use k8s_openapi::api::core::v1::Service;
+use network_model::floating;
+use network_model::floating::{
     ASSIGNED, Assignment, CONDITION, Decision, GROUP, NODE_ADDRESSES, Origin, POOLS, Pool, Problem, RECORDS, Record,
     RecordSpec, RecordStatus, Request, ServiceRef,
 };
-use k8s_openapi::api::core::v1::Service;
 use objects::{Key, conditions};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! The CustomResourceDefinitions of AddressPools and FloatingAddresses. Created once the cluster's level allows them, and
 //! again after a deletion.
 
-use floating::{GROUP, POOLS, RECORD_KIND, RECORDS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use network_model::floating::{GROUP, POOLS, RECORD_KIND, RECORDS};
 use objects::records::level;
 use objects::{Key, Resource};
 use registry::Draft;

@@ -5,10 +5,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use floating::{ADDRESS_CONFLICT, Candidate, NO_ELIGIBLE_NODE, Problem, RECORDS, Record, RecordStatus, choose_holder};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
+use network_model::floating;
+use network_model::floating::{
+    ADDRESS_CONFLICT, Candidate, NO_ELIGIBLE_NODE, Problem, RECORDS, Record, RecordStatus, choose_holder,
+};
 use objects::{Key, Resource};
 use registry::Draft;
 use serde_json::json;

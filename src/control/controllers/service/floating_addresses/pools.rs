@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use floating::{POOLS, PoolSpec, Problem, RECORDS, Range, Reserved};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use network_model::floating;
+use network_model::floating::{POOLS, PoolSpec, Problem, RECORDS, Range, Reserved};
 use objects::allocation::RANGES;
 use objects::records::{api_address, level};
 use objects::{Key, Resource, conditions};

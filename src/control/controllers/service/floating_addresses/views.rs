@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use floating::{Pool, PoolSpec, RECORDS, Record, ServiceRef};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use network_model::floating;
+use network_model::floating::{Pool, PoolSpec, RECORDS, Record, ServiceRef};
 use objects::{Key, policy_enforcement};
 use placement::ready_reason::AGENT_RESTARTING;
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! What a VolumeSnapshot needs next. Pure.
 
-use ::claims::{DRIVER, SnapshotData, new_content};
+use ::placement::claims::{DRIVER, SnapshotData, new_content};
 use jiff::Timestamp;
 use objects::quantity::Quantity;
 use objects::time;

@@ -2,7 +2,7 @@
 //! another driver applies its definitions over these. Created at the start of a tenure, and again after a deletion, with a class
 //! for local volumes.
 
-use ::claims::{DRIVER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS};
+use ::placement::claims::{DRIVER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};

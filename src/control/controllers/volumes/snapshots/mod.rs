@@ -11,7 +11,7 @@ pub(crate) use definitions::SnapshotKinds;
 
 use std::sync::Arc;
 
-use ::claims::{DATA_FINALIZER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
+use ::placement::claims::{DATA_FINALIZER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -145,7 +145,11 @@ impl Snapshots {
         } else if data.node.is_empty()
             && let Some(volume) = data.volume.and_then(|handle| state.get(&Key::new(VOLUMES, "", &handle)))
         {
-            let own = ::claims::new_content(&value["spec"]["volumeSnapshotRef"], &value_of(volume)?, (None, "Delete"));
+            let own = ::placement::claims::new_content(
+                &value["spec"]["volumeSnapshotRef"],
+                &value_of(volume)?,
+                (None, "Delete"),
+            );
             draft.edit(stored, |value| {
                 for part in ["labels", "annotations"] {
                     let all = crate::framework::writes::map_at(&mut value["metadata"], part);
@@ -185,7 +189,7 @@ fn facts(snapshot: &Value, state: &State, indexes: &Indexes) -> Result<Facts, Er
     let claim = read(snapshot_source(snapshot))?;
     let bound = claim.as_ref().and_then(|claim| {
         let claim: PersistentVolumeClaim = serde_json::from_value(claim.clone()).ok()?;
-        ::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
+        ::placement::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
     });
     let content = read(content_key(snapshot))?;
     let handle = content.as_ref().and_then(SnapshotData::of).map(|data| data.handle);

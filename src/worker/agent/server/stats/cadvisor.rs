@@ -2,11 +2,13 @@
 //!
 //! The node has `id="/"`. Network series belong to a pod's sandbox, which has an empty `container` label.
 
-use crate::stats::{ContainerDetails, ContainerStats, Cpu, Details, Summary};
-use base::metrics::{Exposition, Labels};
 use std::time::Duration;
-use usage::process::{Interface, Traffic};
-use usage::{DeviceIo, Memory};
+
+use base::metrics::{Exposition, Labels};
+
+use crate::stats::{ContainerDetails, ContainerStats, Cpu, Details, Summary};
+use crate::usage::process::{Interface, Traffic};
+use crate::usage::{DeviceIo, Memory};
 
 /// The `image` label of sandboxes. Some dashboards ignore series without one.
 const SANDBOX_IMAGE: &str = "sandbox";

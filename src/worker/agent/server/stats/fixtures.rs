@@ -1,12 +1,15 @@
 //! A sample of a node with one pod.
 
-use crate::stats::{ContainerDetails, ContainerStats, Cpu, Details, PodDetails, PodStats, Summary, VolumeStats};
-use crate::stats::{CpuRate, NodeStats};
+use std::time::Duration;
+
 use jiff::Timestamp;
 use runtime::PodRef;
-use std::time::Duration;
-use usage::process::{Interface, Traffic};
-use usage::{DeviceIo, DiskUsage, FileSystem, Memory, Throttling};
+
+use crate::stats::{
+    ContainerDetails, ContainerStats, Cpu, CpuRate, Details, NodeStats, PodDetails, PodStats, Summary, VolumeStats,
+};
+use crate::usage::process::{Interface, Traffic};
+use crate::usage::{DeviceIo, DiskUsage, FileSystem, Memory, Throttling};
 
 pub(super) fn sample() -> (Summary, Details) {
     let rate = Some(CpuRate { nano_cores: 250_000_000, window: Duration::from_secs(5) });

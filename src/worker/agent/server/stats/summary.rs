@@ -1,11 +1,12 @@
 //! `/stats/summary`: the kubelet's `stats/v1alpha1` Summary. A figure that is not known is omitted.
 
-use crate::stats::{ContainerDetails, ContainerStats, Cpu, Details, PodDetails, PodStats, Summary, VolumeStats};
 use jiff::Timestamp;
 use objects::time;
 use serde_json::{Value, json};
-use usage::process::Interface;
-use usage::{DiskUsage, FileSystem, Memory};
+
+use crate::stats::{ContainerDetails, ContainerStats, Cpu, Details, PodDetails, PodStats, Summary, VolumeStats};
+use crate::usage::process::Interface;
+use crate::usage::{DiskUsage, FileSystem, Memory};
 
 /// The fields that `only_cpu_and_memory=true` omits.
 const STORAGE_AND_NETWORK: [&str; 9] =

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use policies::{Connection, End, Protocol, judge};
+use network_model::policies;
+use network_model::policies::{Connection, End, Protocol, judge};
 use router::policy::{Builtin, Direction, Peer, Ports, Rule};
 
 use super::super::resolve::protocol;

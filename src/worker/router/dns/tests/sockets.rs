@@ -1,20 +1,23 @@
 //! The resolver at sockets, with a name server that the tests play.
 
-use super::cluster;
-use crate::View;
-use crate::dns::Resolver;
-use base::Shutdown;
-use base::shutdown::TriggerOnDrop;
-use dns_config::Rules;
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::Shutdown;
+use base::shutdown::TriggerOnDrop;
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use network_model::dns_config;
+use network_model::dns_config::Rules;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
+
+use super::cluster;
+use crate::View;
+use crate::dns::Resolver;
 
 struct Node {
     views: watch::Sender<Option<View>>,

@@ -1,8 +1,10 @@
 //! Volumes on disks that run short, and files that somebody has changed by hand.
 
-use super::*;
+use placement::claims;
 use serde_json::json;
 use testkit::precondition::is_root;
+
+use super::*;
 
 /// Volumes on a disk of 1 GiB, which is unmounted after them.
 async fn on_small_disk() -> Option<(World, Xfs)> {

@@ -1,0 +1,200 @@
+//! Recorder and writer of notes: a bounded queue, whose notes one task writes in batches.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base::{Backoff, Stopping, task};
+use objects::{Key, Object, kind};
+use state::{Change, Precondition, Refusal, State};
+use std::time::Duration;
+use store::FencedStore;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::events::Note;
+use crate::events::spam_filter::SpamFilter;
+
+/// Longest queue; when it is full, new notes are dropped.
+const QUEUE_MAX: usize = 16_384;
+/// Most notes that are being written at once.
+const IN_FLIGHT_MAX: usize = 1024;
+/// Most events in one transaction.
+const BATCH_MAX: usize = 64;
+/// How long the writer lets notes gather after a write. An event alone in a log entry costs many times as much as one in a batch.
+const GATHER: Duration = Duration::from_millis(50);
+/// Attempts for a batch before it is dropped: events are not worth a queue that never empties.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Queues notes for writing. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Recorder {
+    sender: mpsc::Sender<Note>,
+}
+
+/// A recorder whose notes are written by a task of its own, until `stopping` or until the tenure ends.
+///
+/// Must be called within a tokio runtime.
+pub fn recorder(store: FencedStore, stopping: Stopping) -> Recorder {
+    let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+    task::spawn("events", async move {
+        stopping.unless(write_all(store, receiver)).await;
+    });
+    Recorder { sender }
+}
+
+impl Recorder {
+    /// A recorder that writes nothing, and the receiver of its notes.
+    pub fn to_channel(capacity: usize) -> (Self, mpsc::Receiver<Note>) {
+        let (sender, receiver) = mpsc::channel(capacity);
+        (Self { sender }, receiver)
+    }
+
+    /// Queues a note. When the queue is full, or the tenure is over, the note is dropped.
+    pub fn record(&self, note: Note) {
+        if let Err(mpsc::error::TrySendError::Full(note)) = self.sender.try_send(note) {
+            tracing::debug!(reason = %note.reason, "event queue is full, dropping event");
+        }
+    }
+}
+
+async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
+    let mut spam = SpamFilter::default();
+    let mut batch = Vec::new();
+    while receiver.recv_many(&mut batch, IN_FLIGHT_MAX).await > 0 {
+        let now = Instant::now();
+        let mut by_namespace: HashMap<String, HashMap<Note, i64>> = HashMap::new();
+        for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, now)) {
+            *by_namespace.entry(note.namespace().to_owned()).or_default().entry(note).or_default() += 1;
+        }
+        let mut writes = JoinSet::new();
+        for (namespace, notes) in by_namespace {
+            let mut notes = notes.into_iter().peekable();
+            while notes.peek().is_some() {
+                let (store, namespace) = (store.clone(), namespace.clone());
+                let some: HashMap<Note, i64> = notes.by_ref().take(BATCH_MAX).collect();
+                writes.spawn(async move { write(&store, &namespace, &some).await });
+            }
+        }
+        if writes.join_all().await.contains(&Outcome::Over) {
+            return;
+        }
+        if receiver.len() < IN_FLIGHT_MAX {
+            tokio::time::sleep_until(now + GATHER).await;
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    Done,
+    Over,
+}
+
+async fn write(store: &FencedStore, namespace: &str, notes: &HashMap<Note, i64>) -> Outcome {
+    let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
+    for _ in 0..ATTEMPTS_MAX {
+        let (preconditions, changes) = transaction(&store.current(), namespace, notes);
+        if changes.is_empty() {
+            return Outcome::Done;
+        }
+        match store.transact(preconditions, changes).await {
+            Ok(_) => return Outcome::Done,
+            Err(store::Error::Refused(Refusal::Fenced(_))) => return Outcome::Over,
+            // No events are written in a namespace that is being deleted or does not exist.
+            Err(store::Error::Refused(Refusal::Terminating(_) | Refusal::NotFound(_))) => return Outcome::Done,
+            Err(error) => {
+                tracing::debug!(%error, namespace, "failed to write events");
+                backoff.wait().await;
+            }
+        }
+    }
+    Outcome::Done
+}
+
+fn transaction(state: &State, namespace: &str, notes: &HashMap<Note, i64>) -> (Vec<Precondition>, Vec<Change>) {
+    let mut preconditions = vec![Precondition::Active(Key::new("namespaces", "", namespace))];
+    let mut changes = Vec::new();
+    let Some(kind) = kind::by_kind("v1", "Event") else {
+        return (preconditions, changes);
+    };
+    for (note, times) in notes {
+        let key = note.key();
+        let known = state.get(&key);
+        let value = known.and_then(|stored| objects::json::parse(stored.object.bytes()).ok());
+        let mut event = note.event(value.as_ref(), *times, base::clock::now(), &base::random::uid());
+        if objects::canonical::canonicalize(kind, &mut event).is_err() {
+            continue;
+        }
+        if let Ok(object) = Object::new(kind, &event) {
+            preconditions.push(match known {
+                Some(stored) => Precondition::Unchanged { key: key.clone(), revision: stored.revision },
+                None => Precondition::Absent(key.clone()),
+            });
+            changes.push(Change::Put { key, object: Arc::new(object) });
+        }
+    }
+    (preconditions, changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::events::note::tests::note;
+    use serde_json::Value;
+    use state::{Command, Origin, RequestId, Transaction};
+
+    fn apply(state: &mut State, id: u128, (preconditions, changes): (Vec<Precondition>, Vec<Change>)) {
+        let transaction =
+            Transaction { id: RequestId(id), origin: Origin::Client("t".into()), at_ms: 0, preconditions, changes };
+        let applied = state.apply(id as u64, &Command::Transact(vec![transaction])).unwrap();
+        applied.answers[0].clone().unwrap();
+    }
+
+    #[test]
+    fn repeated_notes_count_up_in_one_event() {
+        let mut state = State::default();
+        let kind = kind::by_kind("v1", "Namespace").unwrap();
+        let namespace =
+            serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "n"}});
+        let object = Arc::new(Object::new(kind, &namespace).unwrap());
+        apply(&mut state, 1, (vec![], vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]));
+        let notes = HashMap::from([(note("a", "m"), 2), (note("b", "m"), 1)]);
+        let first = transaction(&state, "default", &notes);
+        apply(&mut state, 2, first);
+        let second = transaction(&state, "default", &notes);
+        apply(&mut state, 3, second);
+        let mut counts: Vec<i64> = state
+            .list(&"events".into())
+            .map(|stored| serde_json::from_slice::<Value>(stored.object.bytes()).unwrap()["count"].as_i64().unwrap())
+            .collect();
+        counts.sort();
+        assert_eq!(counts, [2, 4]);
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_notes_is_written_completely() {
+        let (store, direct) = store::testing::DirectProposer::start();
+        let kind = kind::by_kind("v1", "Namespace").unwrap();
+        let namespace =
+            serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "n"}});
+        let object = Arc::new(Object::new(kind, &namespace).unwrap());
+        direct.write(vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]);
+        let shutdown = base::Shutdown::new();
+        let recorder = recorder(FencedStore::new(store.clone(), direct.lead(1)), shutdown.stopping());
+        let (number, mut changes) = (5000, store.changes());
+        (0..number).for_each(|pod| recorder.record(note(&format!("p{pod}"), "m")));
+        let written = changes.wait_for(|revision| revision.0 > number);
+        tokio::time::timeout(Duration::from_secs(60), written).await.expect("all events").unwrap();
+        assert_eq!(store.current().list(&"events".into()).count() as u64, number);
+    }
+
+    #[test]
+    fn a_full_queue_drops_and_does_not_wait() {
+        let (recorder, mut receiver) = Recorder::to_channel(1);
+        recorder.record(note("a", "m"));
+        recorder.record(note("b", "m"));
+        assert_eq!(receiver.try_recv().unwrap(), note("a", "m"));
+        assert!(receiver.try_recv().is_err());
+    }
+}

@@ -1,0 +1,121 @@
+//! Storage classes.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::storage::v1::StorageClass;
+
+use crate::claims::{DRIVER, LOCAL_PATH_CLASS};
+
+/// The provisioner of classes whose volumes are made by hand.
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+
+/// The parameter of a class of local volumes that takes no room before it is used.
+const RESERVE: &str = "reserve";
+
+/// The annotations that make a class the default one.
+const DEFAULT_MARKS: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+
+/// A class, as claims see it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Class {
+    /// Its name.
+    pub name: String,
+    /// Who makes its volumes.
+    pub provisioner: String,
+    /// Whether a claim waits until a pod uses it.
+    pub waits_for_pod: bool,
+    /// What happens to a volume when its claim is deleted.
+    pub reclaim_policy: String,
+    /// Options with which its volumes are mounted.
+    pub mount_options: Vec<String>,
+    /// Parameters for the provisioner.
+    pub parameters: BTreeMap<String, String>,
+}
+
+impl Class {
+    /// Reads a class.
+    pub fn of(class: &StorageClass) -> Self {
+        let provisioner = class.provisioner.clone();
+        Self {
+            name: class.metadata.name.clone().unwrap_or_default(),
+            // A local volume is on the node of its pod, so there is nothing to decide before.
+            waits_for_pod: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
+                || provisioner == DRIVER,
+            provisioner,
+            reclaim_policy: class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned()),
+            mount_options: class.mount_options.clone().unwrap_or_default(),
+            parameters: class.parameters.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Whether its volumes are local ones, made by the agents.
+    pub fn is_local(&self) -> bool {
+        self.provisioner == DRIVER
+    }
+
+    /// Whether another program makes its volumes.
+    pub fn is_external(&self) -> bool {
+        !self.is_local() && self.provisioner != NO_PROVISIONER
+    }
+
+    /// Whether a local volume takes its room from the beginning.
+    pub fn reserves(&self) -> bool {
+        self.parameters.get(RESERVE).is_none_or(|value| value != "false")
+    }
+}
+
+/// All classes of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Classes {
+    by_name: BTreeMap<String, Class>,
+    default: Option<String>,
+}
+
+impl Classes {
+    /// Reads the classes. The newest of those that are marked as default is the default one.
+    pub fn of<'a>(classes: impl IntoIterator<Item = &'a StorageClass>) -> Self {
+        let built_in = Class {
+            name: LOCAL_PATH_CLASS.to_owned(),
+            provisioner: DRIVER.to_owned(),
+            waits_for_pod: true,
+            reclaim_policy: "Delete".to_owned(),
+            parameters: [(RESERVE.to_owned(), "false".to_owned())].into(),
+            ..Class::default()
+        };
+        let mut by_name = BTreeMap::from([(built_in.name.clone(), built_in)]);
+        let mut newest = None;
+        for class in classes {
+            let one = Class::of(class);
+            let annotations = class.metadata.annotations.iter().flatten();
+            let is_default =
+                annotations.clone().any(|(key, value)| DEFAULT_MARKS.contains(&key.as_str()) && value == "true");
+            let created = class.metadata.creation_timestamp.as_ref().map(|time| time.0);
+            // Of equally old ones the first by name counts.
+            if is_default && newest.as_ref().is_none_or(|(known, _)| created > *known) {
+                newest = Some((created, one.name.clone()));
+            }
+            by_name.insert(one.name.clone(), one);
+        }
+        Self { by_name, default: newest.map(|(_, name)| name) }
+    }
+
+    /// The class of this name.
+    pub fn get(&self, name: &str) -> Option<&Class> {
+        self.by_name.get(name)
+    }
+
+    /// The name of the default class.
+    pub fn default_name(&self) -> Option<&str> {
+        self.default.as_deref()
+    }
+
+    /// What to say of a class that does not exist.
+    pub fn missing(&self, name: &str) -> String {
+        let remedy = match &self.default {
+            Some(default) => format!("the default is {default:?}"),
+            None => format!("there is no default class, but {LOCAL_PATH_CLASS:?}"),
+        };
+        format!("storageclass.storage.k8s.io {name:?} not found; {remedy}")
+    }
+}

@@ -1,0 +1,101 @@
+//! Whether an existing volume fits a claim.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec};
+use objects::selector::Labels;
+use serde_json::{Value, json};
+
+use crate::claims::{capacity_bytes, class_of, requested_bytes};
+
+/// Whether a volume is kept for a claim, by a person or because they are bound.
+pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let Some(kept) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { return false };
+    let uid = kept.uid.as_deref().filter(|uid| !uid.is_empty());
+    kept.namespace == claim.metadata.namespace
+        && kept.name == claim.metadata.name
+        && (uid.is_none() || uid == claim.metadata.uid.as_deref())
+}
+
+/// Whether a node can use a volume.
+pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
+    let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
+    let required = affinity.and_then(|affinity| affinity.required.as_ref());
+    required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| crate::matches_term(term, node)))
+}
+
+/// The best free volume for a claim among those that `usable` accepts: one that is kept for it, then the one with the fewest
+/// spare access modes, then the smallest.
+pub fn best<'a>(
+    claim: &PersistentVolumeClaim,
+    volumes: impl IntoIterator<Item = &'a Arc<PersistentVolume>>,
+    usable: impl Fn(&PersistentVolume) -> bool,
+) -> Option<&'a Arc<PersistentVolume>> {
+    let spec = claim.spec.as_ref()?;
+    let selector = selector(spec);
+    let kept = |volume: &PersistentVolume| is_reserved_for(volume, claim);
+    let fits = |volume: &&Arc<PersistentVolume>| {
+        let free = volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none());
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        (kept(volume)
+            || free
+                && !matches!(phase, Some("Released" | "Failed"))
+                && selector.matches_value(&json!(volume.metadata.labels)))
+            && volume.metadata.deletion_timestamp.is_none()
+            && disagreement(claim, volume).is_none()
+            && usable(volume)
+    };
+    let rank = |volume: &&Arc<PersistentVolume>| {
+        let modes = volume.spec.as_ref().and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len);
+        (Reverse(kept(volume)), modes, capacity_bytes(volume), volume.metadata.name.clone())
+    };
+    volumes.into_iter().filter(fits).min_by_key(rank)
+}
+
+/// Whether the volume that a claim names can be its own.
+///
+/// # Errors
+/// What does not fit.
+pub fn named_volume_fits(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), String> {
+    let name = volume.metadata.name.as_deref().unwrap_or_default();
+    let kept = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    if let Some(kept) = kept.filter(|_| !is_reserved_for(volume, claim)) {
+        let text = |text: &Option<String>| text.clone().unwrap_or_default();
+        return Err(format!(
+            "volume {name:?} already bound to a different claim: {}/{}",
+            text(&kept.namespace),
+            text(&kept.name)
+        ));
+    }
+    match disagreement(claim, volume) {
+        Some(what) => Err(format!("Cannot bind to requested volume {name:?}: {what}")),
+        None => Ok(()),
+    }
+}
+
+fn selector(spec: &PersistentVolumeClaimSpec) -> Labels {
+    let Some(selector) = &spec.selector else { return Labels::everything() };
+    let value = serde_json::to_value(selector).unwrap_or(Value::Null);
+    Labels::from_value(&value).unwrap_or_else(|_| Labels::nothing())
+}
+
+/// What a volume lacks for a claim, apart from whose it is.
+fn disagreement(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<&'static str> {
+    let (Some(wanted), Some(offered)) = (&claim.spec, &volume.spec) else {
+        return Some("the volume or claim has no spec");
+    };
+    let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
+    let offers = |mode: &String| offered.access_modes.as_ref().is_some_and(|modes| modes.contains(mode));
+    if class_of(claim).unwrap_or_default() != offered.storage_class_name.as_deref().unwrap_or_default() {
+        Some("storageClassName does not match")
+    } else if requested_bytes(claim) > capacity_bytes(volume) {
+        Some("requested PV is too small")
+    } else if mode(&wanted.volume_mode) != mode(&offered.volume_mode) {
+        Some("incompatible volumeMode")
+    } else if !wanted.access_modes.iter().flatten().all(offers) {
+        Some("incompatible accessMode")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,95 @@
+//! New local volumes.
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use serde_json::{Value, json};
+
+use crate::claims::binding::claim_reference;
+use crate::claims::{Class, DATA_FINALIZER, DRIVER, NODE_LABEL, capacity_bytes};
+
+/// The attribute of a volume that takes no room before it is used.
+const RESERVED: &str = "reserved";
+
+/// The attribute of a volume that begins as a copy, with the name of the file that is copied.
+pub const COPY_OF: &str = "copyOf";
+
+/// The attribute of such a volume with the bytes that this file has at least, unless somebody has cut it.
+pub const COPY_BYTES: &str = "copyBytes";
+
+/// The data that a new volume begins with, on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Copied {
+    /// The name of their file.
+    pub handle: String,
+    /// The node that has them.
+    pub node: String,
+    /// The file system in them.
+    pub file_system: String,
+    /// The size that their file has had.
+    pub bytes: i64,
+}
+
+/// Only this node can use a volume.
+pub(crate) fn only_on(node: &str) -> Value {
+    let hostname = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname]}]}})
+}
+
+/// The volume for a claim on a node. It is bound to the claim from the beginning; the node makes its data when a pod comes.
+pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copied>) -> Value {
+    let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
+    let name = format!("pvc-{}", metadata["uid"].as_str().unwrap_or_default());
+    let kind = class.parameters.get("csi.storage.k8s.io/fstype").or_else(|| class.parameters.get("fsType"));
+    let mut volume = json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {
+            "name": name,
+            "labels": {NODE_LABEL: node},
+            "annotations": {"pv.kubernetes.io/provisioned-by": DRIVER},
+            "finalizers": ["kubernetes.io/pv-protection", DATA_FINALIZER],
+        },
+        "spec": {
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
+            "accessModes": spec["accessModes"],
+            "persistentVolumeReclaimPolicy": class.reclaim_policy,
+            "storageClassName": class.name,
+            "volumeMode": spec["volumeMode"].as_str().unwrap_or("Filesystem"),
+            "claimRef": claim_reference(claim),
+            "csi": {
+                "driver": DRIVER,
+                "volumeHandle": name,
+                "fsType": kind.map_or("ext4", String::as_str),
+                "volumeAttributes": {RESERVED: class.reserves().to_string()},
+            },
+            "nodeAffinity": only_on(node),
+        },
+    });
+    if let Some(copied) = copied {
+        volume["spec"]["csi"]["fsType"] = json!(copied.file_system);
+        volume["spec"]["csi"]["volumeAttributes"][COPY_OF] = json!(copied.handle);
+        volume["spec"]["csi"]["volumeAttributes"][COPY_BYTES] = json!(copied.bytes.to_string());
+    }
+    if !class.mount_options.is_empty() {
+        volume["spec"]["mountOptions"] = json!(class.mount_options);
+    }
+    volume
+}
+
+/// Whether a volume is a local one of an agent.
+pub fn is_local(volume: &PersistentVolume) -> bool {
+    let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    source.is_some_and(|source| source.driver == DRIVER)
+}
+
+/// The node that has the data of a local volume.
+pub fn local_node(volume: &PersistentVolume) -> Option<&str> {
+    let label = volume.metadata.labels.as_ref().and_then(|labels| labels.get(NODE_LABEL));
+    label.map(String::as_str).filter(|_| is_local(volume))
+}
+
+/// The room that a local volume takes of its node's disk from the beginning.
+pub fn reserved_bytes(volume: &PersistentVolume) -> i64 {
+    let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    let attribute = source.and_then(|source| source.volume_attributes.as_ref()?.get(RESERVED));
+    if is_local(volume) && attribute.is_none_or(|value| value != "false") { capacity_bytes(volume) } else { 0 }
+}
