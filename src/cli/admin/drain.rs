@@ -176,10 +176,9 @@ async fn pods(client: &Client, node: &str) -> Result<Vec<Pod>, client::Error> {
     list(client, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await
 }
 
-async fn list<T: serde::de::DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, client::Error> {
-    let items: Option<Vec<T>> = serde_json::from_value(client.list(path).await?["items"].take())
-        .map_err(|error| client::Error::Answer { what: path.to_owned(), reason: error.to_string() })?;
-    Ok(items.unwrap_or_default())
+async fn list<T: views::View>(client: &Client, path: &str) -> Result<Vec<T>, client::Error> {
+    views::items(&client.list(path).await?)
+        .map_err(|error| client::Error::Answer { what: path.to_owned(), reason: error.to_string() })
 }
 
 #[cfg(test)]
@@ -200,7 +199,7 @@ mod tests {
             (Value::Null, "Succeeded", (1, 0)),
         ] {
             let pod = json!({"metadata": {"name": "p", "ownerReferences": owners}, "status": {"phase": phase}});
-            let found = classify("n1", &[serde_json::from_value(pod.clone()).unwrap()], &[]);
+            let found = classify("n1", &[views::from_value(pod.clone()).unwrap()], &[]);
             assert_eq!((found.evicted.len(), found.losses.len()), expected, "{pod}");
         }
     }
@@ -217,7 +216,7 @@ mod tests {
             let term =
                 json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": nodes}]});
             let spec = json!({"claimRef": claim, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
-            let volume = serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
+            let volume = views::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
             let losses = classify("n1", &[], &[volume, PersistentVolume::default()]).losses;
             assert_eq!(losses, if is_lost { &["local volume v of claim shop/db"][..] } else { &[] }, "{nodes}");
         }

@@ -101,7 +101,7 @@ async fn sign(client: &Client, user: &str, life: Duration) -> Result<Credential,
     let issued = async {
         loop {
             let request: CertificateSigningRequest =
-                serde_json::from_value(client.get(&path).await?).map_err(|error| failed(&error.to_string()))?;
+                views::from_value(client.get(&path).await?).map_err(|error| failed(&error.to_string()))?;
             let status = request.status.unwrap_or_default();
             if let Some(certificate) = status.certificate.filter(|certificate| !certificate.0.is_empty()) {
                 return Ok(String::from_utf8_lossy(&certificate.0).into_owned());

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use state::{State, Stored};
+use views::View;
 
 /// The objects of a resource as values; unreadable ones are skipped.
 pub(crate) fn objects_in<'a>(
@@ -29,7 +29,7 @@ pub(crate) fn value_of(stored: &Stored) -> Option<Value> {
 
 /// A stored object as `T`, decoded once per revision. For the few objects that every request reads: policies, webhook
 /// configurations and classes.
-pub(crate) fn cached<T: DeserializeOwned + Send + Sync + 'static>(stored: &Stored) -> Option<Arc<T>> {
+pub(crate) fn cached<T: View + Send + Sync + 'static>(stored: &Stored) -> Option<Arc<T>> {
     struct Cached<T>(Option<Arc<T>>);
     stored.summary(|stored| Cached(stored.decode::<T>().ok().map(Arc::new))).0.clone()
 }

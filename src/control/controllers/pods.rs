@@ -88,6 +88,8 @@ struct SlimPod {
     status: Option<SlimStatus>,
 }
 
+impl views::View for SlimPod {}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SlimMetadata {

@@ -12,6 +12,9 @@ pub fn address_pool_of(state: &State, address: IpAddr) -> Option<String> {
     struct Pool {
         spec: PoolSpec,
     }
+
+    impl views::View for Pool {}
+
     let found = state.list(&POOLS.into()).find(|pool| pool.decode::<Pool>().is_ok_and(|pool| pool.spec.lists(address)));
     found.map(|pool| pool.key.name.to_string())
 }

@@ -196,7 +196,7 @@ impl Storage {
                 let known = self.volumes.get(volume).and_then(|volume| serde_json::to_value(&**volume).ok());
                 let mut moved = known.unwrap_or_default();
                 claims::begin_move(&mut moved, to);
-                if let Ok(moved) = serde_json::from_value(moved) {
+                if let Ok(moved) = views::from_value(moved) {
                     self.set_volume(volume, Some(moved));
                     self.assumed.push(Key::new(VOLUMES, "", volume));
                 }
@@ -207,7 +207,7 @@ impl Storage {
         claims::bind_volume(&mut volume, &claim_value);
         claims::bind_claim(&mut claim_value, &volume);
         let name = volume["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        if let (Ok(claim), Ok(volume)) = (serde_json::from_value(claim_value), serde_json::from_value(volume)) {
+        if let (Ok(claim), Ok(volume)) = (views::from_value(claim_value), views::from_value(volume)) {
             self.set_claim(&binding.claim, Some(claim));
             self.set_volume(&name, Some(volume));
             self.assumed.extend([claim_key(&binding.claim), Key::new(VOLUMES, "", &name)]);
@@ -235,9 +235,7 @@ fn claim_ref(volume: &PersistentVolume) -> Option<ClaimKey> {
 /// The room that a binding takes of its node.
 pub(crate) fn room_of(binding: &ClaimBinding) -> i64 {
     match &binding.volume {
-        VolumeChoice::New(volume) => {
-            serde_json::from_value(volume.clone()).map_or(0, |volume| claims::reserved_bytes(&volume))
-        }
+        VolumeChoice::New(volume) => views::from_value(volume).map_or(0, |volume| claims::reserved_bytes(&volume)),
         VolumeChoice::Moved { bytes, .. } => *bytes,
         VolumeChoice::Existing(_) | VolumeChoice::Requested { .. } => 0,
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use explain::diff::LAST_APPLIED;
-use explain::views::{self, Node, Workload};
+use explain::summaries::{self, Node, Workload};
 use explain::{Inspector, ObjectRef};
 use maud::{Markup, html};
 use objects::Key;
@@ -71,13 +71,13 @@ fn offered(view: &Inspector<'_>, stored: &Stored) -> Vec<Operation> {
     if SCALABLE.contains(&resource) && view.allows("patch", key, "scale") {
         offered.push(Operation::Scale);
     }
-    if ROLLING.contains(&resource) && may_patch && !views::of::<Workload>(stored).is_paused() {
+    if ROLLING.contains(&resource) && may_patch && !summaries::of::<Workload>(stored).is_paused() {
         offered.push(Operation::Restart);
         let revisions = if resource == ROLLING[0] { "replicasets.apps" } else { "controllerrevisions.apps" };
         offered.extend(view.may_list(revisions, &key.namespace).then_some(Operation::Rollback));
     }
     if resource == "nodes" && may_patch {
-        offered.push(if views::of::<Node>(stored).is_cordoned() { Operation::Uncordon } else { Operation::Cordon });
+        offered.push(if summaries::of::<Node>(stored).is_cordoned() { Operation::Uncordon } else { Operation::Cordon });
         let may_evict = view.may_list("pods", "") && view.allows("create", &Key::new("pods", "", ""), "eviction");
         offered.extend(may_evict.then_some(Operation::Drain));
     }
@@ -121,7 +121,7 @@ pub(crate) fn buttons(view: &Inspector<'_>, stored: &Stored) -> Markup {
         name: name.name.clone(),
         uid: stored.meta().uid.to_string(),
     };
-    let replicas = || u32::try_from(views::of::<Workload>(stored).readiness()?.1).ok();
+    let replicas = || u32::try_from(summaries::of::<Workload>(stored).readiness()?.1).ok();
     html! {
         .actions {
             @for operation in offered(view, stored) {

@@ -1,7 +1,7 @@
 //! A workload as a tree: the routes and Services in front of it, and its ReplicaSets, Jobs, pods and claims.
 
 use explain::Inspector;
-use explain::views::{self, PodHealth, Workload};
+use explain::summaries::{self, PodHealth, Workload};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use maud::{Markup, html};
@@ -28,7 +28,7 @@ pub(crate) fn status(stored: &Stored) -> Option<(Tone, String)> {
         };
         return Some((tone, health.state.to_string()));
     }
-    let workload = Workload::RESOURCES.contains(&resource).then(|| views::of::<Workload>(stored))?;
+    let workload = Workload::RESOURCES.contains(&resource).then(|| summaries::of::<Workload>(stored))?;
     Some(match (workload.readiness(), workload.ending().map(|ending| ending.r#type.as_str())) {
         _ if stored.meta().deleting => (Tone::Warning, "Terminating".to_owned()),
         (Some((0, 0)), _) => (Tone::Neutral, "0/0 ready".to_owned()),
@@ -87,7 +87,7 @@ fn entrances(view: &Inspector<'_>, stored: &Stored) -> Markup {
         Backends(all.filter_map(|one| Some(one.service.as_ref()?.name.clone())).collect(), explain::text::names(&hosts))
     };
     let resource = stored.key.resource.as_str();
-    let workload = Workload::RESOURCES.contains(&resource).then(|| views::of::<Workload>(stored));
+    let workload = Workload::RESOURCES.contains(&resource).then(|| summaries::of::<Workload>(stored));
     let label = |key: &str| match &workload {
         Some(workload) => workload.pod_label(key),
         None => stored.meta().label(key).filter(|_| resource == "pods"),
@@ -119,7 +119,7 @@ fn children<'a>(view: &Inspector<'a>, stored: &'a Stored, depth: usize) -> Marku
     // Earlier revisions are history.
     all.retain(|one| match one.key.resource.as_str() {
         "controllerrevisions.apps" => false,
-        "replicasets.apps" => views::of::<Workload>(one).readiness() != Some((0, 0)),
+        "replicasets.apps" => summaries::of::<Workload>(one).readiness() != Some((0, 0)),
         _ => true,
     });
     items(view, all, depth)
@@ -152,7 +152,7 @@ pub(crate) fn items<'a>(view: &Inspector<'a>, mut all: Vec<&'a Stored>, depth: u
 }
 
 fn claims(view: &Inspector<'_>, pod: &Stored) -> Markup {
-    let names = explain::views::claims_of(pod);
+    let names = explain::summaries::claims_of(pod);
     let claims = names.0.iter().filter_map(|name| view.get("persistentvolumeclaims", &pod.key.namespace, name).found());
     html! { @for claim in claims.take(CHILDREN_MAX) { li { (row(view, claim, "")) } } }
 }

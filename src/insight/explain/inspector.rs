@@ -14,7 +14,7 @@ use state::{State, Stored, Term};
 
 use crate::checks::{Check, Outcome};
 use crate::finding::ObjectRef;
-use crate::views::{Event, Workload};
+use crate::summaries::{Event, Workload};
 
 /// The most checks that a report asks for.
 const CHECKS_MAX: usize = 32;

@@ -16,10 +16,10 @@ mod finding;
 pub mod history;
 mod inspector;
 mod report;
+pub mod summaries;
 mod target;
 pub mod text;
 pub mod undelete;
-pub mod views;
 mod walk;
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use objects::{Key, Kind, Status};
 use state::Stored;
 
 use crate::inspector::{Inspector, Lookup};
+use crate::summaries::Workload;
 use crate::text::{names, nearest, printable, shortened, typo_distance};
-use crate::views::Workload;
 
 /// The resources that a name without a kind is looked for in, after the workloads.
 const SEARCHED: [&str; 6] =

@@ -9,9 +9,9 @@ use crate::causes::{self, Diagnosis};
 use crate::finding::{Cause, Finding, Severity};
 use crate::inspector::{Inspector, Purpose};
 use crate::report::{Question, Report};
+use crate::summaries::{self, PodHealth, Workload};
 use crate::target::resolve;
 use crate::text::{counted, printable, shortened};
-use crate::views::{self, PodHealth, Workload};
 
 /// The longest chain of dependents that is followed.
 const DEPTH_MAX: usize = 8;
@@ -79,7 +79,7 @@ fn about_object<'a>(view: &Inspector<'a>, object: &'a Stored) -> Report {
 
 fn healthy(view: &Inspector<'_>, object: &Stored) -> String {
     let is_workload = Workload::RESOURCES.contains(&object.key.resource.as_str());
-    let readiness = is_workload.then(|| views::of::<Workload>(object).readiness()).flatten();
+    let readiness = is_workload.then(|| summaries::of::<Workload>(object).readiness()).flatten();
     let pods = readiness.map(|(ready, wanted)| format!(": {ready} of {} ready", counted(wanted, "pod")));
     format!("No problem found with {}{}.", view.name(&object.key), pods.unwrap_or_default())
 }

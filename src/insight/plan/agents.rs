@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use explain::Inspector;
-use explain::views::{self, Node};
+use explain::summaries::{self, Node};
 use jiff::SignedDuration;
 use objects::lifecycle::DeleteOptions;
 use objects::{Key, conditions};
@@ -37,7 +37,7 @@ pub(crate) fn place(pod: &Stored) -> Option<&str> {
 
 /// Whether a node exists and is Ready.
 pub(crate) fn is_up(state: &State, node: &str) -> bool {
-    state.get(&Key::new("nodes", "", node)).is_some_and(|node| views::of::<Node>(node).is_ready())
+    state.get(&Key::new("nodes", "", node)).is_some_and(|node| summaries::of::<Node>(node).is_ready())
 }
 
 impl Agents {

@@ -4,8 +4,8 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use explain::summaries::{self, PodHealth, Workload};
 use explain::text::{counted, printable};
-use explain::views::{self, PodHealth, Workload};
 use explain::{Cause, Finding, Inspector, ObjectRef, Placement, Question};
 use jiff::SignedDuration;
 use objects::{Key, Status};
@@ -119,7 +119,7 @@ fn findings([before, after, present]: [&Inspector<'_>; 3], declared: &[Key]) -> 
 /// Whether a workload lacks ready pods. Never for a CronJob, whose next Job is not simulated.
 fn is_unfinished(view: &Inspector<'_>, key: &Key) -> bool {
     let workload = view.lookup(key).found().filter(|_| Workload::RESOURCES.contains(&key.resource.as_str()));
-    workload.is_some_and(|stored| views::of::<Workload>(stored).has_unready_replicas())
+    workload.is_some_and(|stored| summaries::of::<Workload>(stored).has_unready_replicas())
 }
 
 /// A pod that runs on a Ready node, with that node.
@@ -137,7 +137,7 @@ fn shortfall(before: &Inspector<'_>, after: &Inspector<'_>, key: &Key, is_apply:
         // It belongs to its node.
         (_, "daemonsets.apps") if !is_apply => None,
         (workload, _) => {
-            views::of::<Workload>(workload.filter(|_| Workload::RESOURCES.contains(&resource))?).readiness()
+            summaries::of::<Workload>(workload.filter(|_| Workload::RESOURCES.contains(&resource))?).readiness()
         }
     };
     let (ready, wanted) = readiness(after)?;

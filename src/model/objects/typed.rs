@@ -2,7 +2,7 @@
 //!
 //! Decoding costs a parse, so callers keep the view beside the object's revision and decode once.
 
-use serde::de::DeserializeOwned;
+use views::View;
 
 use crate::{Error, Object, json};
 
@@ -11,22 +11,24 @@ use crate::{Error, Object, json};
 /// # Errors
 /// [`Error::Untyped`] when the bytes do not decode as `T`. For Secrets it contains only the position, because the
 /// decoder's message may quote a value.
-pub fn typed<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
-    json::view(object.bytes()).map_err(|error| {
-        let head = json::parse(object.bytes()).unwrap_or_default();
-        let text = |value: &serde_json::Value| value.as_str().unwrap_or("").to_owned();
-        let (namespace, name) = (text(&head["metadata"]["namespace"]), text(&head["metadata"]["name"]));
-        Error::Untyped {
-            resource: text(&head["kind"]),
-            name: if namespace.is_empty() { name } else { format!("{namespace}/{name}") },
-            view: std::any::type_name::<T>(),
-            reason: if head["kind"] == "Secret" {
-                format!("at line {} column {}", error.line(), error.column())
-            } else {
-                error.to_string()
-            },
-        }
-    })
+pub fn typed<T: View>(object: &Object) -> Result<T, Error> {
+    views::from_bytes(object.bytes()).map_err(|error| untyped(object, std::any::type_name::<T>(), &error))
+}
+
+fn untyped(object: &Object, view: &'static str, error: &serde_json::Error) -> Error {
+    let head = json::parse(object.bytes()).unwrap_or_default();
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or("").to_owned();
+    let (namespace, name) = (text(&head["metadata"]["namespace"]), text(&head["metadata"]["name"]));
+    Error::Untyped {
+        resource: text(&head["kind"]),
+        name: if namespace.is_empty() { name } else { format!("{namespace}/{name}") },
+        view,
+        reason: if head["kind"] == "Secret" {
+            format!("at line {} column {}", error.line(), error.column())
+        } else {
+            error.to_string()
+        },
+    }
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub mod rows;
 mod sizes;
 mod state;
 pub mod stored;
-mod views;
+mod view_cache;
 mod visits;
 
 #[cfg(test)]

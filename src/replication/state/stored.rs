@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use objects::{IndexedMeta, Key, Object, Sealer};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use views::View;
 
-use crate::views::Views;
+use crate::view_cache::Views;
 
 /// Number of a change: each change of one object is one revision, shown to clients as `resourceVersion`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ impl Stored {
     ///
     /// # Errors
     /// As [`Stored::decode`].
-    pub fn typed<T: DeserializeOwned + Send + Sync + 'static>(&self) -> Result<Arc<T>, objects::Error> {
+    pub fn typed<T: View + Send + Sync + 'static>(&self) -> Result<Arc<T>, objects::Error> {
         if let Some(view) = self.views.get() {
             return Ok(view);
         }
@@ -128,13 +128,8 @@ impl Stored {
     ///
     /// # Errors
     /// [`objects::Error::Untyped`] when the stored object does not fit the type; as [`Stored::content`].
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, objects::Error> {
-        objects::json::view(self.content()?.bytes()).map_err(|error| objects::Error::Untyped {
-            resource: self.key.resource.to_string(),
-            name: self.key.to_string(),
-            view: std::any::type_name::<T>(),
-            reason: error.to_string(),
-        })
+    pub fn decode<T: View>(&self) -> Result<T, objects::Error> {
+        objects::typed::typed(&*self.content()?)
     }
 }
 

@@ -31,6 +31,9 @@ pub fn has_agent(node: &Stored) -> bool {
     struct Node {
         status: Status,
     }
+
+    impl views::View for Node {}
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Status {

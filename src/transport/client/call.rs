@@ -123,7 +123,7 @@ impl Response {
         if !self.status.is_success() {
             return Err(self.refusal());
         }
-        objects::json::view(&self.body)
+        views::from_bytes(&self.body)
             .map_err(|error| Error::Answer { what: what.to_owned(), reason: format!("invalid JSON: {error}") })
     }
 

@@ -39,6 +39,8 @@ pub struct WatchEvent {
     pub object: Value,
 }
 
+impl views::View for WatchEvent {}
+
 impl WatchEvent {
     /// The revision of the event: the object's `resourceVersion` as a number, where it is one.
     pub fn revision(&self) -> Option<u64> {
@@ -120,7 +122,7 @@ impl Watch {
     }
 
     fn decode(&self, line: &[u8]) -> Result<WatchEvent, Error> {
-        let event: WatchEvent = objects::json::view(line).map_err(|error| self.unusable(&error.to_string()))?;
+        let event: WatchEvent = views::from_bytes(line).map_err(|error| self.unusable(&error.to_string()))?;
         match event.kind {
             EventKind::Error => Err(status_error(&event.object)),
             _ => Ok(event),

@@ -208,7 +208,7 @@ async fn check_still_here(context: &Context, volume: &PersistentVolume) -> Resul
     }
     let path = format!("/api/v1/persistentvolumes/{}", volume.metadata.name.as_deref().unwrap_or_default());
     let found = context.client.get(&path).await.map_err(|error| error.to_string())?;
-    let found: PersistentVolume = serde_json::from_value(found).map_err(|error| error.to_string())?;
+    let found: PersistentVolume = views::from_value(found).map_err(|error| error.to_string())?;
     check_move(&found, &context.node)
 }
 
@@ -271,13 +271,13 @@ fn own_volume(pod: &PodRef, volume: &Volume) -> PersistentVolume {
 async fn find(context: &Context, pod: &PodRef, name: &str) -> Result<PersistentVolume, String> {
     let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{name}", pod.namespace);
     let claim = context.client.get(&path).await.map_err(|error| format!("claim {name:?}: {error}"))?;
-    let claim: PersistentVolumeClaim = serde_json::from_value(claim).map_err(|error| error.to_string())?;
+    let claim: PersistentVolumeClaim = views::from_value(claim).map_err(|error| error.to_string())?;
     let Some(volume) = claims::bound_volume(&claim) else {
         return Err(format!("PVC {name:?} is not bound"));
     };
     let found = context.client.get(&format!("/api/v1/persistentvolumes/{volume}")).await;
     let found = found.map_err(|error| format!("volume {volume:?} of claim {name:?}: {error}"))?;
-    let found: PersistentVolume = serde_json::from_value(found).map_err(|error| error.to_string())?;
+    let found: PersistentVolume = views::from_value(found).map_err(|error| error.to_string())?;
     if !claims::is_reserved_for(&found, &claim) {
         return Err(format!("volume {volume:?} is not bound to claim {name:?}"));
     }

@@ -118,7 +118,7 @@ async fn advance(context: &Context, listed: &PersistentVolume, step: Step, sent:
     // The steps for other volumes may have taken long.
     let path = format!("/api/v1/persistentvolumes/{}", listed.metadata.name.as_deref().unwrap_or_default());
     let volume = context.client.get(&path).await.map_err(|error| error.to_string())?;
-    let volume: PersistentVolume = serde_json::from_value(volume).map_err(|error| error.to_string())?;
+    let volume: PersistentVolume = views::from_value(volume).map_err(|error| error.to_string())?;
     let Some((to, state)) = claims::move_of(&volume) else { return Ok(()) };
     let Some(local) = LocalVolume::of(&volume).transpose()? else { return Ok(()) };
     match (step, state) {
@@ -226,7 +226,7 @@ async fn write_state(context: &Context, volume: &PersistentVolume, state: MoveSt
             Ok(_) => return Ok(true),
             Err(error) if error.is_conflict() => {
                 let found = context.client.get(&path).await.map_err(|error| error.to_string())?;
-                known = serde_json::from_value(found).map_err(|error| error.to_string())?;
+                known = views::from_value(found).map_err(|error| error.to_string())?;
             }
             Err(error) => return Err(error.to_string()),
         }
@@ -265,7 +265,7 @@ async fn send(
         return Err("this agent cannot connect to other agents".to_owned());
     };
     let node = context.client.get(&format!("/api/v1/nodes/{to}")).await.map_err(|error| error.to_string())?;
-    let node: Node = serde_json::from_value(node).map_err(|error| error.to_string())?;
+    let node: Node = views::from_value(node).map_err(|error| error.to_string())?;
     let address = agent_address(&node).ok_or_else(|| format!("{to} has not reported its agent's address"))?;
     let text = |error: &dyn std::fmt::Display| format!("the agent of {to} at {address}: {error}");
     let connecting = within(CONNECT_DEADLINE, "the connection", TcpStream::connect(address));

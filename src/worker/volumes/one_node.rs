@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use placement::claims;
-use serde::Deserialize;
 
 use crate::context::Context;
 use crate::csi;
@@ -21,11 +20,6 @@ pub(crate) struct OneNodeVolume<'a> {
     volume: &'a PersistentVolume,
     /// Its name in the status of Nodes.
     name: String,
-}
-
-#[derive(Deserialize)]
-struct Nodes {
-    items: Vec<Node>,
 }
 
 impl<'a> OneNodeVolume<'a> {
@@ -61,14 +55,14 @@ impl<'a> OneNodeVolume<'a> {
 
     async fn check_others(&self, context: &Context) -> Result<(), String> {
         let nodes = context.client.get("/api/v1/nodes").await.map_err(|error| error.to_string())?;
-        let nodes: Nodes = serde_json::from_value(nodes).map_err(|error| error.to_string())?;
+        let nodes: Vec<Node> = views::items(&nodes).map_err(|error| error.to_string())?;
         // Drivers whose volumes lie on the nodes may have the same name on each.
         let uses = |node: &&Node| {
             claims::lists_in_use(node, &self.name)
                 && claims::reaches(self.volume, node)
                 && !claims::is_out_of_service(node)
         };
-        let mut users = nodes.items.iter().filter(uses).filter_map(|node| node.metadata.name.as_deref());
+        let mut users = nodes.iter().filter(uses).filter_map(|node| node.metadata.name.as_deref());
         match users.find(|user| *user != context.node) {
             Some(other) => Err(format!(
                 "it is in use by a pod on {other}, and its access modes allow only one node ({}): delete that pod. If \

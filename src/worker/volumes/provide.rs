@@ -157,5 +157,5 @@ pub(crate) async fn record_size(
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": annotations}});
     let path = format!("/api/v1/persistentvolumes/{name}");
     let patched = context.client.patch(&path, PatchKind::Merge, &patch).await.map_err(|error| error.to_string())?;
-    serde_json::from_value(patched).map_err(|error| error.to_string())
+    views::from_value(patched).map_err(|error| error.to_string())
 }

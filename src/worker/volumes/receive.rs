@@ -35,7 +35,7 @@ async fn expected(context: &Context, name: &str, from: &str) -> Result<LocalVolu
     }
     let found = context.client.get(&format!("/api/v1/persistentvolumes/{name}")).await;
     let found = found.map_err(|error| format!("volume {name:?}: {error}"))?;
-    let volume: PersistentVolume = serde_json::from_value(found).map_err(|error| error.to_string())?;
+    let volume: PersistentVolume = views::from_value(found).map_err(|error| error.to_string())?;
     let comes =
         claims::move_of(&volume).is_some_and(|(to, state)| to == context.node && state != claims::MoveState::Copied);
     match LocalVolume::of(&volume).transpose()? {

@@ -29,7 +29,7 @@ pub(crate) fn watch_volumes(
 ) -> Reflector<PersistentVolume> {
     let label = claims::NODE_LABEL.replace('/', "%2F");
     let path = format!("/api/v1/persistentvolumes?labelSelector={label}%3D{}", context.node);
-    Reflector::start((*context.client).clone(), ListWatch { path, floor }, stopping, serde_json::from_value)
+    Reflector::start((*context.client).clone(), ListWatch { path, floor }, stopping, views::from_value)
 }
 
 /// Puts away the data of deleted volumes until `stopping`.
@@ -106,7 +106,7 @@ async fn grow(context: &Context, volume: &PersistentVolume) -> Result<(), String
 async fn put_moved_away(context: &Context, known: &BTreeSet<String>) {
     for name in context.local.names().difference(known) {
         let found = context.client.get(&format!("/api/v1/persistentvolumes/{name}")).await;
-        let Ok(Ok(volume)) = found.map(serde_json::from_value::<PersistentVolume>) else { continue };
+        let Ok(Ok(volume)) = found.map(views::from_value::<PersistentVolume>) else { continue };
         let is_elsewhere = claims::local_node(&volume).is_some_and(|node| node != context.node);
         let comes = claims::move_of(&volume).is_some_and(|(to, _)| to == context.node);
         let was_given = context.local.moved_to(name).is_some();

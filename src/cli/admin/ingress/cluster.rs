@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::IngressClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResourceList, ObjectMeta};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use views::View;
 
 use super::manifests::{self, GATEWAY_GROUP, Manifest, NAME, NAMESPACE, STATUS_WRITER};
 use super::report::{self, Observed};
@@ -20,22 +20,22 @@ struct AnyObject {
     metadata: ObjectMeta,
 }
 
+impl View for AnyObject {}
+
 fn failed(action: &str, what: &str, error: impl std::fmt::Display) -> Error {
     Error::Ingress(format!("failed to {action} {what}: {error}"))
 }
 
-async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, Error> {
+async fn get<T: View>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     match client.get(path).await {
-        Ok(object) => serde_json::from_value(object).map(Some).map_err(|error| failed("decode", path, error)),
+        Ok(object) => views::from_value(object).map(Some).map_err(|error| failed("decode", path, error)),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
-    let items: Option<Vec<T>> = serde_json::from_value(client.list(path).await?["items"].take())
-        .map_err(|error| failed("decode", path, error))?;
-    Ok(items.unwrap_or_default())
+async fn list<T: View>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+    views::items(&client.list(path).await?).map_err(|error| failed("decode", path, error))
 }
 
 /// The metadata of the object that has a manifest's name, whoever created it.

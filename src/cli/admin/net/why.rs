@@ -8,8 +8,8 @@ use explain::{Finding, Question, Severity};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use network_model::policies::Protocol;
 use pod_network::WayFindings;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use views::View;
 
 use super::destination::{Destination, Direct, is_pod_name, service_at};
 use super::explanation::{Facts, ServiceFacts, TargetFacts, explain};
@@ -157,9 +157,9 @@ fn destinations<'a>(target: &'a TargetFacts, way: &WayFindings) -> (BTreeSet<IpA
 }
 
 /// Reads an object; `None` if there is none.
-async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, Error> {
+async fn read<T: View>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     match client.get(path).await {
-        Ok(object) => serde_json::from_value(object)
+        Ok(object) => views::from_value(object)
             .map(Some)
             .map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}"))),
         Err(error) if error.is_not_found() => Ok(None),

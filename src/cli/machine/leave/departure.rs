@@ -70,7 +70,7 @@ impl Departure {
         client.endpoints().replace(views.iter().map(|(_, address, _)| address.clone()))?;
         let mut master = None;
         if let Some(id) = member.master.as_ref().and_then(|own| own.id) {
-            let seats: Vec<Seat> = decode(view["members"].clone(), "the list of masters")?;
+            let Seats(seats) = decode(view["members"].clone(), "the list of masters")?;
             // By id: a replacement of this master has its name.
             master = seats.iter().find(|seat| seat.id == id).cloned();
             let running = views.iter().find(|(.., view)| view.as_ref().is_ok_and(|view| view["id"] == id));
@@ -227,9 +227,13 @@ fn tolerance(voters: u64, tolerates: u64) -> String {
     }
 }
 
-fn decode<T: serde::de::DeserializeOwned>(value: serde_json::Value, what: &str) -> Result<T, client::Error> {
-    serde_json::from_value(value)
-        .map_err(|error| client::Error::Answer { what: what.into(), reason: error.to_string() })
+#[derive(Deserialize)]
+struct Seats(Vec<Seat>);
+
+impl views::View for Seats {}
+
+fn decode<T: views::View>(value: serde_json::Value, what: &str) -> Result<T, client::Error> {
+    views::from_value(value).map_err(|error| client::Error::Answer { what: what.into(), reason: error.to_string() })
 }
 
 #[cfg(test)]

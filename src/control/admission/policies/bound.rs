@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use objects::Key;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
+use views::View;
 
 use super::compiler::CommonSpec;
 use super::matching;
@@ -16,7 +16,7 @@ use crate::values::{cached, text};
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
 
 /// A compiled policy of either kind.
-pub(super) trait Policy: DeserializeOwned + Send + Sync + 'static {
+pub(super) trait Policy: View + Send + Sync + 'static {
     /// Resources of the policies, and of their bindings.
     const RESOURCES: (&'static str, &'static str);
 

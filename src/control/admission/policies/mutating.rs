@@ -31,6 +31,8 @@ pub struct MutatingPolicy {
     reinvoked: bool,
 }
 
+impl views::View for MutatingPolicy {}
+
 #[derive(Debug)]
 struct Mutation {
     source: String,

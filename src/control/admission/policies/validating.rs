@@ -30,6 +30,8 @@ pub struct ValidatingPolicy {
     annotations: Vec<Annotation>,
 }
 
+impl views::View for ValidatingPolicy {}
+
 /// One validation.
 #[derive(Debug)]
 struct Rule {

@@ -45,6 +45,8 @@ pub struct Configuration {
     pub webhooks: Vec<Webhook>,
 }
 
+impl views::View for Configuration {}
+
 /// One webhook.
 #[derive(Debug)]
 pub struct Webhook {

@@ -281,7 +281,7 @@ impl AuditContext {
         if bytes.len() > BODY_BYTES_MAX {
             self.annotate("audit.k8s.io/truncated", "true");
         } else {
-            self.known().exchange.response = objects::json::view(&bytes).unwrap_or_default();
+            self.known().exchange.response = views::from_bytes(&bytes).unwrap_or_default();
         }
         Response::from_parts(parts, reply::full(bytes))
     }

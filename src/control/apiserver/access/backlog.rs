@@ -150,6 +150,8 @@ struct Progress {
     status: Observed,
 }
 
+impl views::View for Progress {}
+
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Spec {

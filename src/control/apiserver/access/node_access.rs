@@ -59,6 +59,9 @@ fn references_of(pod: &Stored) -> Arc<References> {
     struct WithSpec {
         spec: Value,
     }
+
+    impl views::View for WithSpec {}
+
     pod.summary(|pod| References::of(&pod.decode::<WithSpec>().map(|pod| pod.spec).unwrap_or_default()))
 }
 

@@ -50,6 +50,8 @@ struct PodVolumes {
     spec: SpecVolumes,
 }
 
+impl views::View for PodVolumes {}
+
 #[derive(Deserialize)]
 struct SpecVolumes {
     volumes: Option<Vec<Value>>,

@@ -93,6 +93,8 @@ impl CustomResources {
 #[serde(from = "Definition")]
 pub(crate) struct Summary(pub Value);
 
+impl views::View for Summary {}
+
 impl Summary {
     /// The summary of a definition.
     pub fn of(stored: &Stored) -> Result<Arc<Self>, Error> {

@@ -113,6 +113,9 @@ pub(crate) fn selector_of(stored: &Stored) -> Option<Labels> {
     struct Selecting {
         spec: Spec,
     }
+
+    impl views::View for Selecting {}
+
     #[derive(Deserialize)]
     struct Spec {
         #[serde(default)]

@@ -152,6 +152,9 @@ fn range_count(node: &Stored) -> usize {
     struct Node {
         spec: Value,
     }
+
+    impl views::View for Node {}
+
     let count = |node: Node| objects::allocation::pod_ranges(&serde_json::json!({"spec": node.spec})).len();
     node.decode().map_or(0, count)
 }

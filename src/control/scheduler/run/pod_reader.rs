@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use state::Stored;
@@ -56,7 +56,7 @@ impl PodReader {
             };
             return Some(ReadPod { info, is_gated: false, shown: None });
         }
-        let pod = Pod::from(decode::<PodView>(stored)?);
+        let pod = Pod::from(decode::<views::SlimPod>(stored)?);
         let info = PodInfo { created: stored.created.0, ..self.templates.read(&pod) };
         if let Some(fingerprint) = fingerprint {
             if self.by_fingerprint.len() >= FINGERPRINTS_MAX {
@@ -145,38 +145,12 @@ struct DeadlineView {
     metadata: DeadlineMetadata,
 }
 
+impl views::View for DeadlineView {}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct DeadlineMetadata {
     deletion_timestamp: Option<Time>,
-}
-
-/// A pod without the large parts of its metadata.
-#[derive(Deserialize)]
-struct PodView {
-    metadata: MetadataView,
-    spec: Option<PodSpec>,
-    status: Option<PodStatus>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct MetadataView {
-    name: Option<String>,
-    namespace: Option<String>,
-    uid: Option<String>,
-    labels: Option<BTreeMap<String, String>>,
-    owner_references: Option<Vec<OwnerReference>>,
-    deletion_timestamp: Option<Time>,
-}
-
-impl From<PodView> for Pod {
-    fn from(PodView { metadata, spec, status }: PodView) -> Self {
-        let MetadataView { name, namespace, uid, labels, owner_references, deletion_timestamp } = metadata;
-        let metadata =
-            ObjectMeta { name, namespace, uid, labels, owner_references, deletion_timestamp, ..ObjectMeta::default() };
-        Self { metadata, spec, status }
-    }
 }
 
 fn unschedulable_message(pod: Pod) -> Option<String> {

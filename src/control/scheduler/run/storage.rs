@@ -5,8 +5,8 @@ use objects::Key;
 use placement::claims;
 use placement::claims::{SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use registry::value_of;
-use serde::de::DeserializeOwned;
 use state::{State, Stored};
+use views::View;
 
 use crate::storage::{CLAIMS, ClaimKey, Storage, VOLUMES};
 
@@ -61,6 +61,6 @@ fn sync_snapshot(storage: &mut Storage, key: ClaimKey, state: &State) {
 }
 
 /// An object that does not decode is treated as absent.
-pub(super) fn decode<T: DeserializeOwned>(stored: &Stored) -> Option<T> {
+pub(super) fn decode<T: View>(stored: &Stored) -> Option<T> {
     stored.decode().inspect_err(|error| tracing::warn!(%error, "failed to decode object, ignoring it")).ok()
 }

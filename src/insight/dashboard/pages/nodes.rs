@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use explain::Inspector;
+use explain::summaries::{self, Basic, Node};
 use explain::text::amount;
-use explain::views::{self, Basic, Node};
 use k8s_openapi::api::core::v1 as api;
 use maud::{Markup, html};
 use placement::Amounts;
@@ -43,7 +43,7 @@ impl Requests {
 }
 
 pub(super) fn status(node: &Stored) -> (Tone, &'static str) {
-    let node = views::of::<Node>(node);
+    let node = summaries::of::<Node>(node);
     match (node.is_ready(), node.is_cordoned()) {
         (false, _) => (Tone::Bad, "Not Ready"),
         (true, true) => (Tone::Warning, "Cordoned"),
@@ -103,7 +103,7 @@ fn row<'a>(view: &Inspector<'a>, node: &'a Stored, used: Option<(i64, i64)>) -> 
             (cell("cpu", used.map(|it| it.0), requested.map(|it| it.0), machine.allocatable.cpu_milli))
             (cell("memory", used.map(|it| it.1), requested.map(|it| it.1), machine.allocatable.memory))
             td data-label="Pods" { @if requested.is_some() { (pods.len()) span.muted { " / " (machine.allocatable.pods) } } }
-            td data-label="Age" { (view.age(views::of::<Basic>(node).metadata.creation_timestamp)) }
+            td data-label="Age" { (view.age(summaries::of::<Basic>(node).metadata.creation_timestamp)) }
         }
     }
 }

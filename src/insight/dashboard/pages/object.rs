@@ -1,7 +1,7 @@
 //! One object: why it is as it is, its fields and dependents, its manifest, its events, its logs.
 
 use explain::history::Query;
-use explain::views::{self, Basic};
+use explain::summaries::{self, Basic};
 use explain::{Inspector, Question, diff};
 use k8s_openapi::api::core::v1::Pod;
 use maud::{Markup, html};
@@ -59,7 +59,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Markup, Stat
 }
 
 fn summary<'a>(view: &Inspector<'a>, kind: &Kind, stored: &'a Stored, question: &Question) -> Result<Markup, Status> {
-    let (report, basic) = (explain::why(view, question)?, views::of::<Basic>(stored));
+    let (report, basic) = (explain::why(view, question)?, summaries::of::<Basic>(stored));
     let related = match stored.key.resource.as_str() {
         "nodes" => tree::items(view, view.find(Term::node(&stored.key.name)), 1),
         _ => tree::branches(view, stored),

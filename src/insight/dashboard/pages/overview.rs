@@ -1,8 +1,8 @@
 //! The overview: totals, and everything that is wrong.
 
 use explain::history::Query;
+use explain::summaries::{self, Node, PodHealth, Workload};
 use explain::text::counted;
-use explain::views::{self, Node, PodHealth, Workload};
 use explain::{Inspector, Question};
 use maud::{Markup, html};
 use objects::Status;
@@ -18,7 +18,7 @@ const RECENT_CHANGES: usize = 6;
 pub(super) fn render(view: &Inspector<'_>) -> Result<Markup, Status> {
     let report = explain::why(view, &Question::default())?;
     let nodes = view.list("nodes", "");
-    let ready_nodes = nodes.iter().filter(|node| views::of::<Node>(node).is_ready()).count();
+    let ready_nodes = nodes.iter().filter(|node| summaries::of::<Node>(node).is_ready()).count();
     let mut pods = view.list("pods", "");
     pods.retain(|pod| pod.meta().field("status.phase") != "Succeeded");
     let ready_pods = pods.iter().filter(|pod| PodHealth::of(pod).is_ready).count();

@@ -1,7 +1,7 @@
 //! The workloads, each with its tree. Healthy ones are folded.
 
 use explain::Inspector;
-use explain::views::Workload;
+use explain::summaries::Workload;
 use maud::{Markup, html};
 use state::Stored;
 

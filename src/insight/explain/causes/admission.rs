@@ -7,7 +7,7 @@ use state::Stored;
 use super::diagnosis::Diagnosis;
 use crate::finding::{Cause, ObjectRef};
 use crate::inspector::{Inspector, Lookup};
-use crate::views::{self, Basic};
+use crate::summaries::{self, Basic};
 
 const CONFIGURATIONS: [&str; 2] = [
     "validatingwebhookconfigurations.admissionregistration.k8s.io",
@@ -19,6 +19,8 @@ const CONFIGURATIONS: [&str; 2] = [
 struct Configuration {
     webhooks: Vec<Webhook>,
 }
+
+impl views::View for Configuration {}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -32,6 +34,8 @@ struct Webhook {
 struct ApiService {
     spec: Backend,
 }
+
+impl views::View for ApiService {}
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -120,7 +124,7 @@ fn serving<'a>(view: &Inspector<'a>, backend: &Backend) -> (Option<String>, Opti
 }
 
 pub(super) fn of_api_service<'a>(view: &Inspector<'a>, stored: &Stored) -> Diagnosis<'a> {
-    let basic = views::of::<Basic>(stored);
+    let basic = summaries::of::<Basic>(stored);
     let Some(condition) = basic.status.conditions.with("Available", "False") else { return Diagnosis::default() };
     let (name, keeps) = (view.name(&stored.key), basic.status.conditions.with("KeepsNamespacedObjects", "True"));
     let (evidence, service) = serving(view, &stored.decode::<ApiService>().unwrap_or_default().spec);

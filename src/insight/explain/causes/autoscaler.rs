@@ -7,7 +7,7 @@ use state::Stored;
 
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Lookup};
-use crate::views::{self, BasicStatus};
+use crate::summaries::{self, BasicStatus};
 
 /// How long new pods may be without metrics.
 const METRICS_SECONDS: i64 = 120;
@@ -18,6 +18,8 @@ struct Autoscaler {
     spec: Spec,
     status: BasicStatus,
 }
+
+impl views::View for Autoscaler {}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -59,13 +61,16 @@ struct Target {
     spec: TargetSpec,
 }
 
+impl views::View for Target {}
+
 #[derive(Deserialize)]
 struct TargetSpec {
+    #[serde(deserialize_with = "views::field")]
     template: PodTemplateSpec,
 }
 
 fn target(view: &Inspector<'_>, stored: &Stored) -> Option<Key> {
-    let Reference { api_version, kind, name } = &views::of::<Autoscaler>(stored).spec.scale_target_ref;
+    let Reference { api_version, kind, name } = &summaries::of::<Autoscaler>(stored).spec.scale_target_ref;
     view.key_of(api_version, kind, &stored.key.namespace, name)
 }
 
@@ -77,7 +82,7 @@ pub(super) fn of_target<'a>(view: &Inspector<'a>, workload: &Stored) -> Vec<&'a 
 }
 
 pub(super) fn diagnose(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
-    let (name, autoscaler) = (view.name(&stored.key), views::of::<Autoscaler>(stored));
+    let (name, autoscaler) = (view.name(&stored.key), summaries::of::<Autoscaler>(stored));
     let inactive = |why: String| Cause::AutoscalerInactive.problem(format!("{name} cannot scale: {why}."));
     if let Some(key) = target(view, stored) {
         let target = view.name(&key);

@@ -8,7 +8,7 @@ use state::{Stored, Term};
 use super::diagnosis::Diagnosis;
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Purpose};
-use crate::views::{self, Node, PodHealth};
+use crate::summaries::{self, Node, PodHealth};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
 
@@ -41,7 +41,7 @@ fn is_protected(pod: &Stored) -> bool {
 
 fn is_draining(view: &Inspector<'_>, pod: &Stored) -> bool {
     let node = view.get("nodes", "", pod.meta().field("spec.nodeName")).found();
-    node.is_some_and(|node| views::of::<Node>(node).is_cordoned())
+    node.is_some_and(|node| summaries::of::<Node>(node).is_cordoned())
 }
 
 /// The budget that keeps a pod on a cordoned node.
@@ -56,7 +56,7 @@ pub(super) fn of_pod(view: &Inspector<'_>, pod: &Stored) -> Option<Finding> {
 
 /// The budgets that keep pods on a cordoned node.
 pub(super) fn of_drain<'a>(view: &Inspector<'a>, node: &'a Stored) -> Vec<Finding> {
-    if !views::of::<Node>(node).is_cordoned() {
+    if !summaries::of::<Node>(node).is_cordoned() {
         return Vec::new();
     }
     view.find(Term::node(&node.key.name)).into_iter().filter_map(|pod| of_pod(view, pod)).collect()

@@ -9,8 +9,8 @@ use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use super::{node, storage};
 use crate::finding::{Cause, Finding};
 use crate::inspector::Inspector;
+use crate::summaries::{self, Basic};
 use crate::text::names;
-use crate::views::{self, Basic};
 
 /// Finalizers of Barque's own controllers, which wait for other objects and must not be removed by hand.
 const OWN: [(&str, &str); 5] = [
@@ -22,7 +22,7 @@ const OWN: [(&str, &str); 5] = [
 ];
 
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
-    let basic = views::of::<Basic>(stored);
+    let basic = summaries::of::<Basic>(stored);
     let overdue = view.seconds_since(basic.metadata.deletion_timestamp);
     let mut diagnosis = match stored.key.resource.as_str() {
         "pods" => terminating(view, stored, &basic, overdue).into(),
@@ -107,6 +107,9 @@ fn author(stored: &Stored, finalizer: &str) -> Option<String> {
     struct Object {
         metadata: Metadata,
     }
+
+    impl views::View for Object {}
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Metadata {

@@ -23,7 +23,7 @@ use state::Stored;
 
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Purpose};
-use crate::views::{self, Basic, Workload};
+use crate::summaries::{self, Basic, Workload};
 
 /// What is wrong with an object itself.
 pub(crate) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored, purpose: Purpose) -> Diagnosis<'a> {
@@ -67,7 +67,7 @@ pub(crate) fn remarks<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Vec<Findi
 
 /// Any other kind, such as an operator's custom resource: its dependents, and the conventional condition.
 fn other<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
-    let (name, basic) = (view.name(&stored.key), views::of::<Basic>(stored));
+    let (name, basic) = (view.name(&stored.key), summaries::of::<Basic>(stored));
     let finding = basic.status.conditions.with("Ready", "False").map(|ready| {
         Cause::Dependents
             .problem(format!("{name} is not ready, according to its controller: {}", ready.reason))

@@ -7,7 +7,7 @@ use state::Stored;
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Lookup};
-use crate::views::{self, Node};
+use crate::summaries::{self, Node};
 
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const PRESSURES: [(&str, &str); 3] =
@@ -16,7 +16,7 @@ const PRESSURES: [(&str, &str); 3] =
 /// Whether a pod's node is Ready, or the pod has none.
 pub(crate) fn is_ready_or_none(view: &Inspector<'_>, name: &str) -> bool {
     name.is_empty()
-        || view.state.get(&Key::new("nodes", "", name)).is_some_and(|node| views::of::<Node>(node).is_ready())
+        || view.state.get(&Key::new("nodes", "", name)).is_some_and(|node| summaries::of::<Node>(node).is_ready())
 }
 
 /// Why the node of a pod or volume is not Ready; `None` if it is. Its details need the right to read it.
@@ -40,7 +40,7 @@ pub(super) fn failure(view: &Inspector<'_>, name: &str) -> Option<Finding> {
 }
 
 fn not_ready(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
-    let (name, node) = (view.name(&stored.key), views::of::<Node>(stored));
+    let (name, node) = (view.name(&stored.key), summaries::of::<Node>(stored));
     let Some(ready) = node.status.conditions.get("Ready") else {
         let finding = Cause::NodeNotReady.problem(format!("{name} is not Ready: its agent has never reported."));
         let is_late = view.seconds_since(node.metadata.creation_timestamp) > PATIENCE_SECONDS;
@@ -74,7 +74,7 @@ fn not_ready(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
 
 /// Why a node gives its pods no cluster network; `None` if it does.
 pub(super) fn without_network(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
-    let (name, node) = (view.name(&stored.key), views::of::<Node>(stored));
+    let (name, node) = (view.name(&stored.key), summaries::of::<Node>(stored));
     if node.spec.pod_cidr.is_empty() {
         let event = view.event(&stored.key, &["CIDRNotAvailable"]);
         let is_stuck = event.is_some() || view.seconds_since(node.metadata.creation_timestamp) > PATIENCE_SECONDS;
@@ -94,7 +94,7 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &Stored) -> Diagnosis<'
     if let Some(finding) = not_ready(view, stored) {
         return finding.into();
     }
-    let (name, node) = (view.name(&stored.key), views::of::<Node>(stored));
+    let (name, node) = (view.name(&stored.key), summaries::of::<Node>(stored));
     let conditions = &node.status.conditions;
     let pressure = |(condition, what): (&str, &str)| {
         let finding = Cause::NodePressure.problem(format!("{name} is short of {what}, and evicts pods."));

@@ -8,7 +8,7 @@ use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use super::{node, references, scheduling, storage};
 use crate::finding::{Cause, Finding};
 use crate::inspector::Inspector;
-use crate::views::{self, Basic, PodHealth};
+use crate::summaries::{self, Basic, PodHealth};
 
 /// How long the failure of a pod that its controller has replaced is still a problem.
 const REPLACED_SECONDS: i64 = 600;
@@ -89,7 +89,7 @@ fn failed(subject: &Subject<'_, '_>) -> Vec<Finding> {
             vec![finding.because(message).run(view.name(&stored.key).kubectl("describe"))]
         }
     };
-    let basic = views::of::<Basic>(stored);
+    let basic = summaries::of::<Basic>(stored);
     let ended = basic.status.conditions.0.iter().filter_map(|one| one.last_transition_time).max();
     let is_replaced = stored.meta().controller().is_some_and(|owner| &*owner.kind != "Job")
         && view.seconds_since(ended.or(basic.metadata.creation_timestamp)) > REPLACED_SECONDS;
@@ -133,7 +133,7 @@ fn not_started(subject: &Subject<'_, '_>) -> Finding {
 }
 
 fn seconds_on_node(Subject { view, stored, .. }: &Subject<'_, '_>) -> i64 {
-    let basic = views::of::<Basic>(stored);
+    let basic = summaries::of::<Basic>(stored);
     let scheduled = basic.status.conditions.get("PodScheduled").and_then(|one| one.last_transition_time);
     view.seconds_since(scheduled.or(basic.metadata.creation_timestamp))
 }

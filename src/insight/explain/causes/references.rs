@@ -28,6 +28,8 @@ pub(super) struct Keys {
     binary_data: BTreeMap<String, IgnoredAny>,
 }
 
+impl views::View for Keys {}
+
 pub(super) fn missing(subject: &Subject<'_, '_>) -> Vec<Finding> {
     needs(subject.pod).iter().filter_map(|need| examine(subject, need)).collect()
 }

@@ -12,15 +12,15 @@ use super::containers::Subject;
 use super::diagnosis::PATIENCE_SECONDS;
 use super::node;
 use crate::finding::{Cause, Finding};
+use crate::summaries::{self, Basic};
 use crate::text::{amount, counted, names};
-use crate::views::{self, Basic};
 
 /// The most kinds of obstacles that the evidence lists.
 const TALLY_MAX: usize = 6;
 
 pub(super) fn diagnose(subject: &Subject<'_, '_>) -> Option<Finding> {
     let Subject { view, stored, pod, owner } = subject;
-    let (spec, basic) = (pod.spec.as_ref()?, views::of::<Basic>(stored));
+    let (spec, basic) = (pod.spec.as_ref()?, summaries::of::<Basic>(stored));
     let is_stuck = view.seconds_since(basic.metadata.creation_timestamp) > PATIENCE_SECONDS;
     let gates: Vec<&str> = spec.scheduling_gates.iter().flatten().map(|gate| gate.name.as_str()).collect();
     if !gates.is_empty() {
@@ -78,7 +78,7 @@ fn waits_for_sibling(Subject { view, stored, .. }: &Subject<'_, '_>, verdicts: &
     stopping.any(|pod| {
         let node = pod.meta().field("spec.nodeName");
         view.top_owner(pod).key == *owner
-            && view.seconds_since(views::of::<Basic>(pod).metadata.deletion_timestamp) <= PATIENCE_SECONDS
+            && view.seconds_since(summaries::of::<Basic>(pod).metadata.deletion_timestamp) <= PATIENCE_SECONDS
             && verdicts.nodes.iter().any(|(name, obstacles)| name == node && obstacles.iter().all(passes))
     })
 }

@@ -16,8 +16,8 @@ use super::{containers, network_policy, node};
 use crate::checks::{Check, Outcome};
 use crate::finding::{Cause, Finding, ObjectRef};
 use crate::inspector::{Inspector, Purpose};
+use crate::summaries::{self, PodHealth, Workload};
 use crate::text::{names, typo_distance};
-use crate::views::{self, PodHealth, Workload};
 
 type Selector = BTreeMap<String, String>;
 
@@ -58,7 +58,7 @@ fn without_pods<'a>(
     let mut workloads: Vec<&Stored> =
         Workload::RESOURCES.iter().flat_map(|one| view.list(one, &name.namespace)).collect();
     workloads.retain(|one| {
-        let template = &views::of::<Workload>(one).spec.template.metadata.labels;
+        let template = &summaries::of::<Workload>(one).spec.template.metadata.labels;
         !view.has_listed_workload(one) && labels.matches(&policies::label_set(Some(template)))
     });
     if !workloads.is_empty() {

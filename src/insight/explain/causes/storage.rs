@@ -12,8 +12,8 @@ use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use super::node;
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Lookup};
+use crate::summaries::{self, PodHealth};
 use crate::text::nearest;
-use crate::views::{self, PodHealth};
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const CLASSES: &str = "storageclasses.storage.k8s.io";
@@ -42,7 +42,7 @@ pub(super) fn users<'a>(view: &Inspector<'a>, claim: &Stored) -> Vec<&'a Stored>
     let mut pods = view.list("pods", &claim.key.namespace);
     pods.retain(|pod| {
         !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed")
-            && views::claims_of(pod).0.iter().any(|name| **name == *claim.key.name)
+            && summaries::claims_of(pod).0.iter().any(|name| **name == *claim.key.name)
     });
     pods
 }

@@ -9,14 +9,14 @@ use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use crate::checks::{Check, Outcome};
 use crate::finding::{Cause, Finding, ObjectRef};
 use crate::inspector::Inspector;
+use crate::summaries::{self, PodHealth, Workload};
 use crate::text::counted;
-use crate::views::{self, PodHealth, Workload};
 
 /// The events of a controller's attempts to create a dependent.
 const CREATIONS: [&str; 2] = ["FailedCreate", "SuccessfulCreate"];
 
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
-    let (workload, name) = (views::of::<Workload>(stored), view.name(&stored.key));
+    let (workload, name) = (summaries::of::<Workload>(stored), view.name(&stored.key));
     let mut dependents = view.dependents(stored);
     dependents.retain(|one| matches!(one.key.resource.as_str(), "pods" | "replicasets.apps" | "jobs.batch"));
     let own: Diagnosis<'a> = match stored.key.resource.as_str() {
@@ -152,6 +152,9 @@ fn trial(stored: &Stored) -> Option<Check> {
     struct Object {
         spec: Spec,
     }
+
+    impl views::View for Object {}
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Spec {

@@ -17,6 +17,8 @@ pub struct Record {
     pub status: RecordStatus,
 }
 
+impl views::View for Record {}
+
 /// The allocation of an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSpec {

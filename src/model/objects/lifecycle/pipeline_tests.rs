@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::kinds::tests::samples::samples;
-use crate::{Object, canonical, defaulting, kind, typed, validation};
+use crate::{Object, canonical, defaulting, kind, validation};
 
 const NOW: &str = "2026-07-24T08:00:00Z";
 const ROUNDS: u64 = 60_000;
@@ -128,79 +128,98 @@ fn view(object: &Object, kind: &Kind, seed: u64) {
     use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1 as extensions;
     use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1 as registration;
     let fits = match kind.kind.as_str() {
-        "Pod" => typed::typed::<core::v1::Pod>(object).map(drop),
-        "ConfigMap" => typed::typed::<core::v1::ConfigMap>(object).map(drop),
-        "Secret" => typed::typed::<core::v1::Secret>(object).map(drop),
-        "ServiceAccount" => typed::typed::<core::v1::ServiceAccount>(object).map(drop),
-        "Namespace" => typed::typed::<core::v1::Namespace>(object).map(drop),
-        "Node" => typed::typed::<core::v1::Node>(object).map(drop),
-        "Event" => typed::typed::<core::v1::Event>(object).map(drop),
-        "Service" => typed::typed::<core::v1::Service>(object).map(drop),
-        "Endpoints" => typed::typed::<core::v1::Endpoints>(object).map(drop),
-        "PersistentVolume" => typed::typed::<core::v1::PersistentVolume>(object).map(drop),
-        "PersistentVolumeClaim" => typed::typed::<core::v1::PersistentVolumeClaim>(object).map(drop),
-        "ResourceQuota" => typed::typed::<core::v1::ResourceQuota>(object).map(drop),
-        "LimitRange" => typed::typed::<core::v1::LimitRange>(object).map(drop),
-        "ReplicationController" => typed::typed::<core::v1::ReplicationController>(object).map(drop),
-        "PodTemplate" => typed::typed::<core::v1::PodTemplate>(object).map(drop),
-        "Deployment" => typed::typed::<apps::v1::Deployment>(object).map(drop),
-        "ReplicaSet" => typed::typed::<apps::v1::ReplicaSet>(object).map(drop),
-        "StatefulSet" => typed::typed::<apps::v1::StatefulSet>(object).map(drop),
-        "DaemonSet" => typed::typed::<apps::v1::DaemonSet>(object).map(drop),
-        "ControllerRevision" => typed::typed::<apps::v1::ControllerRevision>(object).map(drop),
-        "Job" => typed::typed::<batch::v1::Job>(object).map(drop),
-        "CronJob" => typed::typed::<batch::v1::CronJob>(object).map(drop),
-        "HorizontalPodAutoscaler" => typed::typed::<autoscaling::v2::HorizontalPodAutoscaler>(object).map(drop),
-        "PodDisruptionBudget" => typed::typed::<policy::v1::PodDisruptionBudget>(object).map(drop),
-        "Role" => typed::typed::<rbac::v1::Role>(object).map(drop),
-        "ClusterRole" => typed::typed::<rbac::v1::ClusterRole>(object).map(drop),
-        "RoleBinding" => typed::typed::<rbac::v1::RoleBinding>(object).map(drop),
-        "ClusterRoleBinding" => typed::typed::<rbac::v1::ClusterRoleBinding>(object).map(drop),
-        "Ingress" => typed::typed::<networking::v1::Ingress>(object).map(drop),
-        "IngressClass" => typed::typed::<networking::v1::IngressClass>(object).map(drop),
-        "NetworkPolicy" => typed::typed::<networking::v1::NetworkPolicy>(object).map(drop),
-        "ServiceCIDR" => typed::typed::<networking::v1::ServiceCIDR>(object).map(drop),
-        "IPAddress" => typed::typed::<networking::v1::IPAddress>(object).map(drop),
-        "EndpointSlice" => typed::typed::<discovery::v1::EndpointSlice>(object).map(drop),
-        "Lease" => typed::typed::<coordination::v1::Lease>(object).map(drop),
-        "StorageClass" => typed::typed::<storage::v1::StorageClass>(object).map(drop),
-        "VolumeAttributesClass" => typed::typed::<storage::v1::VolumeAttributesClass>(object).map(drop),
-        "VolumeAttachment" => typed::typed::<storage::v1::VolumeAttachment>(object).map(drop),
-        "CSIDriver" => typed::typed::<storage::v1::CSIDriver>(object).map(drop),
-        "CSINode" => typed::typed::<storage::v1::CSINode>(object).map(drop),
-        "CSIStorageCapacity" => typed::typed::<storage::v1::CSIStorageCapacity>(object).map(drop),
-        "PriorityClass" => typed::typed::<scheduling::v1::PriorityClass>(object).map(drop),
-        "RuntimeClass" => typed::typed::<node::v1::RuntimeClass>(object).map(drop),
-        "CertificateSigningRequest" => typed::typed::<certificates::v1::CertificateSigningRequest>(object).map(drop),
-        "ClusterTrustBundle" => typed::typed::<certificates::v1::ClusterTrustBundle>(object).map(drop),
-        "PodCertificateRequest" => typed::typed::<certificates::v1::PodCertificateRequest>(object).map(drop),
+        "Pod" => serde_json::from_slice::<core::v1::Pod>(object.bytes()).map(drop),
+        "ConfigMap" => serde_json::from_slice::<core::v1::ConfigMap>(object.bytes()).map(drop),
+        "Secret" => serde_json::from_slice::<core::v1::Secret>(object.bytes()).map(drop),
+        "ServiceAccount" => serde_json::from_slice::<core::v1::ServiceAccount>(object.bytes()).map(drop),
+        "Namespace" => serde_json::from_slice::<core::v1::Namespace>(object.bytes()).map(drop),
+        "Node" => serde_json::from_slice::<core::v1::Node>(object.bytes()).map(drop),
+        "Event" => serde_json::from_slice::<core::v1::Event>(object.bytes()).map(drop),
+        "Service" => serde_json::from_slice::<core::v1::Service>(object.bytes()).map(drop),
+        "Endpoints" => serde_json::from_slice::<core::v1::Endpoints>(object.bytes()).map(drop),
+        "PersistentVolume" => serde_json::from_slice::<core::v1::PersistentVolume>(object.bytes()).map(drop),
+        "PersistentVolumeClaim" => serde_json::from_slice::<core::v1::PersistentVolumeClaim>(object.bytes()).map(drop),
+        "ResourceQuota" => serde_json::from_slice::<core::v1::ResourceQuota>(object.bytes()).map(drop),
+        "LimitRange" => serde_json::from_slice::<core::v1::LimitRange>(object.bytes()).map(drop),
+        "ReplicationController" => serde_json::from_slice::<core::v1::ReplicationController>(object.bytes()).map(drop),
+        "PodTemplate" => serde_json::from_slice::<core::v1::PodTemplate>(object.bytes()).map(drop),
+        "Deployment" => serde_json::from_slice::<apps::v1::Deployment>(object.bytes()).map(drop),
+        "ReplicaSet" => serde_json::from_slice::<apps::v1::ReplicaSet>(object.bytes()).map(drop),
+        "StatefulSet" => serde_json::from_slice::<apps::v1::StatefulSet>(object.bytes()).map(drop),
+        "DaemonSet" => serde_json::from_slice::<apps::v1::DaemonSet>(object.bytes()).map(drop),
+        "ControllerRevision" => serde_json::from_slice::<apps::v1::ControllerRevision>(object.bytes()).map(drop),
+        "Job" => serde_json::from_slice::<batch::v1::Job>(object.bytes()).map(drop),
+        "CronJob" => serde_json::from_slice::<batch::v1::CronJob>(object.bytes()).map(drop),
+        "HorizontalPodAutoscaler" => {
+            serde_json::from_slice::<autoscaling::v2::HorizontalPodAutoscaler>(object.bytes()).map(drop)
+        }
+        "PodDisruptionBudget" => serde_json::from_slice::<policy::v1::PodDisruptionBudget>(object.bytes()).map(drop),
+        "Role" => serde_json::from_slice::<rbac::v1::Role>(object.bytes()).map(drop),
+        "ClusterRole" => serde_json::from_slice::<rbac::v1::ClusterRole>(object.bytes()).map(drop),
+        "RoleBinding" => serde_json::from_slice::<rbac::v1::RoleBinding>(object.bytes()).map(drop),
+        "ClusterRoleBinding" => serde_json::from_slice::<rbac::v1::ClusterRoleBinding>(object.bytes()).map(drop),
+        "Ingress" => serde_json::from_slice::<networking::v1::Ingress>(object.bytes()).map(drop),
+        "IngressClass" => serde_json::from_slice::<networking::v1::IngressClass>(object.bytes()).map(drop),
+        "NetworkPolicy" => serde_json::from_slice::<networking::v1::NetworkPolicy>(object.bytes()).map(drop),
+        "ServiceCIDR" => serde_json::from_slice::<networking::v1::ServiceCIDR>(object.bytes()).map(drop),
+        "IPAddress" => serde_json::from_slice::<networking::v1::IPAddress>(object.bytes()).map(drop),
+        "EndpointSlice" => serde_json::from_slice::<discovery::v1::EndpointSlice>(object.bytes()).map(drop),
+        "Lease" => serde_json::from_slice::<coordination::v1::Lease>(object.bytes()).map(drop),
+        "StorageClass" => serde_json::from_slice::<storage::v1::StorageClass>(object.bytes()).map(drop),
+        "VolumeAttributesClass" => {
+            serde_json::from_slice::<storage::v1::VolumeAttributesClass>(object.bytes()).map(drop)
+        }
+        "VolumeAttachment" => serde_json::from_slice::<storage::v1::VolumeAttachment>(object.bytes()).map(drop),
+        "CSIDriver" => serde_json::from_slice::<storage::v1::CSIDriver>(object.bytes()).map(drop),
+        "CSINode" => serde_json::from_slice::<storage::v1::CSINode>(object.bytes()).map(drop),
+        "CSIStorageCapacity" => serde_json::from_slice::<storage::v1::CSIStorageCapacity>(object.bytes()).map(drop),
+        "PriorityClass" => serde_json::from_slice::<scheduling::v1::PriorityClass>(object.bytes()).map(drop),
+        "RuntimeClass" => serde_json::from_slice::<node::v1::RuntimeClass>(object.bytes()).map(drop),
+        "CertificateSigningRequest" => {
+            serde_json::from_slice::<certificates::v1::CertificateSigningRequest>(object.bytes()).map(drop)
+        }
+        "ClusterTrustBundle" => {
+            serde_json::from_slice::<certificates::v1::ClusterTrustBundle>(object.bytes()).map(drop)
+        }
+        "PodCertificateRequest" => {
+            serde_json::from_slice::<certificates::v1::PodCertificateRequest>(object.bytes()).map(drop)
+        }
         "MutatingWebhookConfiguration" => {
-            typed::typed::<admissionregistration::v1::MutatingWebhookConfiguration>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingWebhookConfiguration>(object.bytes()).map(drop)
         }
         "ValidatingWebhookConfiguration" => {
-            typed::typed::<admissionregistration::v1::ValidatingWebhookConfiguration>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingWebhookConfiguration>(object.bytes())
+                .map(drop)
         }
         "ValidatingAdmissionPolicy" => {
-            typed::typed::<admissionregistration::v1::ValidatingAdmissionPolicy>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicy>(object.bytes()).map(drop)
         }
         "ValidatingAdmissionPolicyBinding" => {
-            typed::typed::<admissionregistration::v1::ValidatingAdmissionPolicyBinding>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicyBinding>(object.bytes())
+                .map(drop)
         }
         "MutatingAdmissionPolicy" => {
-            typed::typed::<admissionregistration::v1::MutatingAdmissionPolicy>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicy>(object.bytes()).map(drop)
         }
         "MutatingAdmissionPolicyBinding" => {
-            typed::typed::<admissionregistration::v1::MutatingAdmissionPolicyBinding>(object).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicyBinding>(object.bytes())
+                .map(drop)
         }
-        "FlowSchema" => typed::typed::<flowcontrol::v1::FlowSchema>(object).map(drop),
-        "PriorityLevelConfiguration" => typed::typed::<flowcontrol::v1::PriorityLevelConfiguration>(object).map(drop),
-        "ResourceClaim" => typed::typed::<resource::v1::ResourceClaim>(object).map(drop),
-        "ResourceClaimTemplate" => typed::typed::<resource::v1::ResourceClaimTemplate>(object).map(drop),
-        "DeviceClass" => typed::typed::<resource::v1::DeviceClass>(object).map(drop),
-        "ResourceSlice" => typed::typed::<resource::v1::ResourceSlice>(object).map(drop),
-        "DeviceTaintRule" => typed::typed::<resource::v1::DeviceTaintRule>(object).map(drop),
-        "CustomResourceDefinition" => typed::typed::<extensions::CustomResourceDefinition>(object).map(drop),
-        "APIService" => typed::typed::<registration::APIService>(object).map(drop),
+        "FlowSchema" => serde_json::from_slice::<flowcontrol::v1::FlowSchema>(object.bytes()).map(drop),
+        "PriorityLevelConfiguration" => {
+            serde_json::from_slice::<flowcontrol::v1::PriorityLevelConfiguration>(object.bytes()).map(drop)
+        }
+        "ResourceClaim" => serde_json::from_slice::<resource::v1::ResourceClaim>(object.bytes()).map(drop),
+        "ResourceClaimTemplate" => {
+            serde_json::from_slice::<resource::v1::ResourceClaimTemplate>(object.bytes()).map(drop)
+        }
+        "DeviceClass" => serde_json::from_slice::<resource::v1::DeviceClass>(object.bytes()).map(drop),
+        "ResourceSlice" => serde_json::from_slice::<resource::v1::ResourceSlice>(object.bytes()).map(drop),
+        "DeviceTaintRule" => serde_json::from_slice::<resource::v1::DeviceTaintRule>(object.bytes()).map(drop),
+        "CustomResourceDefinition" => {
+            serde_json::from_slice::<extensions::CustomResourceDefinition>(object.bytes()).map(drop)
+        }
+        "APIService" => serde_json::from_slice::<registration::APIService>(object.bytes()).map(drop),
         other => panic!("no view of {other} is tested"),
     };
     fits.unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -112,7 +112,7 @@ pub fn data_source(claim: &PersistentVolumeClaim) -> Option<DataSource<'_>> {
 /// The VolumeSnapshotContent of a new snapshot of a local volume. `class` is the name and the deletion policy of its class.
 pub fn new_content(snapshot: &Value, volume: &Value, class: (Option<&str>, &str)) -> Value {
     let (metadata, spec) = (&snapshot["metadata"], &volume["spec"]);
-    let typed = serde_json::from_value(volume.clone());
+    let typed = views::from_value(volume);
     let room = typed.as_ref().map_or(0, crate::claims::reserved_bytes);
     let mut content = json!({
         "apiVersion": "snapshot.storage.k8s.io/v1",

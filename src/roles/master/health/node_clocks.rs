@@ -44,6 +44,9 @@ fn renewed_at(lease: &Stored) -> Option<Timestamp> {
     struct Lease {
         spec: Spec,
     }
+
+    impl views::View for Lease {}
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Spec {

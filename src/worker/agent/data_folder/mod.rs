@@ -184,7 +184,7 @@ impl DataFolder {
         for entry in entries.flatten() {
             let path = entry.path().join("pod.json");
             let Ok(bytes) = fs::read(&path) else { continue };
-            match objects::json::view(&bytes) {
+            match views::from_bytes(&bytes) {
                 Ok(pod) => pods.push(pod),
                 Err(error) => tracing::warn!(path = %path.display(), %error, "failed to parse pod checkpoint"),
             }

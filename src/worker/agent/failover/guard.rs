@@ -380,7 +380,7 @@ fn load(dir: &Path) -> Permits {
     tracing::warn!(path = %path.display(), error, "failed to read the failover lease, treating it as expired");
     let folders = PodFolders::unopened(dir);
     let expired = |uid: String| {
-        let pod: Pod = objects::json::view(&fs::read(folders.pod_dir(&uid).join("pod.json")).ok()?).ok()?;
+        let pod: Pod = views::from_bytes(&fs::read(folders.pod_dir(&uid).join("pod.json")).ok()?).ok()?;
         is_requested(&pod).then(|| (uid, Permit::new(&pod, Duration::ZERO, Duration::ZERO)))
     };
     Permits { boot: String::new(), pods: folders.pod_uids().into_iter().filter_map(expired).collect() }

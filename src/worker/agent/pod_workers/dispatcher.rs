@@ -43,7 +43,7 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", context.options.node);
     let source = ListWatch { path, floor: floor.clone() };
     let reflector = Reflector::start((*context.client).clone(), source, &stopping, |value: Value| {
-        serde_json::from_value::<Pod>(without_managed_fields(value))
+        views::from_value::<Pod>(without_managed_fields(value))
     });
     let workers = TaskGroup::new("pods");
     let mut dispatcher = Dispatcher {

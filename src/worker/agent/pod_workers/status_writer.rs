@@ -75,7 +75,8 @@ impl WrittenStatus {
     fn overwritten(&self, pod: &Pod) -> Option<u64> {
         let (at, status) = self.result.as_ref()?;
         let seen = revision(pod).filter(|seen| seen > at)?;
-        let status = status.as_ref().map(|text| serde_json::from_str::<PodStatus>(text.get())).transpose().ok()?;
+        let status =
+            status.as_ref().map(|text| views::from_bytes::<PodStatus>(text.get().as_bytes())).transpose().ok()?;
         (pod.status != status).then_some(seen)
     }
 }
@@ -101,7 +102,7 @@ fn merged(status: Option<&PodStatus>, newest: &Value) -> Result<PodStatus, serde
         }
     }
     status["conditions"] = Value::Array(conditions);
-    serde_json::from_value(status)
+    views::from_value(status)
 }
 
 fn revision(pod: &Pod) -> Option<u64> {

@@ -630,7 +630,7 @@ impl Worker {
 /// Checks a pod's node affinity against the Node as it is now: a cached one may lack a label that was just added.
 async fn check_node(context: &Context, pod: &Pod) -> Result<(), Failure> {
     let call = client::Call::get(format!("/api/v1/nodes/{}", context.options.node)).deadline(AFFINITY_DEADLINE);
-    let node = context.client.json(call).await.ok().and_then(|node| serde_json::from_value::<Node>(node).ok());
+    let node = context.client.json(call).await.ok().and_then(|node| views::from_value::<Node>(node).ok());
     node.map_or(Ok(()), |node| check_affinity(pod, &node))
 }
 

@@ -267,9 +267,7 @@ fn make_parent(path: &Path, with_itself: bool) -> Result<(), String> {
 /// What the cluster knows of a driver; the defaults where it has no CSIDriver.
 async fn driver_rules(context: &Context, name: &str) -> Result<CSIDriverSpec, String> {
     match context.client.get(&format!("/apis/storage.k8s.io/v1/csidrivers/{name}")).await {
-        Ok(found) => {
-            serde_json::from_value::<CSIDriver>(found).map(|driver| driver.spec).map_err(|error| error.to_string())
-        }
+        Ok(found) => views::from_value::<CSIDriver>(found).map(|driver| driver.spec).map_err(|error| error.to_string()),
         Err(error) if error.is_not_found() => Ok(Default::default()),
         Err(error) => Err(error.to_string()),
     }
@@ -292,7 +290,7 @@ async fn attached(context: &Context, source: &CSIPersistentVolumeSource) -> Resu
     loop {
         let reason = match context.client.get(&path).await {
             Ok(found) => {
-                let found: VolumeAttachment = serde_json::from_value(found).map_err(|error| error.to_string())?;
+                let found: VolumeAttachment = views::from_value(found).map_err(|error| error.to_string())?;
                 let is_leaving = found.metadata.deletion_timestamp.is_some();
                 let status = found.status.unwrap_or_default();
                 if status.attached && !is_leaving {

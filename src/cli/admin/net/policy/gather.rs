@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use router::policy::Dropped;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
+use views::View;
 
 use super::facts::{NodeFacts, PolicyFacts};
 use crate::Error;
@@ -89,11 +89,9 @@ pub async fn pods_at(
 }
 
 /// The items of a list.
-pub async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
-    let items = client.list(path).await?["items"].take();
-    let items: Option<Vec<T>> = serde_json::from_value(items)
-        .map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}")))?;
-    Ok(items.unwrap_or_default())
+pub async fn list<T: View>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+    views::items(&client.list(path).await?)
+        .map_err(|error| Error::Network(format!("failed to decode the response to GET {path}: {error}")))
 }
 
 async fn cluster_ip(client: &Client, namespace: &str, name: &str) -> Result<Option<IpAddr>, Error> {

@@ -83,6 +83,9 @@ impl PoolView {
             #[serde(default)]
             status: Status,
         }
+
+        impl views::View for Object {}
+
         #[derive(Default, Deserialize)]
         #[serde(default, rename_all = "camelCase")]
         struct Status {

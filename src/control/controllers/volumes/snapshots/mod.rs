@@ -188,7 +188,7 @@ fn facts(snapshot: &Value, state: &State, indexes: &Indexes) -> Result<Facts, Er
     let read = |key: Option<Key>| key.and_then(|key| state.get(&key)).map(|stored| value_of(stored)).transpose();
     let claim = read(snapshot_source(snapshot))?;
     let bound = claim.as_ref().and_then(|claim| {
-        let claim: PersistentVolumeClaim = serde_json::from_value(claim.clone()).ok()?;
+        let claim: PersistentVolumeClaim = views::from_value(claim).ok()?;
         ::placement::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
     });
     let content = read(content_key(snapshot))?;

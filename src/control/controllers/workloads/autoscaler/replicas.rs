@@ -67,6 +67,8 @@ struct SlimPod {
     status: SlimStatus,
 }
 
+impl views::View for SlimPod {}
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct SlimSpec {

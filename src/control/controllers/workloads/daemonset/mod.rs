@@ -103,7 +103,7 @@ impl DaemonSets {
     /// Reads a set whose pods have this spec and this hash, with the nodes and pods that its next step can depend on.
     fn read_nodes(&self, owner: &Owner, pod_spec: &Value, hash: &str) -> Result<(Spec, Vec<SetPod>), Error> {
         let pod_spec: PodSpec =
-            serde_json::from_value(pod_spec.clone()).map_err(|error| objects::Error::Malformed(error.to_string()))?;
+            views::from_value(pod_spec).map_err(|error| objects::Error::Malformed(error.to_string()))?;
         let mut spec = Spec {
             hash: hash.to_owned(),
             min_ready_seconds: owner.value["spec"]["minReadySeconds"].as_i64().unwrap_or(0),

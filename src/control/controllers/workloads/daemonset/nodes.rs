@@ -219,6 +219,9 @@ fn taints(node: &Stored) -> Result<Taints, Error> {
     struct SlimNode {
         spec: Option<Taints>,
     }
+
+    impl views::View for SlimNode {}
+
     reads::summary(node, |node| Ok(node.decode::<SlimNode>()?.spec.unwrap_or_default()))
 }
 

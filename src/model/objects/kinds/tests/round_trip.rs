@@ -17,6 +17,8 @@ struct Head {
     metadata: ObjectMeta,
 }
 
+impl views::View for Head {}
+
 /// An object of so many levels, with values at its end that parsers tend to treat specially.
 fn awkward(random: &mut StdRng, levels: usize) -> Value {
     let ends = [

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 /// Most levels that are parsed: the deepest object with its managed fields, inside a list, a watch event or a review.
@@ -26,19 +26,6 @@ pub fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
     Ok(value)
 }
 
-/// Parses JSON text into a read-only view. Free-form values in it may lack the key that `serde_json` reserves, so what
-/// is written back has to come from [`parse`].
-///
-/// # Errors
-/// As [`parse`], and when the value does not fit `T`.
-pub fn view<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(bytes).or_else(|error| {
-        let Ok(mut value) = parse(bytes) else { return Err(error) };
-        remove_reserved_key(&mut value);
-        serde_json::from_value(value).map_err(|_| error)
-    })
-}
-
 /// Whether a value has at most so many levels of objects and lists.
 pub fn fits(value: &Value, levels: usize) -> bool {
     match value {
@@ -48,7 +35,7 @@ pub fn fits(value: &Value, levels: usize) -> bool {
     }
 }
 
-fn remove_reserved_key(value: &mut Value) {
+pub(crate) fn remove_reserved_key(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(remove_reserved_key),
         Value::Object(map) => {
@@ -130,6 +117,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::from_bytes;
 
     fn nested(levels: usize) -> String {
         format!("{}1{}", "[".repeat(levels), "]".repeat(levels))
@@ -138,12 +126,12 @@ mod tests {
     #[test]
     fn nesting_is_parsed_up_to_the_limit() {
         let deepest = nested(DEPTH_MAX);
-        for value in [parse(deepest.as_bytes()).unwrap(), view(deepest.as_bytes()).unwrap()] {
+        for value in [parse(deepest.as_bytes()).unwrap(), from_bytes(deepest.as_bytes()).unwrap()] {
             assert!(fits(&value, DEPTH_MAX) && !fits(&value, DEPTH_MAX - 1));
         }
         for levels in [DEPTH_MAX + 1, 1_000_000] {
             assert!(parse(nested(levels).as_bytes()).unwrap_err().to_string().contains("recursion limit"));
-            assert!(view::<Value>(nested(levels).as_bytes()).is_err());
+            assert!(from_bytes::<Value>(nested(levels).as_bytes()).is_err());
         }
     }
 
@@ -159,7 +147,7 @@ mod tests {
         for inner in [json!(1), json!("[1]")] {
             let value = json!({"a": {RESERVED_KEY: inner, "b": 2}});
             assert_eq!(parse(value.to_string().as_bytes()).unwrap(), value);
-            assert_eq!(view::<Value>(value.to_string().as_bytes()).unwrap()["a"]["b"], 2);
+            assert_eq!(from_bytes::<Value>(value.to_string().as_bytes()).unwrap()["a"]["b"], 2);
         }
     }
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use placement::claims;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use state::Stored;
+use views::View;
 
 /// The view `T` of an object; its default if the object does not fit, as a custom resource may not.
-pub fn of<T: DeserializeOwned + Default + Send + Sync + 'static>(stored: &Stored) -> Arc<T> {
+pub fn of<T: View + Default + Send + Sync + 'static>(stored: &Stored) -> Arc<T> {
     stored.summary(|stored| stored.decode().unwrap_or_default())
 }
 
@@ -66,6 +66,8 @@ pub struct Basic {
     pub status: BasicStatus,
 }
 
+impl View for Basic {}
+
 /// See [`Basic`].
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -82,6 +84,8 @@ pub struct Workload {
     pub(crate) spec: WorkloadSpec,
     pub(crate) status: WorkloadStatus,
 }
+
+impl View for Workload {}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -171,6 +175,8 @@ pub struct Node {
     pub(crate) status: BasicStatus,
 }
 
+impl View for Node {}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeSpec {
@@ -219,6 +225,8 @@ pub struct PodHealth {
 struct PodView {
     status: PodStatus,
 }
+
+impl View for PodView {}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -312,6 +320,8 @@ pub struct Event {
     metadata: Times,
     pub(crate) involved_object: InvolvedObject,
 }
+
+impl View for Event {}
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
