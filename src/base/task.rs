@@ -1,13 +1,17 @@
 //! Supervised tasks: a panic or an error is logged under the name of the task and reported to its caller, never lost.
 
-use crate::{Shutdown, Stopping};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::task::{JoinHandle, JoinSet};
 use tracing::{Instrument, error, info_span};
+
+use crate::{Shutdown, Stopping};
 
 /// Name of a task, as logged.
 pub type Name = Cow<'static, str>;
@@ -43,6 +47,14 @@ impl<E: Display + Send + 'static> Outcome for Result<(), E> {
     }
 }
 
+/// A future of any type with its error as text. With it, supervision and tokio's task are compiled once for all tasks.
+type Erased = BoxFuture<'static, Option<String>>;
+
+fn erase(future: impl Future<Output: Outcome> + Send + 'static) -> Erased {
+    // An async block would need space for the future twice.
+    Box::pin(future.map(Outcome::failure))
+}
+
 /// A running supervised task. Dropping it leaves the task running, still supervised.
 #[derive(Debug)]
 pub struct Task {
@@ -58,7 +70,10 @@ where
     F: Future + Send + 'static,
     F::Output: Outcome,
 {
-    let name = name.into();
+    spawn_erased(name.into(), erase(future))
+}
+
+fn spawn_erased(name: Name, future: Erased) -> Task {
     let handle = tokio::spawn(supervise(name.clone(), future));
     Task { name, handle }
 }
@@ -130,7 +145,11 @@ impl TaskGroup {
         F: Future + Send + 'static,
         F::Output: Outcome,
     {
-        let (name, scope) = (self.full_name(name.into()), self.scope.stopping());
+        self.spawn_erased(name.into(), erase(future));
+    }
+
+    fn spawn_erased(&self, name: Name, future: Erased) {
+        let (name, scope) = (self.full_name(name), self.scope.stopping());
         self.add(async move { scope.unless(supervise(name, future)).await.unwrap_or(Ending::Aborted) });
     }
 
@@ -140,7 +159,11 @@ impl TaskGroup {
         F: Future + Send + 'static,
         F::Output: Outcome,
     {
-        let (name, scope, fatal) = (self.full_name(name.into()), self.scope.stopping(), self.fatal.clone());
+        self.spawn_critical_erased(name.into(), erase(future));
+    }
+
+    fn spawn_critical_erased(&self, name: Name, future: Erased) {
+        let (name, scope, fatal) = (self.full_name(name), self.scope.stopping(), self.fatal.clone());
         self.add(async move {
             let Some(ending) = scope.unless(supervise(name.clone(), future)).await else {
                 return Ending::Aborted;
@@ -208,11 +231,7 @@ fn reap(tasks: &mut JoinSet<Ending>) {
 }
 
 /// Drives `future` to its end, catching a panic, and logs an end that is not a clean one.
-async fn supervise<F>(name: Name, future: F) -> Ending
-where
-    F: Future + Send,
-    F::Output: Outcome,
-{
+async fn supervise(name: Name, future: Erased) -> Ending {
     let span = info_span!("task", name = %name);
     let ending = catch(future).instrument(span).await;
     match &ending {
@@ -223,19 +242,15 @@ where
     ending
 }
 
-async fn catch<F>(future: F) -> Ending
-where
-    F: Future + Send,
-    F::Output: Outcome,
-{
-    let mut future = Some(Box::pin(future));
+async fn catch(future: Erased) -> Ending {
+    let mut future = Some(future);
     poll_fn(move |context| {
         let Some(running) = future.as_mut() else {
             return std::task::Poll::Ready(Ending::Aborted);
         };
         // The future is never polled again after a panic, so no broken state of it is observed.
         match catch_unwind(AssertUnwindSafe(|| running.as_mut().poll(context))) {
-            Ok(poll) => poll.map(|outcome| outcome.failure().map_or(Ending::Finished, Ending::Failed)),
+            Ok(poll) => poll.map(|failure| failure.map_or(Ending::Finished, Ending::Failed)),
             Err(panic) => {
                 future = None;
                 std::task::Poll::Ready(Ending::Panicked(panic_message(panic.as_ref())))

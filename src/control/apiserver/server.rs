@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use base::Stopping;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::Request;
 use http_body_util::BodyExt;
 use hyper::service::service_fn;
@@ -61,60 +62,62 @@ pub enum Error {
 ///
 /// # Errors
 /// [`Error::Accept`] when the listener fails for good.
-pub async fn serve(
+pub fn serve(
     options: Options,
     listener: TcpListener,
     tls: Arc<ServerTls>,
     registry: Arc<Registry>,
     cluster: Arc<dyn Cluster>,
     stopping: Stopping,
-) -> Result<(), Error> {
-    let api = Api::new(options, registry, cluster, stopping.clone());
-    let limits = Arc::new(ConnectionLimits::new(api.options.connections_max));
-    let graceful = GracefulShutdown::new();
-    let mut connections = JoinSet::new();
-    let mut handshakes = Handshakes { most: api.options.connections_max, oldest_first: VecDeque::new() };
-    let mut failures = 0;
-    while let Some(accepted) = stopping.unless(listener.accept()).await {
-        while connections.try_join_next().is_some() {}
-        match accepted {
-            Ok((stream, from)) => {
-                failures = 0;
-                let displaced = handshakes.begin();
-                let (api, tls, watcher) = (Arc::clone(&api), Arc::clone(&tls), graceful.watcher());
-                let limits = Arc::clone(&limits);
-                connections.spawn(async move {
-                    let accepted = tokio::select! {
-                        accepted = handshake(&api, tls, stream, from) => accepted,
-                        _ = displaced => return too_many(&api, from),
-                    };
-                    let Some((stream, caller)) = accepted else { return };
-                    match limits.try_acquire(&caller, from) {
-                        Some(_permit) => connection(api, stream, (from, caller), watcher).await,
-                        None => too_many(&api, from),
-                    }
-                });
-            }
-            Err(source) => {
-                failures += 1;
-                if failures > ACCEPT_FAILURES_MAX {
-                    return Err(Error::Accept(source));
+) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let api = Api::new(options, registry, cluster, stopping.clone());
+        let limits = Arc::new(ConnectionLimits::new(api.options.connections_max));
+        let graceful = GracefulShutdown::new();
+        let mut connections = JoinSet::new();
+        let mut handshakes = Handshakes { most: api.options.connections_max, oldest_first: VecDeque::new() };
+        let mut failures = 0;
+        while let Some(accepted) = stopping.unless(listener.accept()).await {
+            while connections.try_join_next().is_some() {}
+            match accepted {
+                Ok((stream, from)) => {
+                    failures = 0;
+                    let displaced = handshakes.begin();
+                    let (api, tls, watcher) = (Arc::clone(&api), Arc::clone(&tls), graceful.watcher());
+                    let limits = Arc::clone(&limits);
+                    connections.spawn(async move {
+                        let accepted = tokio::select! {
+                            accepted = handshake(&api, tls, stream, from) => accepted,
+                            _ = displaced => return too_many(&api, from),
+                        };
+                        let Some((stream, caller)) = accepted else { return };
+                        match limits.try_acquire(&caller, from) {
+                            Some(_permit) => connection(api, stream, (from, caller), watcher).await,
+                            None => too_many(&api, from),
+                        }
+                    });
                 }
-                error!(error = %source, "failed to accept connection");
-                stopping.sleep(ACCEPT_PAUSE).await;
+                Err(source) => {
+                    failures += 1;
+                    if failures > ACCEPT_FAILURES_MAX {
+                        return Err(Error::Accept(source));
+                    }
+                    error!(error = %source, "failed to accept connection");
+                    stopping.sleep(ACCEPT_PAUSE).await;
+                }
             }
         }
-    }
-    drop(listener);
-    info!(connections = connections.len(), "draining API connections");
-    let drained = async {
-        graceful.shutdown().await;
-        while connections.join_next().await.is_some() {}
-    };
-    if tokio::time::timeout(api.options.drain, drained).await.is_err() {
-        debug!("closing connections that did not finish in time");
-    }
-    Ok(())
+        drop(listener);
+        info!(connections = connections.len(), "draining API connections");
+        let drained = async {
+            graceful.shutdown().await;
+            while connections.join_next().await.is_some() {}
+        };
+        if tokio::time::timeout(api.options.drain, drained).await.is_err() {
+            debug!("closing connections that did not finish in time");
+        }
+        Ok(())
+    })
 }
 
 /// TLS handshakes under way. They take milliseconds. When there are too many, the oldest is dropped, so that

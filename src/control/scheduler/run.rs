@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Stopping};
+use futures::future::BoxFuture;
 use registry::{Registry, events};
 use state::State;
 use store::FencedStore;
@@ -36,9 +37,16 @@ const INLINE_REVISIONS_MAX: u64 = 64;
 
 /// Schedules pods until `stopping`, or until another leader has taken over. `ready` is notified once the first plan is
 /// made, for which all objects are read.
-pub async fn run(store: FencedStore, registry: Arc<Registry>, ready: Arc<Notify>, stopping: Stopping) {
-    let recorder = events::recorder(store.clone(), stopping.clone());
-    stopping.unless(schedule(Writer { store, registry, recorder }, &ready)).await;
+pub fn run(
+    store: FencedStore,
+    registry: Arc<Registry>,
+    ready: Arc<Notify>,
+    stopping: Stopping,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let recorder = events::recorder(store.clone(), stopping.clone());
+        stopping.unless(schedule(Writer { store, registry, recorder }, &ready)).await;
+    })
 }
 
 async fn schedule(writer: Writer, ready: &Notify) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use base::metrics::Exposition;
 use base::{Shutdown, Stopping, TaskGroup};
 use database::{Closed, Owner, Storage};
+use futures::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use state::{Command, Revision, State};
@@ -93,6 +94,8 @@ pub struct Inner {
     pub member: Member,
 }
 
+type Started = (Arc<Consensus>, Arc<Replica>);
+
 impl Consensus {
     /// Loads the log and the state from disk, which must belong to this master, and takes part in the cluster. The
     /// replica is this master's copy of the state.
@@ -100,25 +103,23 @@ impl Consensus {
     /// # Errors
     /// [`Error::Timers`]; [`Error::Storage`], [`Error::State`] and [`Error::Record`] when the data on disk is damaged;
     /// [`Error::Stopped`] when openraft does not start; [`Error::Cloned`] when this master runs elsewhere.
-    pub async fn start(
+    pub fn start(
         options: Options,
         storage: Storage,
         liveness: Arc<Liveness>,
-    ) -> Result<(Arc<Self>, Arc<Replica>), Error> {
-        let closed = storage.closed();
-        let started = Self::start_with(options, storage, liveness).await;
-        // After an error the process ends soon: it would be aborted in the middle of RocksDB's own clean-up.
-        if started.is_err() {
-            released(closed).await;
-        }
-        started
+    ) -> BoxFuture<'static, Result<Started, Error>> {
+        Box::pin(async move {
+            let closed = storage.closed();
+            let started = Self::start_with(options, storage, liveness).await;
+            // After an error the process ends soon: it would be aborted in the middle of RocksDB's own clean-up.
+            if started.is_err() {
+                released(closed).await;
+            }
+            started
+        })
     }
 
-    async fn start_with(
-        options: Options,
-        storage: Storage,
-        liveness: Arc<Liveness>,
-    ) -> Result<(Arc<Self>, Arc<Replica>), Error> {
+    async fn start_with(options: Options, storage: Storage, liveness: Arc<Liveness>) -> Result<Started, Error> {
         options.timers.check()?;
         let (scope, closed) = (Shutdown::new(), storage.closed());
         let (counters, durability) = (Arc::new(Counters::default()), Arc::new(Durability::default()));
@@ -268,8 +269,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Refused`] when the id belongs to another master; [`Error::Unavailable`] without a leader.
-    pub async fn add_member(&self, id: u64, member: Member) -> Result<(), Error> {
-        membership::add_member(&self.inner, id, member).await
+    pub fn add_member(&self, id: u64, member: Member) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { membership::add_member(&self.inner, id, member).await })
     }
 
     /// That there is no quorum, while there is none and so no leader.
@@ -381,8 +382,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::Unavailable`] when no other master became the leader by the deadline.
-    pub async fn transfer_leadership(&self, deadline: Instant) -> Result<(), Error> {
-        transfer::run(&self.inner, deadline).await
+    pub fn transfer_leadership(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { transfer::run(&self.inner, deadline).await })
     }
 
     /// The status as this master sees it; never waits.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use futures::future::BoxFuture;
 use identity::{Authority, AuthorityBundle, files};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -18,8 +19,8 @@ const SECRET_LENGTH: usize = 32;
 ///
 /// # Errors
 /// When the directory is in use or cannot be written, or the cluster refuses the request.
-pub async fn enroll(options: &Options, secret: Option<&str>) -> Result<(), Error> {
-    found_or_join(options, secret).await.map(drop)
+pub fn enroll<'a>(options: &'a Options, secret: Option<&'a str>) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move { found_or_join(options, secret).await.map(drop) })
 }
 
 /// Whether a join request from this directory may have been counted without its answer being saved.

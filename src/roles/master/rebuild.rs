@@ -6,6 +6,7 @@ use std::path::Path;
 
 use consensus::{Member, Remains};
 use database::{Owner, Storage};
+use futures::future::BoxFuture;
 use identity::Epoch;
 use jiff::Timestamp;
 
@@ -48,69 +49,71 @@ pub struct RebuildRequest {
 /// # Errors
 /// [`Error::Refused`] with the reason when another master answers or is not named as lost; otherwise why the folder cannot be
 /// read or written. Nothing has changed then.
-pub async fn rebuild(
-    options: &Options,
-    request: &RebuildRequest,
-    progress: &mut (dyn FnMut(&str) + Send),
-) -> Result<Rebuilt, Error> {
-    let dir = options.dir.as_path();
-    let data = dir.join(DATA);
-    let (saved, authority) = match record::load(dir)? {
-        Some((mut record, authority)) => {
-            record::complete_replacement(dir, &mut record)?;
-            (Some(record), authority)
+pub fn rebuild<'a>(
+    options: &'a Options,
+    request: &'a RebuildRequest,
+    progress: &'a mut (dyn FnMut(&str) + Send),
+) -> BoxFuture<'a, Result<Rebuilt, Error>> {
+    Box::pin(async move {
+        let dir = options.dir.as_path();
+        let data = dir.join(DATA);
+        let (saved, authority) = match record::load(dir)? {
+            Some((mut record, authority)) => {
+                record::complete_replacement(dir, &mut record)?;
+                (Some(record), authority)
+            }
+            None if data.exists() => (None, record::load_keys(dir)?),
+            None => return Err(Error::NoMaster(dir.to_owned())),
+        };
+        Storage::must_exist(&data)?;
+        progress("copying the data");
+        let new = NewData::copied(dir)?;
+        progress("reading the copy");
+        let remains = Remains::read(new.storage())?;
+        let is_record_lost = saved.is_none();
+        let mut record = saved.map_or_else(|| record_of(new.storage(), dir), Ok)?;
+        let known = remains.members.get(&record.id).cloned();
+        // The only master of a cluster is rebuilt for one reason: it cannot start without its record.
+        if !(is_record_lost && known.is_some() && remains.members.len() == 1 && request.lost.is_empty()) {
+            check_lost(&remains.members, record.id, &request.lost)?;
         }
-        None if data.exists() => (None, record::load_keys(dir)?),
-        None => return Err(Error::NoMaster(dir.to_owned())),
-    };
-    Storage::must_exist(&data)?;
-    progress("copying the data");
-    let new = NewData::copied(dir)?;
-    progress("reading the copy");
-    let remains = Remains::read(new.storage())?;
-    let is_record_lost = saved.is_none();
-    let mut record = saved.map_or_else(|| record_of(new.storage(), dir), Ok)?;
-    let known = remains.members.get(&record.id).cloned();
-    // The only master of a cluster is rebuilt for one reason: it cannot start without its record.
-    if !(is_record_lost && known.is_some() && remains.members.len() == 1 && request.lost.is_empty()) {
-        check_lost(&remains.members, record.id, &request.lost)?;
-    }
-    progress("checking the other masters");
-    let answering = survivors::masters(&authority, record.id, &remains.members, &options.other_masters).await?;
-    check_silence(&answering, remains.voters.len())?;
-    progress("checking the agents");
-    let own = known.as_ref().map_or_else(String::new, |member| member.api.clone());
-    let hearsay = survivors::agents(&authority, record.id, &own, &remains.state).await?;
-    if let Some((node, master)) = &hearsay.heard {
-        return Err(Error::Refused(format!(
-            "node {node} is in contact with master {master}, so part of the cluster is still running. Start this \
+        progress("checking the other masters");
+        let answering = survivors::masters(&authority, record.id, &remains.members, &options.other_masters).await?;
+        check_silence(&answering, remains.voters.len())?;
+        progress("checking the agents");
+        let own = known.as_ref().map_or_else(String::new, |member| member.api.clone());
+        let hearsay = survivors::agents(&authority, record.id, &own, &remains.state).await?;
+        if let Some((node, master)) = &hearsay.heard {
+            return Err(Error::Refused(format!(
+                "node {node} is in contact with master {master}, so part of the cluster is still running. Start this \
              master normally, and check that the masters can reach each other"
-        )));
-    }
-    let is_older = hearsay.epoch.is_after(&Epoch::of_cluster(&record.cluster));
-    if let Some(began) = hearsay.epoch.began().filter(|_| is_older && !request.accepts_older) {
-        return Err(Error::Refused(format!(
-            "the cluster was rebuilt or restored without this master at {began}, and all later changes would be lost: \
+            )));
+        }
+        let is_older = hearsay.epoch.is_after(&Epoch::of_cluster(&record.cluster));
+        if let Some(began) = hearsay.epoch.began().filter(|_| is_older && !request.accepts_older) {
+            return Err(Error::Refused(format!(
+                "the cluster was rebuilt or restored without this master at {began}, and all later changes would be lost: \
              start a master from that time or later, or restore one of their backups. If none is left, add \
              --accept-older-data"
-        )));
-    }
-    let rebuilt = Rebuilt {
-        master: options.name.clone(),
-        lost: names_of_others(&remains.members, record.id),
-        last: remains.last,
-        newest_change: i64::try_from(newest_change_ms(&remains.state))
-            .ok()
-            .and_then(|ms| Timestamp::from_millisecond(ms).ok()),
-        unconfirmed: remains.unapplied,
-        objects: remains.state.len(),
-        agents: (hearsay.asked, hearsay.silent),
-    };
-    if !request.dry_run {
-        progress("writing the new data");
-        new.take_over(options, (remains, base::clock::now()), &hearsay, &mut record)?;
-    }
-    Ok(rebuilt)
+            )));
+        }
+        let rebuilt = Rebuilt {
+            master: options.name.clone(),
+            lost: names_of_others(&remains.members, record.id),
+            last: remains.last,
+            newest_change: i64::try_from(newest_change_ms(&remains.state))
+                .ok()
+                .and_then(|ms| Timestamp::from_millisecond(ms).ok()),
+            unconfirmed: remains.unapplied,
+            objects: remains.state.len(),
+            agents: (hearsay.asked, hearsay.silent),
+        };
+        if !request.dry_run {
+            progress("writing the new data");
+            new.take_over(options, (remains, base::clock::now()), &hearsay, &mut record)?;
+        }
+        Ok(rebuilt)
+    })
 }
 
 /// The record of a master that has lost it, from the owner of its data.

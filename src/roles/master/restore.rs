@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use consensus::backup::Head;
+use futures::future::BoxFuture;
 
 use crate::new_data::NewData;
 use crate::{Error, Options, Record, backups, bootstrap, folder, record, survivors};
@@ -13,53 +14,55 @@ use crate::{Error, Options, Record, backups, bootstrap, folder, record, survivor
 /// # Errors
 /// [`Error::Backup`] when the backup or the keys cannot be used, [`Error::Refused`] when the folder holds a master or the cluster
 /// lives; otherwise why the folder cannot be written. Nothing has changed then.
-pub async fn restore(
-    options: &Options,
-    from: &Path,
-    keys: &Path,
+pub fn restore<'a>(
+    options: &'a Options,
+    from: &'a Path,
+    keys: &'a Path,
     dry_run: bool,
-    progress: &mut (dyn FnMut(&str) + Send),
-) -> Result<Head, Error> {
-    let dir = options.dir.as_path();
-    progress("reading the backup");
-    let authority = backups::read_keys(keys)?;
-    folder::check_restorable(dir, &authority)?;
-    let (head, remains) = backups::read(from, Some(&authority))?;
-    progress("checking the masters in the backup");
-    let id = bootstrap::draw_id();
-    let answering = survivors::masters(&authority, id, &remains.members, &options.other_masters).await?;
-    if !answering.is_empty() {
-        return Err(Error::Refused(format!(
-            "the cluster is still running: {} can be reached. Stop all its masters before restoring this backup",
-            answering.join(", ")
-        )));
-    }
-    progress("checking the agents");
-    let hearsay = survivors::agents(&authority, id, "", &remains.state).await?;
-    if let Some((node, master)) = &hearsay.heard {
-        return Err(Error::Refused(format!(
-            "the cluster is still running: node {node} is in contact with master {master}. Stop all its masters before \
-             restoring this backup"
-        )));
-    }
-    if !dry_run {
-        progress("writing the data");
-        let new = NewData::empty(dir)?;
-        // Again under the lock: a master may have started meanwhile.
+    progress: &'a mut (dyn FnMut(&str) + Send),
+) -> BoxFuture<'a, Result<Head, Error>> {
+    Box::pin(async move {
+        let dir = options.dir.as_path();
+        progress("reading the backup");
+        let authority = backups::read_keys(keys)?;
         folder::check_restorable(dir, &authority)?;
-        // The record of an interrupted first start must not be completed with these keys.
-        let _ = std::fs::remove_file(dir.join(record::PENDING));
-        authority.save(&dir.join(record::AUTHORITY))?;
-        // Masters that come back call this address by the id that they know. Only under that id they hear that they were given up.
-        let former = remains.members.iter().find(|(_, member)| member.peer == options.peers.advertise);
-        let (id, cluster) = (former.map_or(id, |(id, _)| *id), head.cluster.clone());
-        let mut record =
-            Record { version: 1, cluster, id, founder: false, begun: true, replaced: false, removed: false };
-        let now = base::clock::now();
-        let taken = head.made.parse().map_or(now, |made| now.min(made));
-        new.take_over(options, (remains, taken), &hearsay, &mut record)?;
-        // Without the marker `barque status` only asks to save the keys again.
-        let _ = crate::health::record_saved_keys(dir, keys);
-    }
-    Ok(head)
+        let (head, remains) = backups::read(from, Some(&authority))?;
+        progress("checking the masters in the backup");
+        let id = bootstrap::draw_id();
+        let answering = survivors::masters(&authority, id, &remains.members, &options.other_masters).await?;
+        if !answering.is_empty() {
+            return Err(Error::Refused(format!(
+                "the cluster is still running: {} can be reached. Stop all its masters before restoring this backup",
+                answering.join(", ")
+            )));
+        }
+        progress("checking the agents");
+        let hearsay = survivors::agents(&authority, id, "", &remains.state).await?;
+        if let Some((node, master)) = &hearsay.heard {
+            return Err(Error::Refused(format!(
+                "the cluster is still running: node {node} is in contact with master {master}. Stop all its masters before \
+             restoring this backup"
+            )));
+        }
+        if !dry_run {
+            progress("writing the data");
+            let new = NewData::empty(dir)?;
+            // Again under the lock: a master may have started meanwhile.
+            folder::check_restorable(dir, &authority)?;
+            // The record of an interrupted first start must not be completed with these keys.
+            let _ = std::fs::remove_file(dir.join(record::PENDING));
+            authority.save(&dir.join(record::AUTHORITY))?;
+            // Masters that come back call this address by the id that they know. Only under that id they hear that they were given up.
+            let former = remains.members.iter().find(|(_, member)| member.peer == options.peers.advertise);
+            let (id, cluster) = (former.map_or(id, |(id, _)| *id), head.cluster.clone());
+            let mut record =
+                Record { version: 1, cluster, id, founder: false, begun: true, replaced: false, removed: false };
+            let now = base::clock::now();
+            let taken = head.made.parse().map_or(now, |made| now.min(made));
+            new.take_over(options, (remains, taken), &hearsay, &mut record)?;
+            // Without the marker `barque status` only asks to save the keys again.
+            let _ = crate::health::record_saved_keys(dir, keys);
+        }
+        Ok(head)
+    })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use client::Endpoints;
 use configuration::first_start;
+use futures::future::BoxFuture;
 use identity::{CaBundle, JoinToken, KeyRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -98,54 +99,58 @@ impl Joining<'_> {
     }
 
     /// As [`Self::join`]. With the `secret` of this machine, a token for masters is accepted too.
-    pub async fn join_as_machine(
-        &self,
-        token: &JoinToken,
-        secret: Option<&str>,
+    pub fn join_as_machine<'a>(
+        &'a self,
+        token: &'a JoinToken,
+        secret: Option<&'a str>,
         deadline: Duration,
-    ) -> Result<Record, Error> {
-        // Kept until the answer is: a node that has to ask again must be known by its keys, its token may be used up.
-        let asked = PENDING_KEYS.map(|file| self.dir.join(file));
-        let [client_key, serving_key] = [0, 1].map(|which| KeyRequest::load_or_generate(&asked[which], self.name));
-        let (client_key, serving_key) = (client_key?, serving_key?);
-        let request = json!({
-            "role": "node", "name": self.name, "cluster": self.cluster, "secret": secret.unwrap_or_default(),
-            "csr": client_key.request_pem(), "servingCsr": serving_key.request_pem(),
-        });
-        let answer = self.ask(token, &request, deadline).await;
-        // Masters of an older release do not compare the clusters.
-        let is_other = |cluster: &&str| match &answer {
-            Ok(answer) => answer["cluster"] != **cluster,
-            Err(error) => error.code() == Some(OTHER_CLUSTER),
-        };
-        if let Some(cluster) = self.cluster.filter(is_other) {
+    ) -> BoxFuture<'a, Result<Record, Error>> {
+        Box::pin(async move {
+            // Kept until the answer is: a node that has to ask again must be known by its keys, its token may be used up.
+            let asked = PENDING_KEYS.map(|file| self.dir.join(file));
+            let [client_key, serving_key] = [0, 1].map(|which| KeyRequest::load_or_generate(&asked[which], self.name));
+            let (client_key, serving_key) = (client_key?, serving_key?);
+            let request = json!({
+                "role": "node", "name": self.name, "cluster": self.cluster, "secret": secret.unwrap_or_default(),
+                "csr": client_key.request_pem(), "servingCsr": serving_key.request_pem(),
+            });
+            let answer = self.ask(token, &request, deadline).await;
+            // Masters of an older release do not compare the clusters.
+            let is_other = |cluster: &&str| match &answer {
+                Ok(answer) => answer["cluster"] != **cluster,
+                Err(error) => error.code() == Some(OTHER_CLUSTER),
+            };
+            if let Some(cluster) = self.cluster.filter(is_other) {
+                remove_keys(&asked);
+                return Err(configuration::Error::OtherCluster {
+                    dir: self.dir.to_owned(),
+                    cluster: cluster.to_owned(),
+                }
+                .into());
+            }
+            let answer = answer?;
+            let text = |field: &'static str| answer[field].as_str().map(str::to_owned).ok_or(Error::JoinAnswer(field));
+            let masters = answer["masters"].as_array().map(Vec::as_slice).unwrap_or_default();
+            let record = Record {
+                version: 1,
+                cluster: text("cluster")?,
+                name: self.name.to_owned(),
+                clients_authority: text("clientsAuthority")?,
+                serving_authority: text("servingAuthority")?,
+                masters: masters.iter().filter_map(|master| master.as_str().map(str::to_owned)).collect(),
+            };
+            first_start::check_agent_folder(self.dir, &agent_folder(self.dir), &record.cluster)?;
+            let client = client_key.complete(text("certificate")?)?;
+            let serving = serving_key.complete(text("servingCertificate")?)?;
+            serving.save(&self.dir.join("serving.json"))?;
+            client.save(&self.dir.join("client.json"))?;
+            // A node that joins again has those of before.
+            agent::forget_authorities(&agent_folder(self.dir))?;
+            configuration::write(&record_path(self.dir), &record)?;
             remove_keys(&asked);
-            return Err(
-                configuration::Error::OtherCluster { dir: self.dir.to_owned(), cluster: cluster.to_owned() }.into()
-            );
-        }
-        let answer = answer?;
-        let text = |field: &'static str| answer[field].as_str().map(str::to_owned).ok_or(Error::JoinAnswer(field));
-        let masters = answer["masters"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let record = Record {
-            version: 1,
-            cluster: text("cluster")?,
-            name: self.name.to_owned(),
-            clients_authority: text("clientsAuthority")?,
-            serving_authority: text("servingAuthority")?,
-            masters: masters.iter().filter_map(|master| master.as_str().map(str::to_owned)).collect(),
-        };
-        first_start::check_agent_folder(self.dir, &agent_folder(self.dir), &record.cluster)?;
-        let client = client_key.complete(text("certificate")?)?;
-        let serving = serving_key.complete(text("servingCertificate")?)?;
-        serving.save(&self.dir.join("serving.json"))?;
-        client.save(&self.dir.join("client.json"))?;
-        // A node that joins again has those of before.
-        agent::forget_authorities(&agent_folder(self.dir))?;
-        configuration::write(&record_path(self.dir), &record)?;
-        remove_keys(&asked);
-        info!(node = %record.name, cluster = %record.cluster, "joined");
-        Ok(record)
+            info!(node = %record.name, cluster = %record.cluster, "joined");
+            Ok(record)
+        })
     }
 
     /// Sends the join request, again while the name is taken: a node that was just replaced still counts as alive for

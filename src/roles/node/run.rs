@@ -40,37 +40,41 @@ pub struct Hooks {
 ///
 /// # Errors
 /// When the node cannot join, another machine has its name, or its agent fails.
-pub async fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> Result<(), Error> {
-    let power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
-    // A node that has joined before enforces its failover leases before it talks to a master.
-    let (record, is_enrolled) = match known(&settings.dir)? {
-        Some(record) => (record, false),
-        None => (enrol(&settings).await?, true),
-    };
-    let runtime = open_runtime(&settings, &record).await?;
-    let may_simulate = settings.runtime == RuntimeChoice::Auto;
-    let options = agent::FailoverOptions { supervisor: hooks.supervisor, may_simulate, ..settings.failover.clone() };
-    let guard = FailoverGuard::start(options, &agent_folder(&settings.dir), runtime.clone(), Stopping::never()).await;
-    if guard.holds_pods() {
-        // systemd watches only a service that is ready, and no master may answer.
-        (hooks.ready)();
-    }
-    let (name, mut is_stopping) = (record.name.clone(), false);
-    let outcome = Box::pin(async {
-        let record = if is_enrolled { record } else { enrol(&settings).await? };
-        let signals = (&mut signals, power);
-        Box::pin(run_agent(&settings, record, runtime.clone(), &guard, signals, hooks, &mut is_stopping)).await
+pub fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let power = signal(SignalKind::from_raw(nix::libc::SIGPWR)).map_err(Error::Signal)?;
+        // A node that has joined before enforces its failover leases before it talks to a master.
+        let (record, is_enrolled) = match known(&settings.dir)? {
+            Some(record) => (record, false),
+            None => (enrol(&settings).await?, true),
+        };
+        let runtime = open_runtime(&settings, &record).await?;
+        let may_simulate = settings.runtime == RuntimeChoice::Auto;
+        let options =
+            agent::FailoverOptions { supervisor: hooks.supervisor, may_simulate, ..settings.failover.clone() };
+        let guard =
+            FailoverGuard::start(options, &agent_folder(&settings.dir), runtime.clone(), Stopping::never()).await;
+        if guard.holds_pods() {
+            // systemd watches only a service that is ready, and no master may answer.
+            (hooks.ready)();
+        }
+        let (name, mut is_stopping) = (record.name.clone(), false);
+        let outcome = Box::pin(async {
+            let record = if is_enrolled { record } else { enrol(&settings).await? };
+            let signals = (&mut signals, power);
+            Box::pin(run_agent(&settings, record, runtime.clone(), &guard, signals, hooks, &mut is_stopping)).await
+        })
+        .await;
+        // A supervisor restarts an agent that has failed, but not one that it was stopping.
+        if outcome.is_err() && !is_stopping && signals.next().now_or_never().is_none() {
+            return outcome;
+        }
+        // The node may have joined again meanwhile.
+        let record = known(&settings.dir).ok().flatten().filter(|_| guard.holds_pods());
+        let client = record.and_then(|record| Some(Node::assemble(&settings, &record, runtime).ok()?.client));
+        Box::pin(guard.finish(client.as_deref(), &name)).await;
+        outcome
     })
-    .await;
-    // A supervisor restarts an agent that has failed, but not one that it was stopping.
-    if outcome.is_err() && !is_stopping && signals.next().now_or_never().is_none() {
-        return outcome;
-    }
-    // The node may have joined again meanwhile.
-    let record = known(&settings.dir).ok().flatten().filter(|_| guard.holds_pods());
-    let client = record.and_then(|record| Some(Node::assemble(&settings, &record, runtime).ok()?.client));
-    Box::pin(guard.finish(client.as_deref(), &name)).await;
-    outcome
 }
 
 /// Runs the agent until a signal comes, and again after the node has joined again. The signal sets `is_stopping`.
@@ -100,7 +104,7 @@ async fn run_agent(
         let (client, has_registered) = (Arc::clone(&node.client), node.options.registered.subscribe());
         let (machine_stop, mut cause) = (node.options.machine_stop.clone(), None);
         let shutdown = base::Shutdown::new();
-        let mut running = Box::pin(agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping()));
+        let mut running = agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping());
         let rejoined = tokio::select! {
             outcome = &mut running => return Ok(outcome?),
             joined = Box::pin(node.access.rejoin(settings, &record).when_locked_out()) => Some(joined),

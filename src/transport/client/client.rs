@@ -4,14 +4,14 @@
 //! declared repeatable, after any failure and after 503 or 504. Any other call that was sent and has no answer ends as
 //! [`Error::Unknown`], because it may have taken effect.
 
-use crate::call::{Call, PatchKind, Response};
-use crate::connection::{Connection, Pings, SendFailure, explain};
-use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, PAGE_OBJECTS, ROUND_PAUSE, THROTTLED_MAX};
-use crate::newest_epoch::epoch_of;
-use crate::watch::{Watch, watch_path};
-use crate::{Address, Endpoints, Error, NewestEpoch};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
 use base::{Backoff, percent};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{ACCEPT, HeaderValue, USER_AGENT};
 use http::response::Parts;
 use http::{Method, Request, StatusCode};
@@ -20,12 +20,15 @@ use hyper::body::Incoming;
 use identity::Epoch;
 use rustls::ClientConfig;
 use serde_json::Value;
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
+
+use crate::call::{Call, PatchKind, Response};
+use crate::connection::{Connection, Pings, SendFailure, explain};
+use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, PAGE_OBJECTS, ROUND_PAUSE, THROTTLED_MAX};
+use crate::newest_epoch::epoch_of;
+use crate::watch::{Watch, watch_path};
+use crate::{Address, Endpoints, Error, NewestEpoch};
 
 const PRODUCT: &str = concat!("barque/", env!("CARGO_PKG_VERSION"));
 
@@ -195,46 +198,50 @@ impl Client {
     /// [`Error::Unreachable`] when no master could be reached, [`Error::Timeout`] when a repeatable
     /// call had no answer in time, [`Error::Unknown`] when another one was sent and has no answer,
     /// [`Error::Answer`] when the answer is too large, [`Error::Request`] for a malformed call.
-    pub async fn request(&self, call: Call) -> Result<Response, Error> {
-        build(&call)?;
-        let _permit = match &self.shared.options.permits {
-            Some(permits) => permits.acquire().await.ok(),
-            None => None,
-        };
-        let end = Instant::now() + self.deadline(&call);
-        let progress = Progress::default();
-        match timeout_at(end, self.rounds(&call, &progress, end)).await {
-            Ok(outcome) => outcome,
-            Err(_) => {
-                if let Some(master) = progress.asking() {
-                    self.endpoints().suspected(&master, &format!("{} timed out", call.what()));
+    pub fn request(&self, call: Call) -> BoxFuture<'_, Result<Response, Error>> {
+        Box::pin(async move {
+            build(&call)?;
+            let _permit = match &self.shared.options.permits {
+                Some(permits) => permits.acquire().await.ok(),
+                None => None,
+            };
+            let end = Instant::now() + self.deadline(&call);
+            let progress = Progress::default();
+            match timeout_at(end, self.rounds(&call, &progress, end)).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    if let Some(master) = progress.asking() {
+                        self.endpoints().suspected(&master, &format!("{} timed out", call.what()));
+                    }
+                    Err(self.out_of_time(&call, progress.sent()))
                 }
-                Err(self.out_of_time(&call, progress.sent()))
             }
-        }
+        })
     }
 
     /// Makes a call on exactly one master, once, for reports about that master.
     ///
     /// # Errors
     /// As [`request`](Self::request).
-    pub async fn request_to(&self, master: &Address, call: Call) -> Result<Response, Error> {
-        build(&call)?;
-        let progress = Progress::default();
-        let deadline = self.deadline(&call);
-        let failed = |sent: bool, reason: String| {
-            if sent && !call.repeatable {
-                Error::Unknown { what: call.what(), cause: reason }
-            } else {
-                Error::Unreachable { after: deadline, reasons: format!("{master}: {reason}") }
+    pub fn request_to<'a>(&'a self, master: &'a Address, call: Call) -> BoxFuture<'a, Result<Response, Error>> {
+        Box::pin(async move {
+            build(&call)?;
+            let progress = Progress::default();
+            let deadline = self.deadline(&call);
+            let failed = |sent: bool, reason: String| {
+                if sent && !call.repeatable {
+                    Error::Unknown { what: call.what(), cause: reason }
+                } else {
+                    Error::Unreachable { after: deadline, reasons: format!("{master}: {reason}") }
+                }
+            };
+            match tokio::time::timeout(deadline, self.attempt(master, &call, &progress)).await {
+                Ok(Attempt::Answered(response)) => Ok(response),
+                Ok(Attempt::Failed(failure)) => Err(failed(failure.sent, failure.reason)),
+                Ok(Attempt::TooLarge) => Err(self.too_large(&call)),
+                Err(_) => Err(failed(progress.sent(), "timed out".to_owned())),
             }
-        };
-        match tokio::time::timeout(deadline, self.attempt(master, &call, &progress)).await {
-            Ok(Attempt::Answered(response)) => Ok(response),
-            Ok(Attempt::Failed(failure)) => Err(failed(failure.sent, failure.reason)),
-            Ok(Attempt::TooLarge) => Err(self.too_large(&call)),
-            Err(_) => Err(failed(progress.sent(), "timed out".to_owned())),
-        }
+        })
     }
 
     /// Reads an object or anything else that is JSON.
@@ -344,29 +351,31 @@ impl Client {
     /// # Errors
     /// [`Error::Api`] when the cluster refuses (410: list anew), otherwise as
     /// [`request`](Self::request).
-    pub async fn watch(&self, path: &str, from: Option<&str>) -> Result<Watch, Error> {
-        let call = Call::get(watch_path(path, from));
-        build(&call)?;
-        let end = Instant::now() + self.deadline(&call);
-        let opening = async {
-            let mut pause = Backoff::doubling(ROUND_PAUSE.0, ROUND_PAUSE.1);
-            loop {
-                for master in self.endpoints().candidates() {
-                    let unavailable = match self.open_watch(&master, &call).await {
-                        Ok(Ok(watch)) => return Ok(watch),
-                        Ok(Err(refusal)) if refusal.code() != Some(503) => return Err(refusal),
-                        Ok(Err(refusal)) => refusal.to_string(),
-                        Err(failure) => failure.reason,
-                    };
-                    self.endpoints().failed(&master, &unavailable);
+    pub fn watch<'a>(&'a self, path: &'a str, from: Option<&'a str>) -> BoxFuture<'a, Result<Watch, Error>> {
+        Box::pin(async move {
+            let call = Call::get(watch_path(path, from));
+            build(&call)?;
+            let end = Instant::now() + self.deadline(&call);
+            let opening = async {
+                let mut pause = Backoff::doubling(ROUND_PAUSE.0, ROUND_PAUSE.1);
+                loop {
+                    for master in self.endpoints().candidates() {
+                        let unavailable = match self.open_watch(&master, &call).await {
+                            Ok(Ok(watch)) => return Ok(watch),
+                            Ok(Err(refusal)) if refusal.code() != Some(503) => return Err(refusal),
+                            Ok(Err(refusal)) => refusal.to_string(),
+                            Err(failure) => failure.reason,
+                        };
+                        self.endpoints().failed(&master, &unavailable);
+                    }
+                    pause.wait().await;
                 }
-                pause.wait().await;
+            };
+            match timeout_at(end, opening).await {
+                Ok(outcome) => outcome,
+                Err(_) => Err(self.out_of_time(&call, true)),
             }
-        };
-        match timeout_at(end, opening).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(self.out_of_time(&call, true)),
-        }
+        })
     }
 
     async fn open_watch(&self, master: &Address, call: &Call) -> Result<Result<Watch, Error>, SendFailure> {

@@ -8,13 +8,16 @@
 //!
 //! Neither counts while another master has the newer state.
 
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::watch;
+
 use crate::newest_epoch::epoch_of;
 use crate::watch::revision_of;
 use crate::{Address, Call, Client, Error, Response};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use std::time::Duration;
-use tokio::sync::watch;
 
 /// How long the other masters may take to contradict one that is behind.
 const SECOND_OPINION_DEADLINE: Duration = Duration::from_secs(3);
@@ -176,27 +179,29 @@ impl RevisionFloor {
     ///
     /// # Errors
     /// [`Error::Stale`] when only the master that answered lacks it; otherwise as [`Client::get`].
-    pub async fn verify(&self, client: &Client) -> Result<(), Error> {
-        let generation = self.generation();
-        let Some(marker) = self.seen().marker else { return Ok(()) };
-        let response = client.request(Call::get(&marker.path)).await?;
-        let found = match Marker::read(&marker.path, &response) {
-            Ok(found) => Some(found),
-            // It is forbidden to a node that has joined again under another name.
-            Err(error) if matches!(error.code(), Some(403 | 404)) => None,
-            Err(error) => return Err(error),
-        };
-        match marker.compare(found.as_ref()) {
-            Continuity::Intact => self.mark(generation, &marker.path, &response),
-            Continuity::Unknown => {
-                self.begin_generation(generation, |_| {});
-                Ok(())
+    pub fn verify<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let generation = self.generation();
+            let Some(marker) = self.seen().marker else { return Ok(()) };
+            let response = client.request(Call::get(&marker.path)).await?;
+            let found = match Marker::read(&marker.path, &response) {
+                Ok(found) => Some(found),
+                // It is forbidden to a node that has joined again under another name.
+                Err(error) if matches!(error.code(), Some(403 | 404)) => None,
+                Err(error) => return Err(error),
+            };
+            match marker.compare(found.as_ref()) {
+                Continuity::Intact => self.mark(generation, &marker.path, &response),
+                Continuity::Unknown => {
+                    self.begin_generation(generation, |_| {});
+                    Ok(())
+                }
+                Continuity::Lost => {
+                    let revisions = (found.map_or(0, |found| found.revision), marker.revision);
+                    self.behind(client, generation, &marker.path, &response.master, revisions).await
+                }
             }
-            Continuity::Lost => {
-                let revisions = (found.map_or(0, |found| found.revision), marker.revision);
-                self.behind(client, generation, &marker.path, &response.master, revisions).await
-            }
-        }
+        })
     }
 
     /// Notes that `revision` was seen in `generation`. False when that generation is over.

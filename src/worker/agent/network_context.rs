@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use pod_network::NodePods;
 use router::kernel::Router;
@@ -46,6 +47,6 @@ impl NodePods for Context {
 ///
 /// # Errors
 /// [`Error::Network`] when the machine refuses; a repetition goes on from there.
-pub async fn remove_router(cluster: &str, node: &str) -> Result<(), Error> {
-    Ok(Router::remove(cluster, node).await?)
+pub fn remove_router<'a>(cluster: &'a str, node: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move { Ok(Router::remove(cluster, node).await?) })
 }

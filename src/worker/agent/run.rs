@@ -1,5 +1,18 @@
 //! The entry point of the agent: opens its data folder and ports, and runs its tasks until it is stopped.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::{Shutdown, Stopping, TaskGroup};
+use client::{Client, Gateway};
+use futures::future::BoxFuture;
+use identity::tls::ServerTls;
+use pods::events::{EventRecorder, QueuedEvent, post_events};
+use runtime::Runtime;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+
 use crate::certificates::renew_certificates;
 use crate::context::Context;
 use crate::data_folder::DataFolder;
@@ -8,16 +21,6 @@ use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
 use crate::pressure::Monitor;
 use crate::{Error, Options, pod_workers, reservation, server, shutdown};
-use base::{Shutdown, Stopping, TaskGroup};
-use client::{Client, Gateway};
-use identity::tls::ServerTls;
-use pods::events::{EventRecorder, QueuedEvent, post_events};
-use runtime::Runtime;
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
 
 /// Runs a node agent until `stopping`. The containers go on without it, and an agent that is started with the same data
 /// folder adopts them. After [`Options::machine_stop`] it stops them, and returns by itself.
@@ -28,112 +31,117 @@ use tokio::sync::{mpsc, watch};
 /// # Errors
 /// [`Error::Options`], [`Error::Disk`], [`Error::OtherCluster`], [`Error::Listen`] and [`Error::Runtime`] before
 /// anything was started; [`Error::Task`] when an essential task has ended because of a bug.
-pub async fn run(
+pub fn run(
     options: Options,
     runtime: Arc<dyn Runtime>,
     client: Arc<Client>,
     tls: Arc<ServerTls>,
     stopping: Stopping,
-) -> Result<(), Error> {
-    options.check()?;
-    let opening = options.clone();
-    let engine_shares_mounts = runtime.shares_mounts().await?;
-    let (data_folder, seen, disk_bytes) = tokio::task::spawn_blocking(move || {
-        let (data_folder, seen) = DataFolder::open(&opening, engine_shares_mounts)?;
-        let size = data_folder.disk_bytes()?;
-        Ok::<_, Error>((data_folder, seen, size))
-    })
-    .await
-    .map_err(|error| Error::Task(format!("failed to open the data directory: {error}")))??;
-    let listener = listen("the agent", options.listen).await?;
-    let port = options.port.or(listener.local_addr().ok().map(|address| address.port())).unwrap_or_default();
-    let gateway = match &options.gateway {
-        Some(gateway) => Some((listen("the gateway", gateway.listen).await?, gateway.tls.clone())),
-        None => None,
-    };
-    let (events, queued_events) = EventRecorder::new();
-    let volumes = options.volumes(engine_shares_mounts);
-    let volumes = volumes::Context::open(volumes, data_folder.pods.clone(), client.clone(), events.clone()).await;
-    let info = runtime.info().await?;
-    let mut capacity = NodeFacts::capacity(&options, &info, disk_bytes);
-    if options.volumes_dir.is_none() {
-        // Pods' own files and their volumes share the disk.
-        let room = i64::try_from(volumes.room().unwrap_or(0)).unwrap_or(0);
-        capacity.ephemeral_storage = capacity.ephemeral_storage.saturating_sub(room);
-    }
-    let budget = reservation::plan(&options, &info, &capacity, disk_bytes);
-    let allocatable = budget.allocatable.clone();
-    let machine = (read_id("/etc/machine-id"), read_id("/proc/sys/kernel/random/boot_id"));
-    let facts = NodeFacts {
-        options: options.clone(),
-        ipv6: None,
-        local_address: None,
-        info,
-        capacity,
-        allocatable: allocatable.clone(),
-        port,
-        machine,
-        volumes_in_use: BTreeSet::new(),
-    };
-    let context = Arc::new(Context::new(
-        options,
-        (runtime, facts.info.features),
-        client.clone(),
-        data_folder,
-        events,
-        allocatable,
-        volumes,
-    ));
-    let floor = context.floor.clone();
-    floor.restore(seen);
-    // Before the first container is created.
-    let is_enforced = Box::pin(reservation::enforce(&context, &budget)).await;
-    let (ending, requested) = (Shutdown::new(), stopping);
-    let _ends_on_drop = ending.clone().trigger_on_drop();
-    context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
-    volumes::report_attached(&context.volumes).await;
-    let monitor = Monitor::new(context.clone(), context.runtime.data_dir().as_deref(), facts.info.engine == "sim");
+) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        options.check()?;
+        let opening = options.clone();
+        let engine_shares_mounts = runtime.shares_mounts().await?;
+        let (data_folder, seen, disk_bytes) = tokio::task::spawn_blocking(move || {
+            let (data_folder, seen) = DataFolder::open(&opening, engine_shares_mounts)?;
+            let size = data_folder.disk_bytes()?;
+            Ok::<_, Error>((data_folder, seen, size))
+        })
+        .await
+        .map_err(|error| Error::Task(format!("failed to open the data directory: {error}")))??;
+        let listener = listen("the agent", options.listen).await?;
+        let port = options.port.or(listener.local_addr().ok().map(|address| address.port())).unwrap_or_default();
+        let gateway = match &options.gateway {
+            Some(gateway) => Some((listen("the gateway", gateway.listen).await?, gateway.tls.clone())),
+            None => None,
+        };
+        let (events, queued_events) = EventRecorder::new();
+        let volumes = options.volumes(engine_shares_mounts);
+        let volumes = volumes::Context::open(volumes, data_folder.pods.clone(), client.clone(), events.clone()).await;
+        let info = runtime.info().await?;
+        let mut capacity = NodeFacts::capacity(&options, &info, disk_bytes);
+        if options.volumes_dir.is_none() {
+            // Pods' own files and their volumes share the disk.
+            let room = i64::try_from(volumes.room().unwrap_or(0)).unwrap_or(0);
+            capacity.ephemeral_storage = capacity.ephemeral_storage.saturating_sub(room);
+        }
+        let budget = reservation::plan(&options, &info, &capacity, disk_bytes);
+        let allocatable = budget.allocatable.clone();
+        let machine = (read_id("/etc/machine-id"), read_id("/proc/sys/kernel/random/boot_id"));
+        let facts = NodeFacts {
+            options: options.clone(),
+            ipv6: None,
+            local_address: None,
+            info,
+            capacity,
+            allocatable: allocatable.clone(),
+            port,
+            machine,
+            volumes_in_use: BTreeSet::new(),
+        };
+        let context = Arc::new(Context::new(
+            options,
+            (runtime, facts.info.features),
+            client.clone(),
+            data_folder,
+            events,
+            allocatable,
+            volumes,
+        ));
+        let floor = context.floor.clone();
+        floor.restore(seen);
+        // Before the first container is created.
+        let is_enforced = Box::pin(reservation::enforce(&context, &budget)).await;
+        let (ending, requested) = (Shutdown::new(), stopping);
+        let _ends_on_drop = ending.clone().trigger_on_drop();
+        context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
+        volumes::report_attached(&context.volumes).await;
+        let monitor = Monitor::new(context.clone(), context.runtime.data_dir().as_deref(), facts.info.engine == "sim");
 
-    let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
-        if !is_enforced {
-            tasks.spawn("reservation", reservation::retry(context.clone(), budget, stopping.clone()));
-        }
-        let (network, handed_over) = (context.network.clone(), ending.clone());
-        tasks.spawn("handover", async move {
-            requested.stopped().await;
-            network.announcements.hand_over().await;
-            handed_over.trigger();
-        });
-        let (going_down, ending) = (context.clone(), ending.clone());
-        tasks.spawn("shutdown", async move {
-            Box::pin(shutdown::run(&going_down)).await;
-            ending.trigger();
-        });
-        tasks.spawn("epoch", node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()));
-        monitor.spawn(tasks, &stopping);
-        crate::stats::spawn_tasks(&context, tasks, &stopping);
-        tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
-        if let Some(certificates) = context.options.certificates.clone() {
-            let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());
-            let renewing = renew_certificates(node, client.clone(), certificates, authorities, stopping.clone());
-            tasks.spawn("certificates", renewing);
-        }
-        volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
-        let network = Arc::new(network_context(&context));
-        tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));
-        let announcing = pod_network::announce_addresses(network.clone(), floor.clone(), stopping.clone());
-        tasks.spawn("floating addresses", Box::pin(announcing));
-        tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
-        tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
-        if let Some((listener, tls)) = gateway {
-            let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };
-            let gateway = Gateway::with_options(client.endpoints().clone(), tls, options);
-            tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
-        }
-    };
-    let outcome = run_node(context.clone(), facts, queued_events, ending.stopping(), spawn_host_tasks).await;
-    context.data_folder.pods.close();
-    outcome
+        let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
+            if !is_enforced {
+                tasks.spawn("reservation", reservation::retry(context.clone(), budget, stopping.clone()));
+            }
+            let (network, handed_over) = (context.network.clone(), ending.clone());
+            tasks.spawn("handover", async move {
+                requested.stopped().await;
+                network.announcements.hand_over().await;
+                handed_over.trigger();
+            });
+            let (going_down, ending) = (context.clone(), ending.clone());
+            tasks.spawn("shutdown", async move {
+                Box::pin(shutdown::run(&going_down)).await;
+                ending.trigger();
+            });
+            tasks.spawn(
+                "epoch",
+                node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()),
+            );
+            monitor.spawn(tasks, &stopping);
+            crate::stats::spawn_tasks(&context, tasks, &stopping);
+            tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
+            if let Some(certificates) = context.options.certificates.clone() {
+                let (node, authorities) = (context.options.node.clone(), context.authorities.subscribe());
+                let renewing = renew_certificates(node, client.clone(), certificates, authorities, stopping.clone());
+                tasks.spawn("certificates", renewing);
+            }
+            volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
+            let network = Arc::new(network_context(&context));
+            tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));
+            let announcing = pod_network::announce_addresses(network.clone(), floor.clone(), stopping.clone());
+            tasks.spawn("floating addresses", Box::pin(announcing));
+            tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
+            tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
+            if let Some((listener, tls)) = gateway {
+                let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };
+                let gateway = Gateway::with_options(client.endpoints().clone(), tls, options);
+                tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
+            }
+        };
+        let outcome = run_node(context.clone(), facts, queued_events, ending.stopping(), spawn_host_tasks).await;
+        context.data_folder.pods.close();
+        outcome
+    })
 }
 
 /// Registers the node and runs its pods until `stopping`. `spawn_host_tasks` starts the tasks that hollow nodes lack.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base::{Stopping, blocking};
 use client::{ListWatch, Reflector, RevisionFloor};
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use network_model::floating;
 use network_model::floating::Record;
@@ -84,26 +85,28 @@ impl Announcements {
 }
 
 /// Announces the node's floating addresses until `stopping`.
-pub async fn announce_addresses(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) {
-    // A local cluster is not exposed to the machine's network.
-    let mut can_announce = context.router.is_some() && !context.address.is_loopback();
-    if can_announce && let Ok(Some(reason)) = tokio::task::spawn_blocking(announce::missing).await {
-        tracing::warn!(reason, "this node cannot hold floating addresses");
-        can_announce = false;
-    }
-    if !can_announce {
-        context.network.announcements.annotations.send_replace(annotations(&[], &States::new(), false));
-        return;
-    }
-    let (announcer, assignments) = (Announcer::new(&context.cluster), watch::Sender::new(Assignments::new()));
-    let work = async {
-        tokio::join!(
-            announcer.run(),
-            Box::pin(follow_records(&context, floor, &stopping, &assignments)),
-            Box::pin(reconcile(&context, &announcer, assignments.subscribe())),
-        )
-    };
-    stopping.unless(work).await;
+pub fn announce_addresses(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        // A local cluster is not exposed to the machine's network.
+        let mut can_announce = context.router.is_some() && !context.address.is_loopback();
+        if can_announce && let Ok(Some(reason)) = tokio::task::spawn_blocking(announce::missing).await {
+            tracing::warn!(reason, "this node cannot hold floating addresses");
+            can_announce = false;
+        }
+        if !can_announce {
+            context.network.announcements.annotations.send_replace(annotations(&[], &States::new(), false));
+            return;
+        }
+        let (announcer, assignments) = (Announcer::new(&context.cluster), watch::Sender::new(Assignments::new()));
+        let work = async {
+            tokio::join!(
+                announcer.run(),
+                Box::pin(follow_records(&context, floor, &stopping, &assignments)),
+                Box::pin(reconcile(&context, &announcer, assignments.subscribe())),
+            )
+        };
+        stopping.unless(work).await;
+    })
 }
 
 /// Keeps the assignments up to date. In a cluster without floating addresses it starts no watch.

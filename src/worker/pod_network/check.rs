@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use ipnet::Ipv4Net;
 use router::policy::Dropped;
@@ -31,42 +32,46 @@ const DNS_QUESTION: &[u8] =
     b"\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01";
 
 /// Tries what this node's pods need to reach, all at once.
-pub async fn check(context: &Context) -> NodeFindings {
-    // That of a node that has just started is about to come.
-    let _ = timeout(START_MAX, context.network.settled()).await;
-    let mode = context.network.mode.borrow().clone();
-    let routed = match mode {
-        Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => return NodeFindings::NoRouter(reason),
-        Mode::Routed(routed) => routed,
-    };
-    let own = routed.settings.own(&context.node, None);
-    let view = context.network.view().unwrap_or_default();
-    let asked = stream::iter(routers(&view, &own.node))
-        .map(|(node, router)| echo::ask(routed.clone(), own.router, node, router))
-        .buffered(PARALLEL)
-        .collect::<Vec<_>>();
-    let api = async {
-        match &context.router {
-            Some(options) => {
-                let address = SocketAddrV4::new(own.api, API_PORT);
-                probe::connect_tls(&routed.router, address, options.tls.clone()).await
+pub fn check(context: &Context) -> BoxFuture<'_, NodeFindings> {
+    Box::pin(async move {
+        // That of a node that has just started is about to come.
+        let _ = timeout(START_MAX, context.network.settled()).await;
+        let mode = context.network.mode.borrow().clone();
+        let routed = match mode {
+            Mode::Pending(reason) | Mode::NoRange(reason) | Mode::Bridge(reason) => {
+                return NodeFindings::NoRouter(reason);
             }
-            None => Probe::Failed("this agent runs without a router".to_owned()),
-        }
-    };
-    let (peers, dns, api, collisions) =
-        tokio::join!(asked, ask_dns(&routed, &own), api, collisions::find(context, &routed.settings));
-    let Collisions { refused, wider } = collisions.unwrap_or_default();
-    let taken = context.network.taken.borrow().iter().map(Taken::warning).collect();
-    NodeFindings::Router(RouterFindings {
-        address: routed.settings.address,
-        vxlan_port: context.router.as_ref().map_or(0, |options| options.vxlan_port),
-        encryption: context.network.encryption_report.borrow().clone().flatten().map(Box::new),
-        peers,
-        dns,
-        api,
-        bridged: bridged(context, routed.settings.pods),
-        warnings: [refused, wider, taken].concat(),
+            Mode::Routed(routed) => routed,
+        };
+        let own = routed.settings.own(&context.node, None);
+        let view = context.network.view().unwrap_or_default();
+        let asked = stream::iter(routers(&view, &own.node))
+            .map(|(node, router)| echo::ask(routed.clone(), own.router, node, router))
+            .buffered(PARALLEL)
+            .collect::<Vec<_>>();
+        let api = async {
+            match &context.router {
+                Some(options) => {
+                    let address = SocketAddrV4::new(own.api, API_PORT);
+                    probe::connect_tls(&routed.router, address, options.tls.clone()).await
+                }
+                None => Probe::Failed("this agent runs without a router".to_owned()),
+            }
+        };
+        let (peers, dns, api, collisions) =
+            tokio::join!(asked, ask_dns(&routed, &own), api, collisions::find(context, &routed.settings));
+        let Collisions { refused, wider } = collisions.unwrap_or_default();
+        let taken = context.network.taken.borrow().iter().map(Taken::warning).collect();
+        NodeFindings::Router(RouterFindings {
+            address: routed.settings.address,
+            vxlan_port: context.router.as_ref().map_or(0, |options| options.vxlan_port),
+            encryption: context.network.encryption_report.borrow().clone().flatten().map(Box::new),
+            peers,
+            dns,
+            api,
+            bridged: bridged(context, routed.settings.pods),
+            warnings: [refused, wider, taken].concat(),
+        })
     })
 }
 

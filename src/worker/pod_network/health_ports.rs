@@ -1,25 +1,28 @@
 //! The ports at which load balancers ask for a node's [`Health`], open to everybody who reaches the machine. So each
 //! connection has one answer and a deadline, and their number has a limit.
 
-use crate::Mode;
-use crate::context::Context;
-use crate::health::{Answer, Health, Question};
-use crate::notices::report;
-use base::{Shutdown, Stopping};
-use http::{HeaderValue, Request, Response, StatusCode, header};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+
+use base::{Shutdown, Stopping};
+use futures::future::BoxFuture;
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
+
+use crate::Mode;
+use crate::context::Context;
+use crate::health::{Answer, Health, Question};
+use crate::notices::report;
 
 /// How long a connection may take.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -29,44 +32,46 @@ const CONNECTIONS_MAX: usize = 64;
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Answers load balancers until `stopping`.
-pub async fn serve_health(context: Arc<Context>, stopping: Stopping) {
-    let Some(own) = context.health_port else { return };
-    let (mut views, mut modes) = (context.network.view.subscribe(), context.network.mode.subscribe());
-    let health = watch::Sender::new(Health::default());
-    let mut open: BTreeMap<u16, Shutdown> = BTreeMap::new();
-    loop {
-        let network = matches!(&*modes.borrow_and_update(), Mode::Routed(_)) && !context.network.numbers.is_late();
-        let view = views.borrow_and_update().clone().unwrap_or_default();
-        let now = base::clock::now();
-        let found = Health::new(&view, &context.node, network, now);
-        let updated = if network { now } else { health.borrow().updated };
-        let found = Health { updated, ..found };
-        open.retain(|port, end| {
-            let stays = *port == own || found.services.contains_key(port);
-            if !stays {
-                end.trigger();
-            }
-            stays
-        });
-        let services = found.services.keys().copied().filter(|port| *port != own);
-        let questions: Vec<_> = services.map(|port| (port, Question::Service(port))).collect();
-        health.send_replace(found);
-        for (port, question) in questions.into_iter().chain([(own, Question::Node)]) {
-            open.entry(port).or_insert_with(|| {
-                let end = stopping.child();
-                let (context, health, ending) = (context.clone(), health.subscribe(), end.stopping());
-                base::task::spawn(format!("health at port {port}"), async move {
-                    ending.unless(serve(&context, port, question, health)).await;
-                });
-                end
+pub fn serve_health(context: Arc<Context>, stopping: Stopping) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Some(own) = context.health_port else { return };
+        let (mut views, mut modes) = (context.network.view.subscribe(), context.network.mode.subscribe());
+        let health = watch::Sender::new(Health::default());
+        let mut open: BTreeMap<u16, Shutdown> = BTreeMap::new();
+        loop {
+            let network = matches!(&*modes.borrow_and_update(), Mode::Routed(_)) && !context.network.numbers.is_late();
+            let view = views.borrow_and_update().clone().unwrap_or_default();
+            let now = base::clock::now();
+            let found = Health::new(&view, &context.node, network, now);
+            let updated = if network { now } else { health.borrow().updated };
+            let found = Health { updated, ..found };
+            open.retain(|port, end| {
+                let stays = *port == own || found.services.contains_key(port);
+                if !stays {
+                    end.trigger();
+                }
+                stays
             });
+            let services = found.services.keys().copied().filter(|port| *port != own);
+            let questions: Vec<_> = services.map(|port| (port, Question::Service(port))).collect();
+            health.send_replace(found);
+            for (port, question) in questions.into_iter().chain([(own, Question::Node)]) {
+                open.entry(port).or_insert_with(|| {
+                    let end = stopping.child();
+                    let (context, health, ending) = (context.clone(), health.subscribe(), end.stopping());
+                    base::task::spawn(format!("health at port {port}"), async move {
+                        ending.unless(serve(&context, port, question, health)).await;
+                    });
+                    end
+                });
+            }
+            tokio::select! {
+                () = stopping.stopped() => return,
+                Ok(()) = views.changed() => {}
+                Ok(()) = modes.changed() => {}
+            }
         }
-        tokio::select! {
-            () = stopping.stopped() => return,
-            Ok(()) = views.changed() => {}
-            Ok(()) = modes.changed() => {}
-        }
-    }
+    })
 }
 
 /// Answers at a port. One that something else has is left to it, and tried again later.

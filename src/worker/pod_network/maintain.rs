@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base::{Backoff, Stopping, TaskGroup, blocking};
 use client::{Gateway, RevisionFloor};
+use futures::future::BoxFuture;
 use ipnet::Ipv6Net;
 use network_model::dns_config;
 use pods::{dns, runtime_spec};
@@ -54,40 +55,42 @@ struct Saved {
 
 /// Makes the node's router and keeps it up to date until `stopping`. It stays as it is afterwards, and so do the pods'
 /// connections.
-pub async fn maintain(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) {
-    let Some(options) = context.router.clone() else { return };
-    if let Err(reason) = check_machine(&context).await {
-        context.network.mode.send_replace(Mode::Bridge(reason));
-        return;
-    }
-    let without_ipv6 = tokio::task::spawn_blocking(Router::ipv6_missing).await.unwrap_or_default();
-    let entrances =
-        Entrances { own: context.address, external: context.external_address, external_ips: options.external_ips };
-    let mirror = Mirror::start(&context.client, &floor, &stopping, entrances);
-    let dns_rules = crate::custom_dns::start(&context, &floor, &stopping).await;
-    let sees_sockets = tokio::task::spawn_blocking(Router::sees_sockets).await.unwrap_or(false);
-    if !sees_sockets {
-        tracing::warn!(
-            "kernel lacks nft_socket or nft_hash; pods cannot use DNS or reach the API while the agent is down"
-        );
-    }
-    let (stopped, told) = (stopping.clone(), Once::new());
-    let encryption = Follower::new(&context.node, &context.state_file);
-    let mut upkeep = Upkeep {
-        context,
-        options,
-        mirror,
-        dns_rules,
-        encryption,
-        stopping: stopped,
-        saved: None,
-        saved_progress: Progress::default(),
-        failed_save: None,
-        sees_sockets,
-        without_ipv6,
-        told,
-    };
-    stopping.unless(upkeep.run()).await;
+pub fn maintain(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Some(options) = context.router.clone() else { return };
+        if let Err(reason) = check_machine(&context).await {
+            context.network.mode.send_replace(Mode::Bridge(reason));
+            return;
+        }
+        let without_ipv6 = tokio::task::spawn_blocking(Router::ipv6_missing).await.unwrap_or_default();
+        let entrances =
+            Entrances { own: context.address, external: context.external_address, external_ips: options.external_ips };
+        let mirror = Mirror::start(&context.client, &floor, &stopping, entrances);
+        let dns_rules = crate::custom_dns::start(&context, &floor, &stopping).await;
+        let sees_sockets = tokio::task::spawn_blocking(Router::sees_sockets).await.unwrap_or(false);
+        if !sees_sockets {
+            tracing::warn!(
+                "kernel lacks nft_socket or nft_hash; pods cannot use DNS or reach the API while the agent is down"
+            );
+        }
+        let (stopped, told) = (stopping.clone(), Once::new());
+        let encryption = Follower::new(&context.node, &context.state_file);
+        let mut upkeep = Upkeep {
+            context,
+            options,
+            mirror,
+            dns_rules,
+            encryption,
+            stopping: stopped,
+            saved: None,
+            saved_progress: Progress::default(),
+            failed_save: None,
+            sees_sockets,
+            without_ipv6,
+            told,
+        };
+        stopping.unless(upkeep.run()).await;
+    })
 }
 
 /// Whether this machine can have a router.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use base::blocking;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, Container, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeSpec, Pod, SecretReference, Volume,
@@ -33,119 +34,127 @@ pub(crate) fn is_provided(pod: &Pod, volume: &Volume) -> bool {
 ///
 /// # Errors
 /// With a message for the pod's event.
-pub async fn set_up_claims(context: &Context, pod: &Pod) -> Result<(), String> {
-    let volumes = || view::spec(pod).volumes.iter().flatten().filter(|volume| is_provided(pod, volume));
-    if volumes().next().is_none() {
-        return Ok(());
-    }
-    let pod_ref = view::pod_ref(pod);
-    let recorded = ClaimedVolumes::read(&context.folders, &pod_ref.uid);
-    let mut claimed = ClaimedVolumes::default();
-    let failed =
-        |volume: &Volume, reason: String| format!("MountVolume.SetUp failed for volume {:?} : {reason}", volume.name);
-    let mut is_fresh = true;
-    for volume in volumes() {
-        let known = recorded.0.get(&volume.name);
-        let path = known.map(|known| known.path.clone()).unwrap_or_default();
-        let found = match claims::of_volume(pod, volume) {
-            // This driver is the agent itself, so `csi::publish` would not check it.
-            None if volume.csi.as_ref().is_some_and(|source| source.driver == claims::DRIVER) => {
-                let reason =
-                    format!("volume mode \"Ephemeral\" not supported by driver {}: use a claim", claims::DRIVER);
+pub fn set_up_claims<'a>(context: &'a Context, pod: &'a Pod) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let volumes = || view::spec(pod).volumes.iter().flatten().filter(|volume| is_provided(pod, volume));
+        if volumes().next().is_none() {
+            return Ok(());
+        }
+        let pod_ref = view::pod_ref(pod);
+        let recorded = ClaimedVolumes::read(&context.folders, &pod_ref.uid);
+        let mut claimed = ClaimedVolumes::default();
+        let failed = |volume: &Volume, reason: String| {
+            format!("MountVolume.SetUp failed for volume {:?} : {reason}", volume.name)
+        };
+        let mut is_fresh = true;
+        for volume in volumes() {
+            let known = recorded.0.get(&volume.name);
+            let path = known.map(|known| known.path.clone()).unwrap_or_default();
+            let found = match claims::of_volume(pod, volume) {
+                // This driver is the agent itself, so `csi::publish` would not check it.
+                None if volume.csi.as_ref().is_some_and(|source| source.driver == claims::DRIVER) => {
+                    let reason =
+                        format!("volume mode \"Ephemeral\" not supported by driver {}: use a claim", claims::DRIVER);
+                    return Err(failed(volume, reason));
+                }
+                None => own_volume(&pod_ref, volume),
+                Some(claim) => match find(context, &pod_ref, &claim.name).await {
+                    Ok(found) => found,
+                    // No master answers: what was found before still holds, for a claim never changes its volume.
+                    Err(reason) => match known {
+                        Some(known) => {
+                            tracing::debug!(pod = %pod_ref, reason, "failed to get PVC, using saved volume information");
+                            is_fresh = false;
+                            known.volume.clone()
+                        }
+                        None => return Err(failed(volume, reason)),
+                    },
+                },
+            };
+            claimed.0.insert(volume.name.clone(), ClaimedVolume { volume: found, path });
+        }
+        for claimed in claimed.0.iter().filter(|(name, _)| !recorded.0.contains_key(*name)).map(|(_, claimed)| claimed)
+        {
+            if let Some(Ok(local)) = LocalVolume::of(&claimed.volume) {
+                check_move(&claimed.volume, &context.node)?;
+                let_copies_go_first(context, &local.name).await?;
+            }
+        }
+        // Also after a reboot: another node may have got the volume meanwhile.
+        let mut of_one_node = Vec::new();
+        for volume in volumes() {
+            let Some(entry) = claimed.0.get(&volume.name).filter(|entry| !is_listed(&entry.path).unwrap_or(false))
+            else {
+                continue;
+            };
+            let found = OneNodeVolume::if_free(context, &entry.volume).await.map_err(|it| failed(volume, it))?;
+            of_one_node.extend(found.map(|found| (volume, found)));
+        }
+        // Recorded before anything is mounted, so that a volume in use is never taken for an unused one.
+        save(context, &pod_ref, &claimed).await?;
+        // A volume may have begun to leave meanwhile. Either this pod sees that now, or its node sees the record. In the
+        // same way, of two pods that come at once at least one sees the other.
+        for (name, claimed) in claimed.0.iter().filter(|(name, _)| is_fresh && !recorded.0.contains_key(*name)) {
+            let is_free = check_only_user(context, &pod_ref, &claimed.volume).await;
+            if let Err(reason) = is_free.and(check_still_here(context, &claimed.volume).await) {
+                save(context, &pod_ref, &recorded).await?;
+                return Err(format!("MountVolume.SetUp failed for volume {name:?} : {reason}"));
+            }
+        }
+        report_attached(context).await;
+        for (volume, one) in of_one_node {
+            if let Err(reason) = one.confirm(context).await {
+                save(context, &pod_ref, &recorded).await?;
+                report_attached(context).await;
                 return Err(failed(volume, reason));
             }
-            None => own_volume(&pod_ref, volume),
-            Some(claim) => match find(context, &pod_ref, &claim.name).await {
-                Ok(found) => found,
-                // No master answers: what was found before still holds, for a claim never changes its volume.
-                Err(reason) => match known {
-                    Some(known) => {
-                        tracing::debug!(pod = %pod_ref, reason, "failed to get PVC, using saved volume information");
-                        is_fresh = false;
-                        known.volume.clone()
-                    }
-                    None => return Err(failed(volume, reason)),
-                },
-            },
-        };
-        claimed.0.insert(volume.name.clone(), ClaimedVolume { volume: found, path });
-    }
-    for claimed in claimed.0.iter().filter(|(name, _)| !recorded.0.contains_key(*name)).map(|(_, claimed)| claimed) {
-        if let Some(Ok(local)) = LocalVolume::of(&claimed.volume) {
-            check_move(&claimed.volume, &context.node)?;
-            let_copies_go_first(context, &local.name).await?;
         }
-    }
-    // Also after a reboot: another node may have got the volume meanwhile.
-    let mut of_one_node = Vec::new();
-    for volume in volumes() {
-        let Some(entry) = claimed.0.get(&volume.name).filter(|entry| !is_listed(&entry.path).unwrap_or(false)) else {
-            continue;
-        };
-        let found = OneNodeVolume::if_free(context, &entry.volume).await.map_err(|it| failed(volume, it))?;
-        of_one_node.extend(found.map(|found| (volume, found)));
-    }
-    // Recorded before anything is mounted, so that a volume in use is never taken for an unused one.
-    save(context, &pod_ref, &claimed).await?;
-    // A volume may have begun to leave meanwhile. Either this pod sees that now, or its node sees the record. In the
-    // same way, of two pods that come at once at least one sees the other.
-    for (name, claimed) in claimed.0.iter().filter(|(name, _)| is_fresh && !recorded.0.contains_key(*name)) {
-        let is_free = check_only_user(context, &pod_ref, &claimed.volume).await;
-        if let Err(reason) = is_free.and(check_still_here(context, &claimed.volume).await) {
-            save(context, &pod_ref, &recorded).await?;
-            return Err(format!("MountVolume.SetUp failed for volume {name:?} : {reason}"));
-        }
-    }
-    report_attached(context).await;
-    for (volume, one) in of_one_node {
-        if let Err(reason) = one.confirm(context).await {
-            save(context, &pod_ref, &recorded).await?;
-            report_attached(context).await;
-            return Err(failed(volume, reason));
-        }
-    }
-    for volume in volumes() {
-        let Some(entry) = claimed.0.get_mut(&volume.name) else { continue };
-        let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
-        let provided = provide(context, pod, &pod_ref, &volume.name, entry, (is_fresh, read_only)).await;
-        let provided = provided.map_err(|it| failed(volume, it))?;
-        entry.path.clone_from(&provided.path);
-        if provided.takes_group && !read_only {
-            if !claims::is_local(&entry.volume) {
-                nfs::look_at(&provided.path).await.map_err(|it| failed(volume, it))?;
+        for volume in volumes() {
+            let Some(entry) = claimed.0.get_mut(&volume.name) else { continue };
+            let read_only =
+                volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
+            let provided = provide(context, pod, &pod_ref, &volume.name, entry, (is_fresh, read_only)).await;
+            let provided = provided.map_err(|it| failed(volume, it))?;
+            entry.path.clone_from(&provided.path);
+            if provided.takes_group && !read_only {
+                if !claims::is_local(&entry.volume) {
+                    nfs::look_at(&provided.path).await.map_err(|it| failed(volume, it))?;
+                }
+                let (path, pod) = (provided.path, pod.clone());
+                blocking(move || give_to_group(&path, &pod)).await.map_err(|it| failed(volume, it))?;
             }
-            let (path, pod) = (provided.path, pod.clone());
-            blocking(move || give_to_group(&path, &pod)).await.map_err(|it| failed(volume, it))?;
         }
-    }
-    save(context, &pod_ref, &claimed).await
+        save(context, &pod_ref, &claimed).await
+    })
 }
 
 /// Takes its volumes from a pod that has ended. May be repeated.
 ///
 /// # Errors
 /// With a message for the pod's event, when a driver cannot do so yet.
-pub async fn take_back_claims(context: &Context, uid: &str) -> Result<(), String> {
-    let recorded = ClaimedVolumes::read(&context.folders, uid);
-    for (name, claimed) in &recorded.0 {
-        let taken = take_back(context, uid, name, claimed).await;
-        taken.map_err(|reason| format!("UnmountVolume.TearDown failed for volume {name:?} : {reason}"))?;
-    }
-    for claimed in recorded.0.values() {
-        let Some(name) = claims::volume_in_use(&claimed.volume) else { continue };
-        let lock = context.drivers.locks.of(&name);
-        let _guard = lock.lock().await;
-        let (folder, own) = (context.folders.clone(), uid.to_owned());
-        if !blocking(move || ClaimedVolumes::attached(&folder, Some(&own))).await?.contains(&name) {
-            csi::release(context, &claimed.volume).await?;
+pub fn take_back_claims<'a>(context: &'a Context, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let recorded = ClaimedVolumes::read(&context.folders, uid);
+        for (name, claimed) in &recorded.0 {
+            let taken = take_back(context, uid, name, claimed).await;
+            taken.map_err(|reason| format!("UnmountVolume.TearDown failed for volume {name:?} : {reason}"))?;
         }
-    }
-    if !recorded.0.is_empty() {
-        let (folder, uid) = (context.folders.clone(), uid.to_owned());
-        blocking(move || folder.forget_claimed_volumes(&uid)).await?;
-        report_attached(context).await;
-    }
-    Ok(())
+        for claimed in recorded.0.values() {
+            let Some(name) = claims::volume_in_use(&claimed.volume) else { continue };
+            let lock = context.drivers.locks.of(&name);
+            let _guard = lock.lock().await;
+            let (folder, own) = (context.folders.clone(), uid.to_owned());
+            if !blocking(move || ClaimedVolumes::attached(&folder, Some(&own))).await?.contains(&name) {
+                csi::release(context, &claimed.volume).await?;
+            }
+        }
+        if !recorded.0.is_empty() {
+            let (folder, uid) = (context.folders.clone(), uid.to_owned());
+            blocking(move || folder.forget_claimed_volumes(&uid)).await?;
+            report_attached(context).await;
+        }
+        Ok(())
+    })
 }
 
 /// Whether the servers of a container's volumes answer. Whoever touches a dead one's files waits for ever, the container engine as
@@ -172,9 +181,11 @@ pub async fn check_servers(context: &Context, pod: &Pod, container: &Container) 
 }
 
 /// Unmounts the local volumes that no pod of this node uses any longer.
-pub async fn release_claims(context: &Context) {
-    let folder = context.folders.clone();
-    context.local.unmount_unused(move || ClaimedVolumes::in_use(&folder)).await;
+pub fn release_claims(context: &Context) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let folder = context.folders.clone();
+        context.local.unmount_unused(move || ClaimedVolumes::in_use(&folder)).await;
+    })
 }
 
 /// Lets the Node's status say which volumes of drivers and NFS servers are in use: other nodes may have the rest.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use identity::Seal;
 use jiff::SignedDuration;
 use objects::{Key, Object, kind};
@@ -88,31 +89,33 @@ impl Stepper {
     ///
     /// # Errors
     /// When the copy refuses the event about a pod that was not admitted.
-    pub async fn step(&mut self) -> Result<bool, Error> {
-        let mut has_synced = false;
-        for Stepped { controller, position, due, parked } in &mut self.all {
-            let state = self.context.store.current();
-            for resource in controller.resources() {
-                for event in state.events_after(&resource, *position).into_iter().flatten() {
-                    due.extend(controller.keys_for_event(event, &state));
+    pub fn step(&mut self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let mut has_synced = false;
+            for Stepped { controller, position, due, parked } in &mut self.all {
+                let state = self.context.store.current();
+                for resource in controller.resources() {
+                    for event in state.events_after(&resource, *position).into_iter().flatten() {
+                        due.extend(controller.keys_for_event(event, &state));
+                    }
+                }
+                *position = state.revision();
+                for key in std::mem::take(due) {
+                    has_synced = true;
+                    match controller.sync(&key).await {
+                        Ok(Requeue::Never) => parked.remove(&key),
+                        Ok(Requeue::Now) => due.insert(key),
+                        Ok(Requeue::Soon(delay)) => {
+                            tokio::time::sleep(delay).await;
+                            due.insert(key)
+                        }
+                        Ok(Requeue::After(_) | Requeue::Refused(_)) | Err(_) => parked.insert(key),
+                    };
+                    record_refusals(&self.context, &mut self.notes).await?;
                 }
             }
-            *position = state.revision();
-            for key in std::mem::take(due) {
-                has_synced = true;
-                match controller.sync(&key).await {
-                    Ok(Requeue::Never) => parked.remove(&key),
-                    Ok(Requeue::Now) => due.insert(key),
-                    Ok(Requeue::Soon(delay)) => {
-                        tokio::time::sleep(delay).await;
-                        due.insert(key)
-                    }
-                    Ok(Requeue::After(_) | Requeue::Refused(_)) | Err(_) => parked.insert(key),
-                };
-                record_refusals(&self.context, &mut self.notes).await?;
-            }
-        }
-        Ok(has_synced)
+            Ok(has_synced)
+        })
     }
 
     /// Makes the keys due that have failed or wait for a time.
@@ -130,8 +133,8 @@ impl Stepper {
     ///
     /// # Errors
     /// When the copy refuses a write.
-    pub async fn lose(&self, nodes: &[Key]) -> Result<bool, Error> {
-        node::mark_lost(&self.context, nodes).await
+    pub fn lose<'a>(&'a self, nodes: &'a [Key]) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { node::mark_lost(&self.context, nodes).await })
     }
 }
 

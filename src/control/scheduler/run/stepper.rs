@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use registry::Registry;
 use registry::events::Recorder;
 use store::FencedStore;
@@ -23,18 +24,20 @@ impl Stepper {
     }
 
     /// Plans the pods that are due, and writes the results. Returns whether there were any.
-    pub async fn step(&mut self) -> bool {
-        let state = self.writer.store.current();
-        self.engine.catch_up(&state, false);
-        if !self.engine.has_work() {
-            return false;
-        }
-        let failed = self.writer.write(self.engine.decide(&state, Instant::now()), &state).await;
-        self.engine.undo(&failed);
-        // A write that fails without a change of the state would fail again.
-        if failed.any && self.writer.store.current().revision() != state.revision() {
-            self.engine.retry_failed();
-        }
-        true
+    pub fn step(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let state = self.writer.store.current();
+            self.engine.catch_up(&state, false);
+            if !self.engine.has_work() {
+                return false;
+            }
+            let failed = self.writer.write(self.engine.decide(&state, Instant::now()), &state).await;
+            self.engine.undo(&failed);
+            // A write that fails without a change of the state would fail again.
+            if failed.any && self.writer.store.current().revision() != state.revision() {
+                self.engine.retry_failed();
+            }
+            true
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use futures::future::BoxFuture;
 use objects::allocation::Network;
 use router::announce;
 use router::kernel::ApiForwarding;
@@ -12,10 +13,16 @@ use super::rules::{self, InUse};
 ///
 /// # Errors
 /// Why the address is unusable, with the remedy.
-pub async fn check_new_api_address(address: IpAddr, listen: SocketAddr, network: Network) -> Result<(), String> {
-    rules::check_unused(address, &InUse { network, machines: Vec::new(), pool: None })?;
-    check_capable(SocketAddr::new(address, listen.port()), listen).await?;
-    check_unanswered(address).await
+pub fn check_new_api_address(
+    address: IpAddr,
+    listen: SocketAddr,
+    network: Network,
+) -> BoxFuture<'static, Result<(), String>> {
+    Box::pin(async move {
+        rules::check_unused(address, &InUse { network, machines: Vec::new(), pool: None })?;
+        check_capable(SocketAddr::new(address, listen.port()), listen).await?;
+        check_unanswered(address).await
+    })
 }
 
 /// The forwarding of an address to the API on `listen`, not yet installed.

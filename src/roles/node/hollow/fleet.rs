@@ -220,7 +220,7 @@ impl Fleet {
             limits: self.limits.clone(),
         };
         let (mut registered, shutdown) = (options.registered.subscribe(), Shutdown::new());
-        let running = Box::pin(agent::run_hollow(options, sim, client, shutdown.stopping()));
+        let running = agent::run_hollow(options, sim, client, shutdown.stopping());
         let (failure, failed_node) = (self.failure.clone(), name.clone());
         let agent = base::task::spawn(name.clone(), async move {
             if let Err(error) = running.await {

@@ -143,38 +143,40 @@ impl Gateway {
     /// Accepts connections on `listener` and probes the masters until `stopping`; open connections
     /// end with it. A failure to accept (out of files, for example) is waited out. To report
     /// meanwhile, keep a clone.
-    pub async fn serve(self, listener: TcpListener, stopping: Stopping) {
-        let tasks = TaskGroup::new("gateway").within(&stopping);
-        tasks.spawn("probes", probe_all(self.shared.clone()));
-        if let Some(refresh) = self.shared.options.refresh.clone() {
-            tasks.spawn("refresh", refresh_list(self.shared.clone(), refresh));
-        }
-        let places = Arc::new(Semaphore::new(self.shared.options.connections_max));
-        let mut trouble = Backoff::doubling(Duration::from_millis(10), Duration::from_secs(1));
-        while let Some(accepted) = stopping.unless(listener.accept()).await {
-            let client = match accepted {
-                Ok((client, _)) => client,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept connection");
-                    stopping.unless(trouble.wait()).await;
+    pub fn serve(self, listener: TcpListener, stopping: Stopping) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let tasks = TaskGroup::new("gateway").within(&stopping);
+            tasks.spawn("probes", probe_all(self.shared.clone()));
+            if let Some(refresh) = self.shared.options.refresh.clone() {
+                tasks.spawn("refresh", refresh_list(self.shared.clone(), refresh));
+            }
+            let places = Arc::new(Semaphore::new(self.shared.options.connections_max));
+            let mut trouble = Backoff::doubling(Duration::from_millis(10), Duration::from_secs(1));
+            while let Some(accepted) = stopping.unless(listener.accept()).await {
+                let client = match accepted {
+                    Ok((client, _)) => client,
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept connection");
+                        stopping.unless(trouble.wait()).await;
+                        continue;
+                    }
+                };
+                trouble.reset();
+                let Ok(place) = places.clone().try_acquire_owned() else {
+                    tracing::warn!(
+                        limit = self.shared.options.connections_max,
+                        "too many connections, refusing connection"
+                    );
                     continue;
-                }
-            };
-            trouble.reset();
-            let Ok(place) = places.clone().try_acquire_owned() else {
-                tracing::warn!(
-                    limit = self.shared.options.connections_max,
-                    "too many connections, refusing connection"
-                );
-                continue;
-            };
-            let shared = self.shared.clone();
-            tasks.spawn("connection", async move {
-                let _place = place;
-                pass(&shared, client).await;
-            });
-        }
-        tasks.abort_and_join().await;
+                };
+                let shared = self.shared.clone();
+                tasks.spawn("connection", async move {
+                    let _place = place;
+                    pass(&shared, client).await;
+                });
+            }
+            tasks.abort_and_join().await;
+        })
     }
 }
 

@@ -35,15 +35,18 @@ pub use metrics::show_metrics;
 #[cfg(test)]
 pub(crate) use network::link_mtu;
 
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
 use crate::{
     Answer, AttachSpec, Connection, ContainerSpec, EventStream, ExecSpec, Image, Info, Listing, Location, LogOptions,
     OutputStream, ProbeOutcome, Progress, PullSpec, Removed, Resources, Result, Runtime, Sandbox, SandboxSpec, Scope,
     Session,
 };
-use std::net::IpAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
 impl Runtime for Docker {
     fn info(&self) -> Answer<'_, Info> {
@@ -167,11 +170,13 @@ impl Runtime for Docker {
 ///
 /// # Errors
 /// [`Error::EngineUnreachable`](crate::Error::EngineUnreachable), and the first refusal after everything was tried.
-pub async fn remove_cluster(docker_host: Option<&str>, cluster: &str) -> Result<Removed> {
-    // The scope's node does not matter: containers are found by the cluster's label alone.
-    let docker = Docker::new(Scope::new(cluster, "sweep")?, docker_host)?;
-    let containers = docker.remove_cluster_containers().await?;
-    pods_cgroup::remove_all(cluster).await;
-    let networks = docker.remove_cluster_networks().await?;
-    Ok(Removed { containers, networks })
+pub fn remove_cluster<'a>(docker_host: Option<&'a str>, cluster: &'a str) -> BoxFuture<'a, Result<Removed>> {
+    Box::pin(async move {
+        // The scope's node does not matter: containers are found by the cluster's label alone.
+        let docker = Docker::new(Scope::new(cluster, "sweep")?, docker_host)?;
+        let containers = docker.remove_cluster_containers().await?;
+        pods_cgroup::remove_all(cluster).await;
+        let networks = docker.remove_cluster_networks().await?;
+        Ok(Removed { containers, networks })
+    })
 }

@@ -372,8 +372,11 @@ impl Docker {
             summary.labels.as_ref().and_then(|own| own.value(crate::labels::ROLE).map(str::to_owned))
         });
         let ids: Vec<String> = summaries.into_iter().filter_map(|summary| summary.id).collect();
-        let outcomes: Vec<Result<()>> =
-            stream::iter(&ids).map(|id| self.remove_any(id)).buffered(INSPECT_PARALLEL).collect().await;
+        let outcomes: Vec<Result<()>> = stream::iter(ids)
+            .map(|id| async move { self.remove_any(&id).await })
+            .buffered(INSPECT_PARALLEL)
+            .collect()
+            .await;
         let removed = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         outcomes.into_iter().collect::<Result<Vec<()>>>()?;
         Ok(removed)
