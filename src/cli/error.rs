@@ -131,7 +131,7 @@ pub enum Error {
     Identity(#[from] identity::Error),
     /// A master.
     #[error(transparent)]
-    Master(#[from] ::master::Error),
+    Master(master::Error),
     /// The container runtime.
     #[error(transparent)]
     Runtime(#[from] ::runtime::Error),
@@ -161,8 +161,16 @@ impl From<configuration::Error> for Error {
         match error {
             configuration::Error::Invalid(message) => Self::Usage(message),
             configuration::Error::Disk(error) => error.into(),
-            configuration::Error::Master(error) => Self::Master(error),
             other => Self::Configuration(other),
+        }
+    }
+}
+
+impl From<master::Error> for Error {
+    fn from(error: master::Error) -> Self {
+        match error {
+            master::Error::Configuration(error) => error.into(),
+            other => Self::Master(other),
         }
     }
 }

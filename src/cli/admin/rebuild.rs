@@ -1,6 +1,6 @@
 //! `barque master rebuild`: goes on with one master after the quorum is lost for good.
 
-use configuration::MasterFile;
+use master::config::MasterFile;
 use master::{RebuildRequest, Rebuilt};
 use serde_json::json;
 

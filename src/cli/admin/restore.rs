@@ -1,6 +1,6 @@
 //! `barque master restore`: goes on from a backup after all masters are lost.
 
-use configuration::MasterFile;
+use master::config::MasterFile;
 use master::consensus_backup::Head;
 use serde_json::json;
 

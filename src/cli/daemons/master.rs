@@ -1,6 +1,6 @@
 //! `barque master`: runs one master until a signal comes.
 
-use configuration::MasterFile;
+use master::config::MasterFile;
 use tokio::sync::oneshot;
 use tracing::info;
 

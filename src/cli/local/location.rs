@@ -4,7 +4,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use configuration::MasterFile;
+use master::config::MasterFile;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;

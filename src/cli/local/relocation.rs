@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use configuration::{MasterFile, PortFile};
 use master::Member;
+use master::config::{MasterFile, PortFile};
 
 use crate::local::down;
 use crate::local::layout::{self, GATEWAY, Layout, LocalMaster, remove_if_present};

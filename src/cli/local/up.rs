@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints};
-use configuration::{JoinFile, MasterFile, NodeFile, PortFile, RuntimeChoice, TimersFile};
+use configuration::{NodeFile, RuntimeChoice};
 use identity::{Authority, JoinRole, JoinToken, ReloadableCert, tls};
+use master::config::{JoinFile, MasterFile, PortFile, TimersFile};
 use objects::conditions;
 use serde_json::Value;
 

@@ -4,8 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use client::Address;
-use configuration::{MasterFile, NodeFile, RuntimeChoice};
+use configuration::{NodeFile, RuntimeChoice};
 use identity::{CaBundle, Credential};
+use master::config::MasterFile;
 use node::agent_folder;
 use serde::{Deserialize, Serialize};
 

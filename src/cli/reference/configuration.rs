@@ -1,7 +1,8 @@
 //! `docs/configuration.md`, from the types of the configuration files: their doc comments and defaults.
 
-use configuration::{MasterFile, NodeFile};
+use configuration::NodeFile;
 use master::backups::Retention;
+use master::config::MasterFile;
 use objects::allocation::Network;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -12,7 +13,7 @@ use super::{code_list, inline};
 const HEAD: &str = "\
 # Configuration reference
 
-<!-- Generated from the types in src/roles/configuration/ by `make reference`. Do not edit. -->
+<!-- Generated from the types in src/roles/configuration/ and src/roles/master/config/ by `make reference`. Do not edit. -->
 
 A master reads `/etc/barque/master.yaml` and a node agent reads `/etc/barque/node.yaml`, once at startup: restart the service after a
 change. `barque init` and `barque join` write both files, and you can also [write them yourself](deployment.md). Unknown keys are errors.

@@ -34,7 +34,4 @@ pub enum Error {
     /// Certificates and tokens.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// The data directory of a master.
-    #[error(transparent)]
-    Master(#[from] master::Error),
 }

@@ -8,6 +8,9 @@ use apiserver::audit;
 /// Why a master cannot start, or had to end.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// The configuration file is invalid.
+    #[error(transparent)]
+    Configuration(#[from] configuration::Error),
     /// A port cannot be bound.
     #[error("failed to listen on {address} for {what}: {source}; choose another address in the configuration")]
     Bind {

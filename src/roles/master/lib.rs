@@ -9,6 +9,7 @@ mod bootstrap;
 mod certificates;
 mod cluster;
 mod cluster_identity;
+pub mod config;
 mod disk;
 mod error;
 mod folder;

@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use configuration::{MasterFile, NodeFile, PodNetwork, RuntimeChoice};
+use configuration::{NodeFile, PodNetwork, RuntimeChoice};
+use master::config::MasterFile;
 
 use super::args::Role;
 use super::check::{Check, Status};

@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use client::Address;
-use configuration::MasterFile;
 use master::Network;
+use master::config::MasterFile;
 use serde_json::json;
 
 use super::address::wildcard;

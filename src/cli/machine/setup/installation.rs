@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use client::Address;
-use configuration::{MasterFile, NodeFile};
+use configuration::NodeFile;
 use identity::JoinToken;
+use master::config::MasterFile;
 use node::join::Issuer;
 use serde::de::DeserializeOwned;
 

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Call, Client, Endpoints};
-use configuration::{MasterFile, first_start};
+use configuration::first_start;
 use identity::{CaBundle, JoinRole, JoinToken, ReloadableCert, tls};
+use master::config::MasterFile;
 use master::health::Facts;
 use node::join::Joining;
 use serde::Deserialize;

@@ -1,15 +1,17 @@
 //! The configuration file of a master, and the options that it stands for.
 
+mod first_start;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use master::audit;
-use master::backups::{self, FileKind};
+use apiserver::audit;
+use configuration::{Error, LogFile, read, read_token};
 use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, LogFile, first_start, read, read_token};
+use crate::backups::{self, FileKind};
 
 /// The minimum `stateMibMax`, in MiB: well above the size of an empty cluster.
 const STATE_MIB_MIN: u64 = 16;
@@ -231,7 +233,7 @@ impl Default for AuditFile {
 }
 
 impl PortFile {
-    fn options(&self, key: &str) -> Result<master::Port, Error> {
+    fn options(&self, key: &str) -> Result<crate::Port, Error> {
         let advertise = match &self.advertise {
             Some(text) => text.clone(),
             None if self.listen.ip().is_unspecified() => {
@@ -242,7 +244,7 @@ impl PortFile {
             }
             None => self.listen.to_string(),
         };
-        Ok(master::Port { listen: self.listen, advertise })
+        Ok(crate::Port { listen: self.listen, advertise })
     }
 }
 
@@ -277,19 +279,19 @@ impl AuditFile {
 impl MasterFile {
     /// Rejects a data directory that belongs to a different cluster than the join token. A master that has already
     /// joined needs no token, so the token file may be missing.
-    fn check_cluster(&self, join: &JoinFile) -> Result<(), Error> {
+    fn check_cluster(&self, join: &JoinFile) -> Result<(), crate::Error> {
         let Ok(token) = read_token(&join.token_file) else { return Ok(()) };
-        let (authority, _) = master::administrator(&self.dir)?;
+        let (authority, _) = crate::administrator(&self.dir)?;
         if authority.bundle().made_token_with(token.authority_hash()) {
             return Ok(());
         }
-        let cluster = master::cluster_id(&self.dir).unwrap_or_default();
-        Err(Error::OtherCluster { dir: self.dir.clone(), cluster })
+        let cluster = crate::cluster_id(&self.dir).unwrap_or_default();
+        Err(Error::OtherCluster { dir: self.dir.clone(), cluster }.into())
     }
 
     fn state_bytes_max(&self) -> Result<u64, Error> {
         match self.state_mib_max {
-            None => Ok(master::STATE_BYTES_MAX),
+            None => Ok(crate::STATE_BYTES_MAX),
             Some(mib) if mib < STATE_MIB_MIN => {
                 Err(Error::Invalid(format!("stateMibMax is {mib}, but must be at least {STATE_MIB_MIN}")))
             }
@@ -306,7 +308,7 @@ impl MasterFile {
     }
 
     /// The options of the master.
-    pub fn options(&self) -> Result<master::Options, Error> {
+    pub fn options(&self) -> Result<crate::Options, crate::Error> {
         let join = match &self.join {
             Some(join) if self.dir.join("master.json").exists() => {
                 self.check_cluster(join)?;
@@ -314,8 +316,8 @@ impl MasterFile {
             }
             Some(join) => {
                 // Before the token is missed: a master that has lost its record has none any more.
-                master::check_unused(&self.dir)?;
-                Some(master::JoinOptions {
+                crate::check_unused(&self.dir)?;
+                Some(crate::JoinOptions {
                     masters: join.masters.clone(),
                     token: read_token(&join.token_file)?,
                     deadline: Duration::from_millis(self.timers.join_ms),
@@ -325,7 +327,7 @@ impl MasterFile {
         };
         let timers = &self.timers;
         timers.check()?;
-        let options = master::Options {
+        let options = crate::Options {
             name: self.name.clone(),
             dir: self.dir.clone(),
             api: self.api.options("api")?,
@@ -334,7 +336,7 @@ impl MasterFile {
             names: self.names.clone(),
             join,
             network: self.network()?,
-            timers: master::Timers {
+            timers: crate::Timers {
                 heartbeat: Duration::from_millis(timers.heartbeat_ms),
                 election_min: Duration::from_millis(timers.election_ms_min),
                 election_max: Duration::from_millis(timers.election_ms_max),
@@ -357,13 +359,16 @@ impl MasterFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{NodeFile, RuntimeChoice};
+    use configuration::{NodeFile, RuntimeChoice};
 
-    fn master(yaml: &str) -> Result<master::Options, String> {
+    fn master(yaml: &str) -> Result<crate::Options, String> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("master.yaml");
         std::fs::write(&path, yaml).unwrap();
-        read::<MasterFile>(&path).and_then(|file| file.options()).map_err(|error| error.to_string())
+        read::<MasterFile>(&path)
+            .map_err(crate::Error::from)
+            .and_then(|file| file.options())
+            .map_err(|error| error.to_string())
     }
 
     const GOOD: &str = "name: m\ndir: /d\napi: {listen: '127.0.0.1:1'}\npeers: {listen: '127.0.0.1:2'}\n";
@@ -373,7 +378,7 @@ mod tests {
         let options = master(GOOD).unwrap();
         assert_eq!(options.api.advertise, "127.0.0.1:1");
         assert_eq!(options.node_grace, Duration::from_secs(4));
-        assert_eq!(options.state_bytes_max, master::STATE_BYTES_MAX);
+        assert_eq!(options.state_bytes_max, crate::STATE_BYTES_MAX);
         assert_eq!(master(&format!("{GOOD}stateMibMax: 64\n")).unwrap().state_bytes_max, 64 << 20);
     }
 
@@ -408,18 +413,18 @@ mod tests {
 
     #[test]
     fn the_samples_are_what_the_program_reads() {
-        let master = parsed::<MasterFile>(include_str!("../../../config/master.yaml"));
+        let master = parsed::<MasterFile>(include_str!("../../../../config/master.yaml"));
         let options = master.options().expect("the sample is complete");
         assert_eq!((options.peers.advertise.as_str(), options.join), ("10.0.0.1:6444", None));
         let defaults = TimersFile::default();
         let timers = serde_json::to_value(&master.timers).unwrap();
         assert_eq!(timers, serde_json::to_value(&defaults).unwrap(), "the sample shows the defaults");
         assert_eq!((master.backups.is_some(), &options.backups), (true, &backups::Options::default()), "here too");
-        assert_eq!((master.state_mib_max, options.state_bytes_max), (Some(2048), master::STATE_BYTES_MAX), "here too");
+        assert_eq!((master.state_mib_max, options.state_bytes_max), (Some(2048), crate::STATE_BYTES_MAX), "here too");
         assert_eq!((master.pod_range.is_some(), options.network), (true, Network::DEFAULT), "here too");
         assert_eq!(options.audit, audit::Options::in_folder(&master.dir), "here too");
         // What the sample explains in comments is right too.
-        let text = include_str!("../../../config/master.yaml");
+        let text = include_str!("../../../../config/master.yaml");
         let named = text
             .replace(
                 "  # policyFile: /etc/barque/",
@@ -434,7 +439,7 @@ mod tests {
         assert_eq!((&*join.masters[0], join.token_file.to_str()), ("10.0.0.1:6443", Some("/etc/barque/token")));
         let both = text.replace("# podRangeIPv6", "podRangeIPv6").replace("# serviceRangeIPv6", "serviceRangeIPv6");
         assert!(parsed::<MasterFile>(&both).options().expect("the ranges are right").network.ipv6.is_some());
-        let node = parsed::<NodeFile>(include_str!("../../../config/node.yaml"));
+        let node = parsed::<NodeFile>(include_str!("../../../../config/node.yaml"));
         assert_eq!((node.masters.len(), node.port, node.runtime), (3, Some(10_250), Some(RuntimeChoice::Docker)));
     }
 
