@@ -4,10 +4,10 @@
 //! network/defaultingressclass,runtimeclass}/admission.go`.
 
 use objects::Status;
+use objects::pod_resources::amounts;
 use objects::quantity::Quantity;
 use serde_json::{Value, json};
 
-use crate::pod::amounts;
 use crate::request::{Operation, Request};
 use crate::values::{cached, cluster_object, list, text};
 

@@ -11,7 +11,6 @@ mod context;
 mod limit_ranger;
 mod network_policy;
 mod normalize;
-mod pod;
 mod pod_security;
 mod policies;
 mod priority;

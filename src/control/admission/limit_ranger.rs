@@ -4,11 +4,11 @@
 
 use std::collections::HashSet;
 
+use objects::pod_resources::{Amounts, amounts, pod_total};
 use objects::quantity::Quantity;
 use objects::{Status, defaulting};
 use serde_json::{Value, json};
 
-use crate::pod::{Amounts, amounts, pod_total};
 use crate::request::{Operation, Request};
 use crate::values::{join_messages, list, objects_in, text};
 

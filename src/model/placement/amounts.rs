@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use objects::pod_resources::{self, Accumulator, InitContainer};
 
 type List = BTreeMap<String, Quantity>;
 
@@ -45,56 +46,25 @@ impl Amounts {
     fn read<'a>(list: impl Iterator<Item = (&'a String, &'a Quantity)>) -> Self {
         let mut amounts = Self::default();
         for (name, quantity) in list {
-            let quantity = quantity.0.parse().unwrap_or(objects::quantity::Quantity::ZERO);
-            match name.as_str() {
-                "cpu" => amounts.cpu_milli = quantity.to_milli(),
-                "memory" => amounts.memory = quantity.to_bytes(),
-                "ephemeral-storage" => amounts.ephemeral_storage = quantity.to_bytes(),
-                "pods" => amounts.pods = quantity.to_bytes(),
-                other => {
-                    amounts.other.insert(other.to_owned(), quantity.to_bytes());
-                }
-            }
+            amounts.set(name, parse(quantity));
         }
         amounts
     }
 
-    /// Requests of a pod: the sum of its containers, or its largest init container where that is more; sidecars (init
-    /// containers that keep running) add to both; then the overhead. A pod that is being resized also holds what was
-    /// allocated before, and only that where its node can never give more. Follows
-    /// `component-helpers/resource/helpers.go`.
+    /// Requests of a pod: its [`pod_resources::total`] and its overhead. A pod that is being resized also holds what was
+    /// allocated before, and only that where its node can never give more.
     pub fn requested_by(pod: &Pod) -> Self {
         let Some(spec) = &pod.spec else {
             return Self { pods: 1, ..Self::default() };
         };
-        let mut total = Self::default();
-        for container in &spec.containers {
-            total.add(&of_container(pod, container));
-        }
-        let (mut beside, mut peak) = (Self::default(), Self::default());
-        for container in spec.init_containers.iter().flatten() {
-            let wanted = of_container(pod, container);
-            if container.restart_policy.as_deref() == Some("Always") {
-                total.add(&wanted);
-                beside.add(&wanted);
-                peak.raise_to(&beside);
-            } else {
-                let mut together = wanted;
-                together.add(&beside);
-                peak.raise_to(&together);
-            }
-        }
-        total.raise_to(&peak);
-        // Requests of the pod as a whole replace the sum of its containers'.
-        if let Some(whole) = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()) {
-            let amounts = Self::of(Some(whole));
-            if whole.contains_key("cpu") {
-                total.cpu_milli = amounts.cpu_milli;
-            }
-            if whole.contains_key("memory") {
-                total.memory = amounts.memory;
-            }
-        }
+        let containers = spec.containers.iter().map(|container| of_container(pod, container));
+        let init_containers = spec.init_containers.iter().flatten().map(|container| InitContainer {
+            amounts: of_container(pod, container),
+            is_sidecar: container.restart_policy.as_deref() == Some("Always"),
+        });
+        let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+        let pod_level = pod_level.into_iter().flatten().map(|(name, quantity)| (name.as_str(), parse(quantity)));
+        let mut total: Self = pod_resources::total(containers, init_containers, pod_level);
         total.add(&Self::of(spec.overhead.as_ref()));
         total.pods = 1;
         total
@@ -102,10 +72,7 @@ impl Amounts {
 
     /// Adds `other`.
     pub fn add(&mut self, other: &Self) {
-        self.cpu_milli = self.cpu_milli.saturating_add(other.cpu_milli);
-        self.memory = self.memory.saturating_add(other.memory);
-        self.ephemeral_storage = self.ephemeral_storage.saturating_add(other.ephemeral_storage);
-        self.pods = self.pods.saturating_add(other.pods);
+        self.add_standard(other);
         for (name, amount) in &other.other {
             let sum = self.other.entry(name.clone()).or_default();
             *sum = sum.saturating_add(*amount);
@@ -132,7 +99,27 @@ impl Amounts {
         missing
     }
 
-    /// Raises each amount to that of `other` where that is larger.
+    /// Adds the resources of `other` that have a field of their own.
+    fn add_standard(&mut self, other: &Self) {
+        self.cpu_milli = self.cpu_milli.saturating_add(other.cpu_milli);
+        self.memory = self.memory.saturating_add(other.memory);
+        self.ephemeral_storage = self.ephemeral_storage.saturating_add(other.ephemeral_storage);
+        self.pods = self.pods.saturating_add(other.pods);
+    }
+}
+
+impl Accumulator for Amounts {
+    fn add_all(&mut self, other: &Self) {
+        self.add(other);
+    }
+
+    fn add_to_present(&mut self, other: &Self) {
+        self.add_standard(other);
+        for (name, amount) in &mut self.other {
+            *amount = amount.saturating_add(other.other.get(name).copied().unwrap_or(0));
+        }
+    }
+
     fn raise_to(&mut self, other: &Self) {
         self.cpu_milli = self.cpu_milli.max(other.cpu_milli);
         self.memory = self.memory.max(other.memory);
@@ -142,6 +129,23 @@ impl Amounts {
             *known = (*known).max(*amount);
         }
     }
+
+    fn set(&mut self, name: &str, amount: objects::quantity::Quantity) {
+        match name {
+            "cpu" => self.cpu_milli = amount.to_milli(),
+            "memory" => self.memory = amount.to_bytes(),
+            "ephemeral-storage" => self.ephemeral_storage = amount.to_bytes(),
+            "pods" => self.pods = amount.to_bytes(),
+            other => {
+                self.other.insert(other.to_owned(), amount.to_bytes());
+            }
+        }
+    }
+}
+
+/// What does not parse counts as zero.
+fn parse(quantity: &Quantity) -> objects::quantity::Quantity {
+    quantity.0.parse().unwrap_or(objects::quantity::Quantity::ZERO)
 }
 
 fn of_container(pod: &Pod, container: &Container) -> Amounts {
@@ -245,5 +249,13 @@ mod tests {
         assert!(Amounts::default().insufficient(&offered, &used).is_empty());
         let cpu = amounts(600, 0, 0, 0).insufficient(&used, &offered).pop().expect("cpu");
         assert_eq!((cpu.requested, cpu.used, cpu.capacity), (600, 500, 1000));
+    }
+
+    #[test]
+    fn pod_level_huge_pages_replace_those_of_the_containers() {
+        let pages = |amount: &str| json!({"requests": {"hugepages-2Mi": amount}});
+        let spec = json!({"resources": pages("8Mi"), "containers": [{"name": "c", "resources": pages("2Mi")}]});
+        let pod: Pod = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        assert_eq!(Amounts::requested_by(&pod).other["hugepages-2Mi"], 8 << 20);
     }
 }

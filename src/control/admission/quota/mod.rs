@@ -11,12 +11,12 @@ mod usage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use objects::pod_resources::{Amounts, add, amounts, to_value};
 use objects::quantity::Quantity;
 use objects::{Key, Object, Status, kind};
 use serde_json::Value;
 use state::{Change, Precondition, Stored};
 
-use crate::pod::{Amounts, add, amounts, to_value};
 use crate::request::{Operation, Request};
 use crate::values::{list, text, value_of};
 pub use recalculation::{Recalculation, Tally, may_admit_more, needs_recalculation};

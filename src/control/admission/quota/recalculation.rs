@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use objects::pod_resources::{Amounts, add, amounts, to_value};
 use objects::quantity::Quantity;
 use objects::{Kind, Resource, kind};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored, Term};
 
 use super::usage::{count_name, fits_scopes, overdue_at, resource_of, usage};
-use crate::pod::{Amounts, add, amounts, to_value};
 use crate::values::value_of;
 
 /// The recalculated status of a quota.

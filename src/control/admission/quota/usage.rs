@@ -1,11 +1,11 @@
 //! The usage of one object, and the scopes of quotas.
 
 use jiff::{SignedDuration, Timestamp};
+use objects::pod_resources::{Amounts, amounts, pod_total_with_overhead};
 use objects::quantity::Quantity;
 use objects::{Kind, Resource, defaulting, time};
 use serde_json::Value;
 
-use crate::pod::{Amounts, amounts, pod_total_with_overhead};
 use crate::values::{list, text};
 
 /// Core resources whose objects quotas may also count by the plural alone.

@@ -3,18 +3,12 @@
 //! Follows `DefaultPodLevelResources` in `pkg/api/pod/util.go`. Defaults are set on creation; an update keeps the
 //! values.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
-use crate::quantity::Quantity;
+use crate::pod_resources::{Amounts, HUGE_PAGES, amounts, containers_total, is_pod_level};
 use crate::values::{ensure_map, ensure_struct, list, object};
 
-type Amounts = BTreeMap<String, Quantity>;
-
 const SIDES: [&str; 2] = ["requests", "limits"];
-/// Prefix of the names of huge pages, which cannot be overcommitted.
-const HUGE_PAGES: &str = "hugepages-";
 
 /// Sets the defaults of `resources` in the spec of a new pod.
 pub(super) fn set_defaults(spec: &mut Value) {
@@ -42,14 +36,14 @@ fn completed(spec: &Value) -> [Amounts; 2] {
     if requests.is_empty() && limits.is_empty() {
         return [requests, limits];
     }
-    let [asked, allowed] = SIDES.map(|side| together(spec, side));
+    let [asked, allowed] = SIDES.map(|side| containers_total(spec, side));
     for (name, limit) in &allowed {
         if name.starts_with(HUGE_PAGES) && !requests.contains_key(name) {
             limits.entry(name.clone()).or_insert(*limit);
         }
     }
     let shared = asked.iter().filter(|(name, _)| is_shared(name));
-    let limited = limits.iter().filter(|(name, _)| is_shared(name) || name.starts_with(HUGE_PAGES));
+    let limited = limits.iter().filter(|(name, _)| is_pod_level(name));
     for (name, amount) in shared.chain(limited) {
         requests.entry(name.clone()).or_insert(*amount);
     }
@@ -60,7 +54,7 @@ fn completed(spec: &Value) -> [Amounts; 2] {
     };
     for (name, request) in &requests {
         if let Some(limit) = allowed.get(name)
-            && (is_shared(name) || name.starts_with(HUGE_PAGES))
+            && is_pod_level(name)
             && is_limited(name)
         {
             limits.entry(name.clone()).or_insert(*limit.max(request));
@@ -72,49 +66,6 @@ fn completed(spec: &Value) -> [Amounts; 2] {
 /// Whether a resource can be overcommitted.
 fn is_shared(name: &str) -> bool {
     matches!(name, "cpu" | "memory")
-}
-
-/// The requests or limits (`side`) of all containers: their sum, or the need of the largest init container if that is
-/// more. Sidecars count in both.
-fn together(spec: &Value, side: &str) -> Amounts {
-    let (mut total, mut beside, mut peak) = (Amounts::new(), Amounts::new(), Amounts::new());
-    for container in list(&spec["containers"]) {
-        add(&mut total, &amounts(&container["resources"][side]));
-    }
-    for container in list(&spec["initContainers"]) {
-        let mut wanted = amounts(&container["resources"][side]);
-        if container["restartPolicy"] == "Always" {
-            add(&mut total, &wanted);
-            add(&mut beside, &wanted);
-        } else {
-            // Of resources that it does not name, it needs no more than the sidecars, which are in the total.
-            wanted
-                .iter_mut()
-                .for_each(|(name, amount)| *amount = beside.get(name).map_or(*amount, |more| amount.plus(*more)));
-            raise(&mut peak, &wanted);
-        }
-    }
-    raise(&mut total, &peak);
-    total
-}
-
-fn amounts(list: &Value) -> Amounts {
-    let entries = list.as_object().into_iter().flatten();
-    entries.filter_map(|(name, amount)| Some((name.clone(), Quantity::from_value(amount).ok()?))).collect()
-}
-
-fn add(sum: &mut Amounts, more: &Amounts) {
-    for (name, amount) in more {
-        let known = sum.entry(name.clone()).or_insert(Quantity::ZERO);
-        *known = known.plus(*amount);
-    }
-}
-
-fn raise(most: &mut Amounts, other: &Amounts) {
-    for (name, amount) in other {
-        let known = most.entry(name.clone()).or_insert(*amount);
-        *known = (*known).max(*amount);
-    }
 }
 
 #[cfg(test)]
@@ -170,5 +121,12 @@ mod tests {
         for odd in [json!("x"), json!([]), json!({"limits": 7, "requests": {"cpu": []}})] {
             set_defaults(&mut json!({"resources": odd, "containers": {"a": 1}, "initContainers": [7]}));
         }
+    }
+
+    #[test]
+    fn an_equal_init_container_does_not_change_the_format_of_a_default() {
+        let asking = |memory: &str| json!([{"resources": {"requests": {"memory": memory}}}]);
+        let limits = json!({"memory": "2Gi"});
+        check(json!({"limits": limits}), asking("1Gi"), asking("1073741824"), json!({"memory": "1Gi"}), limits);
     }
 }
