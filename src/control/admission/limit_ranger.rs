@@ -4,9 +4,10 @@
 
 use std::collections::HashSet;
 
+use objects::Status;
 use objects::pod_resources::{Amounts, amounts, pod_total};
+use objects::qos::qos_class;
 use objects::quantity::Quantity;
-use objects::{Status, defaulting};
 use serde_json::{Value, json};
 
 use crate::request::{Operation, Request};
@@ -44,7 +45,7 @@ pub fn mutate(request: &Request<'_>, object: &mut Value) {
                 json!(format!("LimitRanger plugin set: {}", notes.join("; ")));
             // The QoS class depends on requests and limits, and was computed before.
             if object["status"].is_object() {
-                object["status"]["qosClass"] = json!(defaulting::qos_class(&object["spec"]));
+                object["status"]["qosClass"] = json!(qos_class(&object["spec"]));
             }
         }
     }

@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 use serde_json::{Map, Value, json};
 
 pub use crate::kinds::pod::admission::TOLERATION_SECONDS;
-pub use crate::kinds::pod::defaults::qos_class;
 pub use crate::kinds::pod::service_account::{
     DEFAULT_SERVICE_ACCOUNT, add_service_account, missing_service_account, service_account_of,
 };

@@ -26,6 +26,7 @@ pub mod policy_enforcement;
 #[cfg(test)]
 mod property_tests;
 pub mod protobuf;
+pub mod qos;
 pub mod quantity;
 pub mod re2;
 pub mod records;

@@ -126,8 +126,7 @@ pub fn container_spec(
     let values: BTreeMap<String, String> = launch.env.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
     let expanded = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| expand(text, &values)).collect();
     let security = security(pod, container, &launch)?;
-    // The class in the status also counts the resources of the whole pod.
-    let class = pod.status.as_ref().and_then(|it| it.qos_class.as_deref()).unwrap_or_else(|| view::qos_class(pod));
+    let class = view::qos_class(pod);
     // As upstream, the pods that a node depends on are killed last, whatever their requests.
     let class = if spec.priority_class_name.as_deref() == Some("system-node-critical") { "Guaranteed" } else { class };
     let [mut own, of_pod] = [&container.resources, &spec.resources]

@@ -1,7 +1,10 @@
 //! Accessors for Pod objects.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use objects::pod_resources::Amounts;
+use objects::qos::{self, Requirements};
 use runtime::PodRef;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -160,31 +163,24 @@ pub fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerSta
     lists.into_iter().flatten().flatten().find(|status| status.name == name)
 }
 
-/// A pod's quality of service, by upstream's rules (`pkg/apis/core/v1/helper/qos/qos.go`).
-pub fn qos_class(pod: &Pod) -> &'static str {
-    let containers: Vec<&Container> = init_containers(pod).iter().chain(&spec(pod).containers).collect();
-    let zero = objects::quantity::Quantity::ZERO;
-    let parsed = |list: Option<&BTreeMap<String, k8s_openapi::apimachinery::pkg::api::resource::Quantity>>,
-                  name: &str| {
-        list.and_then(|list| list.get(name)).and_then(|it| it.0.parse().ok()).filter(|it| *it != zero)
-    };
-    let (mut guaranteed, mut any) = (true, false);
-    for container in containers {
-        let resources = container.resources.as_ref();
-        for name in ["cpu", "memory"] {
-            let limit: Option<objects::quantity::Quantity> =
-                parsed(resources.and_then(|resources| resources.limits.as_ref()), name);
-            let request: Option<objects::quantity::Quantity> =
-                parsed(resources.and_then(|resources| resources.requests.as_ref()), name).or(limit);
-            any |= limit.is_some() || request.is_some();
-            guaranteed &= limit.is_some() && limit == request;
-        }
+/// The pod's QoS class: that in its status, or else that of its spec.
+pub fn qos_class(pod: &Pod) -> &str {
+    pod.status.as_ref().and_then(|status| status.qos_class.as_deref()).unwrap_or_else(|| {
+        let containers = spec(pod).containers.iter().chain(init_containers(pod));
+        let containers = containers.map(|container| requirements(container.resources.as_ref()));
+        qos::class(requirements(spec(pod).resources.as_ref()), containers)
+    })
+}
+
+fn requirements(resources: Option<&ResourceRequirements>) -> Requirements {
+    Requirements {
+        requests: amounts(resources.and_then(|resources| resources.requests.as_ref())),
+        limits: amounts(resources.and_then(|resources| resources.limits.as_ref())),
     }
-    match (guaranteed && any, any) {
-        (true, _) => "Guaranteed",
-        (false, true) => "Burstable",
-        (false, false) => "BestEffort",
-    }
+}
+
+fn amounts(list: Option<&BTreeMap<String, Quantity>>) -> Amounts {
+    list.into_iter().flatten().filter_map(|(name, amount)| Some((name.clone(), amount.0.parse().ok()?))).collect()
 }
 
 /// Whether two versions of a pod have the same desired state: they may differ in the API's bookkeeping and in the
@@ -207,10 +203,12 @@ mod tests {
 
     #[test]
     fn quality_of_service_follows_requests_and_limits() {
+        let all = json!({"cpu": "1", "memory": "1Gi"});
         let cases = [
             (json!([{"name": "a"}]), "BestEffort"),
             (json!([{"name": "a", "resources": {"requests": {"cpu": "1"}}}]), "Burstable"),
-            (json!([{"name": "a", "resources": {"limits": {"cpu": "1", "memory": "1Gi"}}}]), "Guaranteed"),
+            (json!([{"name": "a", "resources": {"limits": {"cpu": "1", "memory": "1Gi"}}}]), "Burstable"),
+            (json!([{"name": "a", "resources": {"requests": all, "limits": all}}]), "Guaranteed"),
             (
                 json!([{"name": "a", "resources": {"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "500m"}}}]),
                 "Burstable",
@@ -225,6 +223,14 @@ mod tests {
             let pod: Pod = serde_json::from_value(json!({"metadata": {}, "spec": {"containers": containers}})).unwrap();
             assert_eq!(qos_class(&pod), class, "{containers}");
         }
+    }
+
+    #[test]
+    fn pod_level_resources_decide_the_quality_of_service() {
+        let all = json!({"cpu": "1", "memory": "1Gi"});
+        let spec = json!({"resources": {"requests": all, "limits": all}, "containers": [{"name": "a"}]});
+        let pod: Pod = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        assert_eq!(qos_class(&pod), "Guaranteed");
     }
 
     #[test]

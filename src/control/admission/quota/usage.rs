@@ -2,8 +2,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 use objects::pod_resources::{Amounts, amounts, pod_total_with_overhead};
+use objects::qos::qos_class;
 use objects::quantity::Quantity;
-use objects::{Kind, Resource, defaulting, time};
+use objects::{Kind, Resource, time};
 use serde_json::Value;
 
 use crate::values::{list, text};
@@ -129,8 +130,8 @@ fn in_scope(scope: &str, term: &Value, kind: &Kind, object: &Value) -> bool {
         }
         ("", "Pod", "Terminating") => spec["activeDeadlineSeconds"].as_i64().is_some_and(|seconds| seconds >= 0),
         ("", "Pod", "NotTerminating") => spec["activeDeadlineSeconds"].as_i64().is_none_or(|seconds| seconds < 0),
-        ("", "Pod", "BestEffort") => defaulting::qos_class(spec) == "BestEffort",
-        ("", "Pod", "NotBestEffort") => defaulting::qos_class(spec) != "BestEffort",
+        ("", "Pod", "BestEffort") => qos_class(spec) == "BestEffort",
+        ("", "Pod", "NotBestEffort") => qos_class(spec) != "BestEffort",
         ("", "Pod", "PriorityClass") => selects(term, text(&spec["priorityClassName"])),
         ("", "Pod", "CrossNamespacePodAffinity") => reaches_out(&spec["affinity"]),
         _ => false,

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::qos::qos_class;
 use crate::{canonical, kind};
 
 fn of(name: &str) -> &'static Kind {

@@ -80,7 +80,7 @@ pub(crate) fn status(input: &StatusInput<'_>) -> Value {
         "podIP": addresses.first(),
         "podIPs": (!addresses.is_empty()).then(|| listed(&addresses)),
         "startTime": record.start_time.map(time::format),
-        "qosClass": pod.status.as_ref().and_then(|it| it.qos_class.as_deref()).unwrap_or_else(|| view::qos_class(pod)),
+        "qosClass": view::qos_class(pod),
         "reason": reason,
         "message": message,
     });

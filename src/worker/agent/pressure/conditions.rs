@@ -26,9 +26,8 @@ impl Conditions {
     pub fn admit(&self, pod: &Pod) -> Result<(), Failure> {
         let tolerations = view::spec(pod).tolerations.as_deref().unwrap_or_default();
         let is_harmless = |pressure: &Pressure| {
-            let class = pod.status.as_ref().and_then(|it| it.qos_class.as_deref());
             *pressure == Pressure::Memory
-                && (class.unwrap_or_else(|| view::qos_class(pod)) != "BestEffort"
+                && (view::qos_class(pod) != "BestEffort"
                     || placement::tolerates(tolerations, "node.kubernetes.io/memory-pressure", "", "NoSchedule"))
         };
         if is_critical(pod) || self.pressures.keys().all(is_harmless) {

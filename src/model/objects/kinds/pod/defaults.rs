@@ -1,6 +1,4 @@
-//! Defaults of pods and pod templates, and the QoS class of a pod.
-
-use std::collections::BTreeMap;
+//! Defaults of pods and pod templates.
 
 use serde_json::{Map, Value, json};
 
@@ -50,42 +48,6 @@ pub(super) fn spec_of_pod(spec: &mut Map<String, Value>) {
                 }
             }
         }
-    }
-}
-
-/// The QoS class: `Guaranteed`, `Burstable` or `BestEffort`, by the CPU and memory of all containers, or by the
-/// pod-level resources if there are any.
-///
-/// Follows upstream's `pkg/apis/core/v1/helper/qos/qos.go`.
-pub fn qos_class(spec: &Value) -> &'static str {
-    let whole = &spec["resources"];
-    let parts: Vec<&Value> = if whole["requests"].is_object() || whole["limits"].is_object() {
-        vec![whole]
-    } else {
-        let containers = |list: &'static str| spec[list].as_array().into_iter().flatten();
-        containers("containers").chain(containers("initContainers")).map(|container| &container["resources"]).collect()
-    };
-    let mut sums: [BTreeMap<&str, Quantity>; 2] = [BTreeMap::new(), BTreeMap::new()];
-    let mut all_limited = true;
-    for resources in parts {
-        let mut limited = 0;
-        for (side, kind) in ["requests", "limits"].into_iter().enumerate() {
-            for name in ["cpu", "memory"] {
-                let amount = resources[kind].get(name).and_then(|value| Quantity::from_value(value).ok());
-                if let Some(amount) = amount.filter(|amount| amount.sign() > 0) {
-                    let sum = sums[side].entry(name).or_insert(Quantity::ZERO);
-                    *sum = sum.plus(amount);
-                    limited += side;
-                }
-            }
-        }
-        all_limited &= limited == 2;
-    }
-    let [requests, limits] = sums;
-    match (requests.is_empty() && limits.is_empty(), all_limited && requests == limits) {
-        (true, _) => "BestEffort",
-        (false, true) => "Guaranteed",
-        (false, false) => "Burstable",
     }
 }
 

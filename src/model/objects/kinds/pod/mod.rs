@@ -20,6 +20,7 @@ pub(in crate::kinds) mod warnings;
 use serde_json::{Map, Value, json};
 
 use crate::kinds::declaration::{Declaration, Removal, Subresource};
+use crate::qos::qos_class;
 use crate::values::object;
 
 /// Follows `pkg/registry/core/pod/strategy.go`.
@@ -102,7 +103,7 @@ fn prepare_create(pod: &mut Value) {
     if let Some(spec) = pod.get_mut("spec") {
         pod_level_resources::set_defaults(spec);
     }
-    let quality = defaults::qos_class(&pod["spec"]);
+    let quality = qos_class(&pod["spec"]);
     pod["status"] = json!({"phase": "Pending", "qosClass": quality});
     if pod["spec"]["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty()) {
         pod["status"]["conditions"] = json!([{

@@ -5,8 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::defaults::qos_class;
 use super::validation;
+use crate::qos::qos_class;
 use crate::validation::{Faults, text};
 use crate::values::{by_name, objects, set_or_remove};
 
