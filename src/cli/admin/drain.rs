@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Call, Client, PatchKind};
 use http::Method;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use objects::pod_phase;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads
             continue;
         }
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        let is_ending = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Succeeded" | "Failed"));
+        let is_ending = pod.metadata.deletion_timestamp.is_some() || phase.is_some_and(pod_phase::is_terminal);
         if controller.is_none() && !is_ending {
             found.losses.push(format!("pod {}, which has no controller to replace it", Evicted::of(pod)));
         }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use objects::{Resource, Status};
+use objects::{Resource, Status, pod_phase};
 use registry::Draft;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -167,7 +167,7 @@ impl PodInfo {
 
 /// Whether a pod has terminated: it has succeeded or failed.
 pub(crate) fn is_terminal(pod: &Stored) -> bool {
-    matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed")
+    pod_phase::is_terminal(pod.meta().field("status.phase"))
 }
 
 /// Whether an event changes how a pod counts as a replica: its labels, owners, phase, readiness or deletion. Its binding

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use network_model::policies::NamedPort;
+use objects::pod_phase;
 use state::Stored;
 
 /// The resource of pods.
@@ -38,5 +39,5 @@ impl Endpoint {
 /// its address, which another pod may have by now.
 pub(crate) fn counts(pod: &Stored) -> bool {
     let meta = pod.meta();
-    meta.field("spec.hostNetwork") != "true" && !matches!(meta.field("status.phase"), "Succeeded" | "Failed")
+    meta.field("spec.hostNetwork") != "true" && !pod_phase::is_terminal(meta.field("status.phase"))
 }

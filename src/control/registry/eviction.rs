@@ -9,7 +9,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use objects::lifecycle::DeleteOptions;
 use objects::selector::Labels;
-use objects::{Key, Object, Status, conditions, kind};
+use objects::{Key, Object, Status, conditions, kind, pod_phase};
 use serde_json::{Value, json};
 use state::{Change, Precondition, State, Stored};
 
@@ -78,7 +78,8 @@ impl Draft {
 
 /// Pods that have ended, have not started or are being deleted do not count as disruptions.
 fn is_disruption(pod: &Stored) -> bool {
-    !pod.meta().deleting && !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed" | "Pending")
+    let phase = pod.meta().field("status.phase");
+    !pod.meta().deleting && phase != "Pending" && !pod_phase::is_terminal(phase)
 }
 
 /// The selector of a budget, parsed once per revision; a budget without one selects no pod.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use objects::{Key, Status, conditions};
+use objects::{Key, Status, conditions, pod_phase};
 use placement::claims;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -174,7 +174,7 @@ impl Restoration {
         };
         let status = &manifest["status"];
         let has_ended = match name.kind.as_str() {
-            "Pod" => status["phase"] == "Succeeded" || status["phase"] == "Failed",
+            "Pod" => status["phase"].as_str().is_some_and(pod_phase::is_terminal),
             "Job" => conditions::is_true(status, "Complete") || conditions::is_true(status, "Failed"),
             _ => false,
         };

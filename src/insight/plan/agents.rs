@@ -8,7 +8,7 @@ use explain::Inspector;
 use explain::summaries::{self, Node};
 use jiff::SignedDuration;
 use objects::lifecycle::DeleteOptions;
-use objects::{Key, conditions};
+use objects::{Key, conditions, pod_phase};
 use registry::{Draft, Error};
 use serde_json::json;
 use state::{EventKind, Revision, State, Stored};
@@ -31,7 +31,7 @@ pub(crate) struct Agents {
 
 /// The node of a pod that has one and has not ended.
 pub(crate) fn place(pod: &Stored) -> Option<&str> {
-    let has_ended = matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed");
+    let has_ended = pod_phase::is_terminal(pod.meta().field("status.phase"));
     Some(pod.meta().field("spec.nodeName")).filter(|node| !node.is_empty() && !has_ended)
 }
 

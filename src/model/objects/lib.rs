@@ -21,6 +21,7 @@ pub mod managed_fields;
 pub mod merge_schema;
 pub mod object;
 pub mod patch;
+pub mod pod_phase;
 pub mod pod_resources;
 pub mod policy_enforcement;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use objects::pod_phase;
 use objects::pod_resources::Amounts;
 use objects::qos::{self, Requirements};
 use runtime::PodRef;
@@ -130,7 +131,7 @@ impl RestartPolicy {
 
 /// Whether the pod has succeeded or failed, by its phase in the API.
 pub fn is_terminal(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
+    pod_phase::is_terminal(phase(pod))
 }
 
 /// The phase in the API.

@@ -3,6 +3,7 @@
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{Container, Event, Pod, Service};
 use k8s_openapi::api::networking::v1::IngressClass;
+use objects::pod_phase;
 use serde::Serialize;
 
 use super::manifests::{CONTROLLER, GATEWAY_SWITCH, NAME, NAMESPACE};
@@ -99,7 +100,7 @@ fn is_ready(pod: &Pod) -> bool {
 
 /// A node's shutdown leaves such pods behind.
 fn has_ended(pod: &Pod) -> bool {
-    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded"))
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).is_some_and(pod_phase::is_terminal)
 }
 
 /// Text from a registry or an event, without the characters that control a terminal.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use network_model::policies::Protocol;
+use objects::pod_phase;
 
 use super::target::{Target, is_label};
 
@@ -96,7 +97,7 @@ impl Port {
 
 /// The addresses of a pod, unless it has ended.
 pub fn addresses(pod: &Pod) -> Vec<IpAddr> {
-    let status = pod.status.iter().filter(|status| !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
+    let status = pod.status.iter().filter(|status| !status.phase.as_deref().is_some_and(pod_phase::is_terminal));
     status.flat_map(|status| status.pod_ips.iter().flatten()).filter_map(|one| one.ip.parse().ok()).collect()
 }
 

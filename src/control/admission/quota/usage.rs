@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use objects::pod_resources::{Amounts, amounts, pod_total_with_overhead};
 use objects::qos::qos_class;
 use objects::quantity::Quantity;
-use objects::{Kind, Resource, time};
+use objects::{Kind, Resource, pod_phase, time};
 use serde_json::Value;
 
 use crate::values::{list, text};
@@ -64,7 +64,7 @@ pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
 
 /// Whether a pod still uses resources: not after it has ended, and not after the grace period of its deletion.
 fn runs(pod: &Value, now: Timestamp) -> bool {
-    let ended = matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
+    let ended = pod_phase::is_terminal(text(&pod["status"]["phase"]));
     !ended && overdue_at(pod).is_none_or(|at| now <= at)
 }
 

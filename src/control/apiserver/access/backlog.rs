@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 
-use objects::{Resource, Status};
+use objects::{Resource, Status, pod_phase};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use state::{EventKind, State, Stored, Term};
@@ -175,7 +175,7 @@ struct Condition {
 fn is_waiting(stored: &Stored) -> bool {
     struct Waiting(bool);
     let (meta, is_pod) = (stored.meta(), stored.key.resource.as_str() == PODS);
-    let has_ended = || matches!(meta.field("status.phase"), "Succeeded" | "Failed");
+    let has_ended = || pod_phase::is_terminal(meta.field("status.phase"));
     if meta.deleting || (is_pod && (!meta.field("spec.nodeName").is_empty() || has_ended())) {
         return false;
     }

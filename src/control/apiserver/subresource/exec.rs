@@ -2,6 +2,7 @@
 
 use hyper::upgrade::OnUpgrade;
 use objects::Status;
+use objects::pod_phase;
 
 use crate::access::limiter::Permit;
 use crate::context::RequestContext;
@@ -25,7 +26,8 @@ pub async fn exec(
     upgrading: OnUpgrade,
 ) -> Result<Response, Status> {
     let (_, pod) = registry::read(context, target).await?;
-    if let Some(phase @ ("Succeeded" | "Failed")) = pod["status"]["phase"].as_str() {
+    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
+    if pod_phase::is_terminal(phase) {
         let what = if action == "exec" { "exec into" } else { "attach to" };
         return Err(Status::bad_request(format!(
             "cannot {what} a container in a completed pod; current phase is {phase}"

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use objects::pod_phase;
 use serde_json::{Value, json};
 use state::Stored;
 
@@ -61,7 +62,7 @@ impl EndpointPod {
             hostname: present(spec.and_then(|spec| spec.hostname.as_deref())),
             subdomain: present(spec.and_then(|spec| spec.subdomain.as_deref())),
             is_ready: conditions.any(|one| one.type_ == "Ready" && one.status == "True"),
-            is_terminal: matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
+            is_terminal: status.and_then(|status| status.phase.as_deref()).is_some_and(pod_phase::is_terminal),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
         }
     }

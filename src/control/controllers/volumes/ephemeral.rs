@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use objects::{Key, Resource};
+use objects::{Key, Resource, pod_phase};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored};
@@ -34,7 +34,7 @@ impl EphemeralClaims {
         let Some(stored) = state.get(key).filter(|stored| has_ephemeral(stored)) else {
             return Ok(Requeue::Never);
         };
-        let ended = matches!(stored.meta().field("status.phase"), "Succeeded" | "Failed");
+        let ended = pod_phase::is_terminal(stored.meta().field("status.phase"));
         if stored.meta().deleting || ended {
             return Ok(Requeue::Never);
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use objects::{Key, Resource};
+use objects::{Key, Resource, pod_phase};
 use state::{Revision, State, Stored};
 
 use super::pod_reader::{PodReader, ReadPod};
@@ -211,6 +211,5 @@ impl Mirror {
 fn is_relevant(stored: &Stored) -> bool {
     let meta = stored.meta();
     let is_pending = || !meta.deleting && matches!(meta.field("spec.schedulerName"), "" | NAME);
-    !matches!(meta.field("status.phase"), "Succeeded" | "Failed")
-        && (!meta.field("spec.nodeName").is_empty() || is_pending())
+    !pod_phase::is_terminal(meta.field("status.phase")) && (!meta.field("spec.nodeName").is_empty() || is_pending())
 }

@@ -7,6 +7,7 @@ use explain::summaries::{self, Basic, Node};
 use explain::text::amount;
 use k8s_openapi::api::core::v1 as api;
 use maud::{Markup, html};
+use objects::pod_phase;
 use placement::Amounts;
 use state::{Stored, Term};
 
@@ -78,7 +79,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route, usage: &Usage) -> Mark
 fn row<'a>(view: &Inspector<'a>, node: &'a Stored, used: Option<(i64, i64)>) -> Markup {
     let (machine, (tone, state)) = (node.summary(Machine::of), status(node));
     let mut pods = view.find(Term::node(&node.key.name));
-    pods.retain(|pod| !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed"));
+    pods.retain(|pod| !pod_phase::is_terminal(pod.meta().field("status.phase")));
     let requests = pods.iter().map(|pod| pod.summary(Requests::of));
     let sum = requests.fold((0_i64, 0_i64), |sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)));
     // A sum of only some pods would mislead.

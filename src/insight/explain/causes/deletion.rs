@@ -1,5 +1,6 @@
 //! Objects that do not go away: grace periods, dead nodes, finalizers, dependents, the content of namespaces.
 
+use objects::pod_phase;
 use placement::claims;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -41,7 +42,7 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosi
 /// A pod whose containers may still run.
 fn terminating<'a>(view: &Inspector<'a>, stored: &'a Stored, basic: &Basic, overdue: i64) -> Option<Finding> {
     let (name, node) = (view.name(&stored.key), stored.meta().field("spec.nodeName"));
-    if node.is_empty() || matches!(stored.meta().field("status.phase"), "Succeeded" | "Failed") {
+    if node.is_empty() || pod_phase::is_terminal(stored.meta().field("status.phase")) {
         return None;
     }
     if let Some(failure) = node::failure(view, node) {

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use network_model::policies;
 use network_model::policies::Protocol;
+use objects::pod_phase;
 use objects::selector::Labels;
 use serde_json::json;
 use state::Stored;
@@ -30,7 +31,7 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored, purpose: Pu
     let Some(selector) = selector.filter(|_| view.may_list("pods", &name.namespace)) else { return diagnosis };
     let Ok(labels) = Labels::from_value(&json!({"matchLabels": selector})) else { return diagnosis };
     let mut pods = view.select("pods", &name.namespace, &labels);
-    pods.retain(|pod| !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed"));
+    pods.retain(|pod| !pod_phase::is_terminal(pod.meta().field("status.phase")));
     if pods.is_empty() {
         let is_old =
             view.seconds_since(service.metadata.creation_timestamp.as_ref().map(|time| time.0)) > PATIENCE_SECONDS;

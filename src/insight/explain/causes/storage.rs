@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use objects::Key;
+use objects::pod_phase;
 use objects::selector::Labels;
 use placement::claims;
 use placement::claims::{Classes, UsedClaim};
@@ -41,7 +42,7 @@ pub(super) fn of_pod<'a>(view: &Inspector<'a>, stored: &Stored, pod: &Pod) -> Di
 pub(super) fn users<'a>(view: &Inspector<'a>, claim: &Stored) -> Vec<&'a Stored> {
     let mut pods = view.list("pods", &claim.key.namespace);
     pods.retain(|pod| {
-        !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed")
+        !pod_phase::is_terminal(pod.meta().field("status.phase"))
             && summaries::claims_of(pod).0.iter().any(|name| **name == *claim.key.name)
     });
     pods

@@ -1,5 +1,6 @@
 //! Workloads that lack pods, are paused or suspended, or have given up.
 
+use objects::pod_phase;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use state::{Stored, Term};
@@ -113,7 +114,7 @@ fn lower_ordinal(workload: &Workload, name: &ObjectRef, pods: &[&Stored]) -> Opt
 
 /// Why a controller has fewer pods than it wants: by a dry run, else by its condition or event.
 fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workload, pods: &[&Stored]) -> Diagnosis<'a> {
-    let is_active = |pod: &&&Stored| !matches!(pod.meta().field("status.phase"), "Succeeded" | "Failed");
+    let is_active = |pod: &&&Stored| !pod_phase::is_terminal(pod.meta().field("status.phase"));
     let active = pods.iter().filter(is_active).count();
     let is_job = stored.key.resource.as_str() == "jobs.batch";
     // A Job has fewer pods near its end.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::{metadata_of, strings};
 use crate::kinds::declaration::Removal;
 use crate::values::ensure_map;
-use crate::{Kind, Status, time};
+use crate::{Kind, Status, pod_phase, time};
 
 /// Kind of the options of a DELETE.
 const NAME: &str = "DeleteOptions";
@@ -257,7 +257,7 @@ fn graceful(old: &Value, new: &mut Value, options: &DeleteOptions, now: &str) ->
         return Ok(Grace::Seconds(period));
     }
     let unscheduled = old["spec"]["nodeName"].as_str().unwrap_or("").is_empty();
-    let over = matches!(old["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let over = old["status"]["phase"].as_str().is_some_and(pod_phase::is_terminal);
     let period = match options.grace.or_else(|| old["spec"]["terminationGracePeriodSeconds"].as_i64()) {
         _ if unscheduled || over => 0,
         Some(period) if period < 0 => 1,

@@ -7,6 +7,7 @@ use super::resize;
 use super::sync;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod, VolumeMount};
+use objects::pod_phase;
 use objects::time;
 use pods::events::bounded;
 use pods::observed::ObservedPod;
@@ -51,7 +52,7 @@ pub(crate) fn status(input: &StatusInput<'_>) -> Value {
     let input = &StatusInput { observed: &shown, ..*input };
     let StatusInput { pod, observed, record, .. } = *input;
     let phase = phase(input, running);
-    let over = phase == "Succeeded" || phase == "Failed";
+    let over = pod_phase::is_terminal(phase);
     let init: Vec<Value> =
         view::init_containers(pod).iter().map(|it| container_status(input, it, Role::Init, over)).collect();
     let regular: Vec<Value> =
@@ -173,7 +174,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     let done = |it: &Value| if of_sidecar(&it) { is(it, "started") } else { is(it, "ready") };
     let initialized = any_started || phase == "Succeeded" || init.iter().all(done);
     let all: Vec<Value> = init.iter().filter(of_sidecar).chain(regular).cloned().collect();
-    let completed = phase == "Succeeded" || phase == "Failed";
+    let completed = pod_phase::is_terminal(phase);
     let containers_ready = !completed && all.iter().all(|it| is(it, "ready"));
     let gates_open = view::spec(pod).readiness_gates.iter().flatten().all(|gate| {
         let known = pod.status.as_ref().and_then(|status| status.conditions.as_ref());

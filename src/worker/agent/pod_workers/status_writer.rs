@@ -8,6 +8,7 @@ use base::task::Task;
 use client::{Call, Client, RevisionFloor};
 use http::Method;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use objects::pod_phase;
 use runtime::PodRef;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -89,7 +90,7 @@ const OWN_FIELDS: [&str; 4] = ["phase", "containerStatuses", "initContainerStatu
 /// failed keeps its phase, whoever set it.
 fn merged(status: Option<&PodStatus>, newest: &Value) -> Result<PodStatus, serde_json::Error> {
     let mut status = serde_json::to_value(status.cloned().unwrap_or_default())?;
-    let over = matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let over = status["phase"].as_str().is_some_and(pod_phase::is_terminal);
     for field in OWN_FIELDS.into_iter().filter(|field| *field != "phase" || !over) {
         if let Some(value) = newest.get(field) {
             status[field] = value.clone();

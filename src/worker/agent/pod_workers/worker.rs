@@ -25,6 +25,7 @@ use crate::runtime_cache::RuntimeCache;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use objects::pod_phase;
 use pods::CONFIG_AGE;
 use pods::config::Freshness;
 use pods::failure::Failure;
@@ -401,7 +402,7 @@ impl Worker {
         {
             POD_STARTS.observe((), self.received.elapsed());
         }
-        if matches!(status["phase"].as_str(), Some("Succeeded" | "Failed")) {
+        if status["phase"].as_str().is_some_and(pod_phase::is_terminal) {
             self.context.release_resources(&self.pod_ref.uid);
         }
         self.context.set_previous_instances(&self.pod_ref.uid, previous_instances(&status));

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::columns::{AGE, Column, NAME, human_duration, since};
+use crate::pod_phase;
 use crate::time;
 use crate::values::{list, number, text, text_or};
 
@@ -95,7 +96,7 @@ fn observe(pod: &Value) -> Seen {
     if pod["metadata"]["deletionTimestamp"].is_string() {
         if status["reason"] == NODE_LOST {
             seen.reason = "Unknown".into();
-        } else if !matches!(phase, "Succeeded" | "Failed") {
+        } else if !pod_phase::is_terminal(phase) {
             seen.reason = "Terminating".into();
         }
     }
