@@ -74,18 +74,7 @@ fn duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.parse::<u32>() {
         return Some(Duration::from_secs(seconds.into()));
     }
-    let (mut rest, mut total) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let (unit, seconds) = [("ms", 0.001), ("us", 1e-6), ("ns", 1e-9), ("h", 3600.0), ("m", 60.0), ("s", 1.0)]
-            .into_iter()
-            .find(|(unit, _)| rest.starts_with(unit))?;
-        rest = &rest[unit.len()..];
-        total += number * seconds;
-    }
-    Duration::try_from_secs_f64(total).ok()
+    Duration::try_from(objects::time::parse_duration(text).ok()?).ok()
 }
 
 /// One segment of a path, decoded.
@@ -125,6 +114,13 @@ mod tests {
         for text in ["x", "-1s", "1", "1d", "s", "1s2", "1e400s"] {
             assert_eq!(duration(text).is_some(), text == "1", "{text}");
         }
+    }
+
+    #[test]
+    fn signs_microseconds_and_the_range_of_durations_are_gos() {
+        assert_eq!(duration("+1s"), Some(Duration::from_secs(1)));
+        assert_eq!(duration("5µs"), Some(Duration::from_micros(5)));
+        assert_eq!(duration("99999999h"), None);
     }
 
     #[test]
