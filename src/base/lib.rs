@@ -1,6 +1,6 @@
 //! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry,
 //! metrics, a limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files,
-//! and free ports.
+//! free ports, and the list of mounts.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
@@ -13,6 +13,7 @@ pub mod files;
 pub mod keyed_metrics;
 pub mod log_limit;
 pub mod metrics;
+pub mod mountinfo;
 pub mod percent;
 pub mod ports;
 mod query;

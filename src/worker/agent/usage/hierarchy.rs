@@ -34,18 +34,18 @@ impl Hierarchy {
     /// The hierarchies in the text of `/proc/PID/mountinfo`.
     pub fn from_mountinfo(mountinfo: &str) -> Self {
         let mut found = Self::default();
-        for mount in text::mounts(mountinfo) {
+        for mount in base::mountinfo::parse(mountinfo.as_bytes()) {
             // Of several mounts, that under `/sys/fs/cgroup` counts, and the last one hides those before it.
             let keep = |slot: &mut Option<Mounted>| {
-                if slot.is_none() || mount.point.starts_with("/sys/fs/cgroup") {
-                    *slot = Some(Mounted { root: mount.root.into(), point: mount.point.into() });
+                if slot.is_none() || mount.point().to_string_lossy().starts_with("/sys/fs/cgroup") {
+                    *slot = Some(Mounted { root: mount.root(), point: mount.point() });
                 }
             };
-            if mount.kind == "cgroup2" {
+            if mount.is_kind("cgroup2") {
                 keep(&mut found.v2);
             }
             for (slot, controller) in found.v1.iter_mut().zip(V1_CONTROLLERS) {
-                if mount.kind == "cgroup" && mount.options.split(',').any(|option| option == controller) {
+                if mount.is_kind("cgroup") && mount.has_option(controller) {
                     keep(slot);
                 }
             }

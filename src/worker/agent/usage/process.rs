@@ -2,7 +2,7 @@
 
 use crate::usage::machine::TICK_NANOS;
 use crate::usage::text::{self, field};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The usage of this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -73,8 +73,8 @@ fn parse_interfaces(text: &str) -> Vec<Interface> {
 }
 
 fn parse_writable_layer(mountinfo: &str) -> Option<PathBuf> {
-    let root = text::mounts(mountinfo).find(|mount| mount.point == "/" && mount.kind == "overlay")?;
-    root.options.split(',').find_map(|option| option.strip_prefix("upperdir=")).map(PathBuf::from)
+    let mut mounts = base::mountinfo::parse(mountinfo.as_bytes());
+    mounts.find(|mount| mount.is_kind("overlay") && mount.point() == Path::new("/"))?.path_option("upperdir")
 }
 
 #[cfg(test)]
@@ -96,6 +96,12 @@ mod tests {
         let root = "1 0 0:1 / / rw master:1 - overlay overlay rw,lowerdir=/a:/b,upperdir=/s/7/fs,workdir=/s/7/work\n";
         assert_eq!(parse_writable_layer(&format!("{other}{root}")), Some("/s/7/fs".into()));
         assert_eq!(parse_writable_layer(other), None);
+    }
+
+    #[test]
+    fn the_path_of_the_writable_layer_is_unescaped() {
+        let root = r"1 0 0:1 / / rw - overlay overlay rw,upperdir=/my\040disk/fs";
+        assert_eq!(parse_writable_layer(root), Some("/my disk/fs".into()));
     }
 
     #[test]

@@ -32,30 +32,6 @@ pub(crate) fn field(text: &str, key: &str) -> Option<u64> {
     rest.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// A line of `/proc/PID/mountinfo`.
-pub(crate) struct Mount<'a> {
-    /// The directory of the file system that is mounted.
-    pub root: &'a str,
-    pub point: &'a str,
-    pub kind: &'a str,
-    /// The options of the file system, separated by commas.
-    pub options: &'a str,
-}
-
-/// The mounts in the text of `/proc/PID/mountinfo`.
-pub(crate) fn mounts(mountinfo: &str) -> impl Iterator<Item = Mount<'_>> {
-    mountinfo.lines().filter_map(|line| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' ').skip(3), file_system.split(' '));
-        Some(Mount {
-            root: mount.next()?,
-            point: mount.next()?,
-            kind: file_system.next()?,
-            options: file_system.nth(1)?,
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
