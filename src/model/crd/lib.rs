@@ -13,7 +13,6 @@ mod field_path;
 mod format;
 mod json;
 pub mod jsonpath;
-mod names;
 pub mod object;
 pub mod openapi;
 mod ownership;

@@ -1,7 +1,8 @@
-//! Named formats of text (`format.dns1123Label()`). The rules of Kubernetes' names are short, so they are written out
-//! here: those in `objects` have messages that belong to fields.
+//! Named formats of text (`format.dns1123Label()`). Most rules of Kubernetes' names are written out here,
+//! because those in `objects` have other messages.
 
 use jiff::civil::Date;
+use objects::validation::names::{dns_1035_label, is_dns_label};
 
 use super::answer::{Answer, made};
 use crate::time;
@@ -30,9 +31,6 @@ const LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alpha
 const SUBDOMAIN: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and \
                          must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
                          '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
-const OLD_LABEL: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic \
-                         character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for \
-                         validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
 const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and \
                            must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', \
                            regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
@@ -78,15 +76,12 @@ fn faults(name: &str, text: &str) -> Vec<String> {
     match name {
         "dns1123Label" => {
             broken(text.len() > 63, "must be no more than 63 characters");
-            broken(!is_label(text), LABEL);
+            broken(!is_dns_label(text), LABEL);
         }
-        "dns1035Label" => {
-            broken(text.len() > 63, "must be no more than 63 characters");
-            broken(!is_label(text) || !text.starts_with(|first: char| first.is_ascii_lowercase()), OLD_LABEL);
-        }
+        "dns1035Label" => return dns_1035_label(text),
         "dns1123Subdomain" => {
             broken(text.len() > 253, "must be no more than 253 characters");
-            broken(!text.split('.').all(is_label), SUBDOMAIN);
+            broken(!text.split('.').all(is_dns_label), SUBDOMAIN);
         }
         "labelValue" => {
             broken(text.len() > 63, "must be no more than 63 characters");
@@ -96,7 +91,10 @@ fn faults(name: &str, text: &str) -> Vec<String> {
             let name = match text.split_once('/') {
                 Some((prefix, name)) => {
                     broken(prefix.is_empty(), "prefix part must be non-empty");
-                    broken(!prefix.is_empty() && !prefix.split('.').all(is_label), &format!("prefix part {SUBDOMAIN}"));
+                    broken(
+                        !prefix.is_empty() && !prefix.split('.').all(is_dns_label),
+                        &format!("prefix part {SUBDOMAIN}"),
+                    );
                     name
                 }
                 None => text,
@@ -116,14 +114,6 @@ fn faults(name: &str, text: &str) -> Vec<String> {
         _ => {}
     }
     faults
-}
-
-fn is_label(text: &str) -> bool {
-    let outer = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-    let bytes = text.as_bytes();
-    outer(bytes.first())
-        && outer(bytes.last())
-        && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
 }
 
 fn is_name(text: &str) -> bool {

@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 
+use objects::validation::names::dns_1035_label;
 use objects::{Cause, Kind};
 use serde_json::{Value, json};
 
@@ -16,7 +17,6 @@ use crate::columns::Column;
 use crate::faults::Faults;
 use crate::field_path::FieldPath;
 use crate::json::{list, text};
-use crate::names::dns_1035_label;
 use crate::schema::{check_defaults, depth_fits, keywords, structural};
 use crate::{RuleCompiler, Schema, rules, selectable};
 

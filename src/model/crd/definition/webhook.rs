@@ -4,12 +4,12 @@
 //! `apiserver/pkg/util/webhook/validation.go`.
 
 use base64::Engine as _;
+use objects::validation::names::dns_1035_label;
 use serde_json::Value;
 
 use crate::faults::Faults;
 use crate::field_path::FieldPath;
 use crate::json::{list, text};
-use crate::names::dns_1035_label;
 
 /// Supported versions of ConversionReview.
 const REVIEWS: [&str; 2] = ["v1", "v1beta1"];

@@ -3,6 +3,7 @@
 //! Follows upstream's `pkg/apiserver/schema/objectmeta/{algorithm,coerce,validation}.go`.
 
 use objects::canonical::{self, Warning};
+use objects::validation::names::dns_1035_label;
 use objects::{Cause, Kind};
 use serde_json::{Map, Value, json};
 
@@ -10,7 +11,6 @@ use super::model::Schema;
 use super::prune::is_meta;
 use crate::faults::Faults;
 use crate::field_path::FieldPath;
-use crate::names::dns_1035_label;
 
 /// The message of metadata in the field table.
 pub(crate) const OBJECT_META: &str = "k8s.io.apimachinery.pkg.apis.meta.v1.ObjectMeta";

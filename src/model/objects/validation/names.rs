@@ -46,7 +46,10 @@ pub fn dns_search_domain(name: &str) -> Vec<String> {
 
 /// An RFC 1035 label, which starts with a letter, for names of services: they become host names.
 pub fn dns_1035_label(name: &str) -> Vec<String> {
-    let mut faults = length(name, LABEL_MAX);
+    let mut faults = Vec::new();
+    if name.len() > LABEL_MAX {
+        faults.push(format!("must be no more than {LABEL_MAX} characters"));
+    }
     if !is_dns_label(name) || !name.starts_with(|letter: char| letter.is_ascii_lowercase()) {
         faults.push(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and \
@@ -318,5 +321,10 @@ mod tests {
                 assert_eq!(rule(name), Vec::<String>::new(), "{name}");
             }
         }
+    }
+
+    #[test]
+    fn the_length_of_a_dns_1035_label_is_reported_in_characters() {
+        assert_eq!(dns_1035_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
     }
 }
