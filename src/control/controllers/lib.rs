@@ -5,6 +5,7 @@
 //! so that a missed or repeated event does no harm.
 
 mod access;
+mod catalog;
 mod custom_dns;
 pub mod error;
 mod extensions;
@@ -96,66 +97,10 @@ pub async fn run(
     let recorder = events::recorder(store.clone(), tenure.stopping());
     let context = Context { store, registry, recorder, options: Arc::new(options) };
     let group = TaskGroup::new("controllers");
-    let health = Arc::new(node::NodeHealth::new(Arc::clone(&liveness), &context.options));
-    let indexes = Arc::new(framework::indexes::Indexes::default());
-    let controllers: Vec<Arc<dyn framework::runner::Controller>> = vec![
-        Arc::new(system_namespaces::SystemNamespaces::new(context.clone())),
-        Arc::new(access::bootstrap_policy::BootstrapPolicy::new(context.clone())),
-        Arc::new(access::cluster_role_aggregation::ClusterRoleAggregation::new(context.clone())),
-        Arc::new(access::service_accounts::ServiceAccounts::new(context.clone())),
-        Arc::new(namespace::Namespaces::new(context.clone())),
-        Arc::new(extensions::crd::CustomResourceDefinitions::new(context.clone())),
-        Arc::new(extensions::api_services::ApiServices::new(context.clone())),
-        Arc::new(access::cluster_authentication_trust::ClusterAuthenticationTrust::new(context.clone())),
-        Arc::new(garbage_collector::GarbageCollector::new(context.clone())),
-        Arc::new(workloads::deployment::Deployments::new(context.clone())),
-        Arc::new(workloads::replicaset::ReplicaSets::new(context.clone())),
-        Arc::new(workloads::replicaset::ReplicaSets::replication_controllers(context.clone())),
-        Arc::new(workloads::statefulset::StatefulSets::new(context.clone())),
-        Arc::new(workloads::daemonset::DaemonSets::new(context.clone())),
-        Arc::new(node::NodeLifecycle::new(context.clone(), Arc::clone(&health))),
-        Arc::new(node::TaintEviction::new(context.clone(), Arc::clone(&health))),
-        Arc::new(node::Failover::new(context.clone())),
-        Arc::new(node::PolicySupport::new(context.clone())),
-        Arc::new(node::NetworkEncryption::new(context.clone())),
-        Arc::new(access::token_cleaner::TokenCleaner::new(context.clone())),
-        Arc::new(workloads::job::Jobs::new(context.clone())),
-        Arc::new(workloads::cronjob::CronJobs::new(context.clone())),
-        Arc::new(workloads::disruption::DisruptionBudgets::new(context.clone())),
-        Arc::new(workloads::autoscaler::Autoscalers::new(context.clone(), Arc::clone(&liveness))),
-        Arc::new(service::ServiceCidrs::new(context.clone())),
-        Arc::new(service::KubernetesService::new(context.clone())),
-        Arc::new(service::DnsService::new(context.clone())),
-        Arc::new(custom_dns::CustomDns::new(context.clone())),
-        Arc::new(service::FloatingAddressKinds::new(context.clone())),
-        Arc::new(service::AddressPools::new(context.clone())),
-        Arc::new(service::AllocationRepair::new(context.clone())),
-        Arc::new(service::EndpointSlices::new(context.clone())),
-        Arc::new(service::LegacyEndpoints::new(context.clone())),
-        Arc::new(service::EndpointSliceMirroring::new(context.clone())),
-        Arc::new(volumes::StorageClasses::new(context.clone())),
-        Arc::new(volumes::SnapshotKinds::new(context.clone())),
-        Arc::new(priority_classes::PriorityClasses::new(context.clone())),
-        Arc::new(resource_quota::ResourceQuotas::new(context.clone())),
-        Arc::new(access::data_keys::DataKeyRotation::new(context.clone())),
-        Arc::new(access::certificates::Certificates::new(context.clone())),
-        Arc::new(access::signing_keys::SigningKeys::new(context.clone())),
-        Arc::new(access::service_account_tokens::ServiceAccountTokens::new(context.clone())),
-        Arc::new(extensions::validating_policy_status::ValidatingPolicyStatus::new(context.clone())),
-    ];
-    let indexed: Vec<Arc<dyn framework::runner::Controller>> = vec![
-        Arc::clone(&indexes) as Arc<dyn framework::runner::Controller>,
-        Arc::new(node::PodGc::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(node::NodeRanges::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(service::LoadBalancers::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(service::AddressHolders::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::Claims::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::Volumes::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::EphemeralClaims::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::Snapshots::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::VolumeMoves::new(context.clone(), Arc::clone(&indexes))),
-        Arc::new(volumes::VolumeAttachments::new(context.clone(), Arc::clone(&indexes))),
-    ];
+    let dependencies = catalog::Dependencies::new(context, liveness);
+    let controllers = catalog::starting(catalog::Start::AtOnce, &dependencies);
+    let indexed = catalog::starting(catalog::Start::AfterIndexes, &dependencies);
+    let catalog::Dependencies { context, health, indexes, .. } = dependencies;
     let activities = framework::backlog::Activities::new(context.store.clone());
     for controller in controllers {
         let reporter = activities.add(controller.name());

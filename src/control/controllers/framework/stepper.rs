@@ -1,6 +1,6 @@
 //! The controllers of workloads for a simulation: they sync when they are asked to, and only what has changed since it began.
 //!
-//! Controllers that make keys, sign certificates or call other servers must never be among them.
+//! The catalog says which controllers these are.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,12 +17,8 @@ use state::Revision;
 use store::FencedStore;
 use tokio::sync::mpsc::Receiver;
 
-use crate::access::service_accounts;
-use crate::extensions::crd;
-use crate::framework::indexes;
 use crate::framework::runner::{Controller, Requeue};
-use crate::workloads::{daemonset, deployment, disruption, job, replicaset, statefulset};
-use crate::{Context, Error, Options, node, resource_quota, volumes};
+use crate::{Context, Error, Options, catalog, node};
 
 /// Room for the events of one sync.
 const NOTES_MAX: usize = 16_384;
@@ -60,23 +56,7 @@ impl Stepper {
         };
         let ((recorder, notes), state) = (Recorder::to_channel(NOTES_MAX), store.current());
         let context = Context { store, registry, recorder, options: Arc::new(options) };
-        let health = Arc::new(node::NodeHealth::new(Arc::default(), &context.options));
-        let indexes = Arc::new(indexes::Indexes::default());
-        let controllers: Vec<Arc<dyn Controller>> = vec![
-            Arc::new(service_accounts::ServiceAccounts::new(context.clone())),
-            Arc::new(crd::CustomResourceDefinitions::new(context.clone())),
-            Arc::new(resource_quota::ResourceQuotas::new(context.clone())),
-            Arc::new(node::TaintEviction::new(context.clone(), health)),
-            Arc::new(deployment::Deployments::new(context.clone())),
-            Arc::new(replicaset::ReplicaSets::new(context.clone())),
-            Arc::new(replicaset::ReplicaSets::replication_controllers(context.clone())),
-            Arc::new(statefulset::StatefulSets::new(context.clone())),
-            Arc::new(daemonset::DaemonSets::new(context.clone())),
-            Arc::new(job::Jobs::new(context.clone())),
-            Arc::new(disruption::DisruptionBudgets::new(context.clone())),
-            Arc::new(volumes::Claims::new(context.clone(), Arc::clone(&indexes))),
-            Arc::new(volumes::EphemeralClaims::new(context.clone(), indexes)),
-        ];
+        let controllers = catalog::for_plans(&catalog::Dependencies::new(context.clone(), Arc::default()));
         let stepped = |controller: Arc<dyn Controller>| {
             // Some build their indexes here.
             controller.all_keys(&state);
