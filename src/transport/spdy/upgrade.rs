@@ -13,12 +13,6 @@ pub const SPDY: &str = "SPDY/3.1";
 /// The header with the protocols that a SPDY client speaks, and in the answer the one chosen.
 pub const PROTOCOL_VERSION: &str = "x-stream-protocol-version";
 
-/// The header of a refusal (403) with the protocols that would have been accepted.
-pub const ACCEPTED_VERSIONS: &str = "x-accepted-stream-protocol-versions";
-
-/// What stands before a protocol's name in a WebSocket subprotocol when SPDY is tunnelled.
-pub const TUNNEL_PREFIX: &str = "SPDY/3.1+";
-
 /// The upgrade that a request asks for, with the protocols that it offers, the preferred one first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestedUpgrade {

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The outcome of a runtime call.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a runtime call failed. [`Error::is_retryable`] says whether the same call may succeed later by itself.
+/// Why a runtime call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The image is not on this engine; pull it, then create again.
@@ -121,26 +121,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the same call may succeed later without anyone changing it.
-    pub fn is_retryable(&self) -> bool {
-        match self {
-            Error::ImagePull { .. }
-            | Error::EngineUnreachable { .. }
-            | Error::PortInUse { .. }
-            | Error::PortClosed { .. }
-            | Error::Timeout { .. }
-            | Error::Engine { .. }
-            | Error::Cgroup { .. }
-            | Error::State { .. } => true,
-            Error::ImageMissing { .. }
-            | Error::NameConflict { .. }
-            | Error::NotFound { .. }
-            | Error::NotRunning { .. }
-            | Error::Invalid { .. }
-            | Error::StartFailed { .. } => false,
-        }
-    }
-
     pub(crate) fn not_found(id: &str) -> Self {
         Error::NotFound { what: format!("container {id}") }
     }

@@ -152,9 +152,9 @@ mod tests {
         assert!(matches!(fault(400, "bad parameter"), Error::Invalid { .. }));
         assert!(matches!(fault(500, "broken"), Error::Engine { status: 500, .. }));
         let error = fault(404, "could not find an available, non-overlapping IPv4 address pool among the defaults");
-        assert!(error.is_retryable() && error.to_string().contains("docker network prune"), "{error}");
+        assert!(matches!(error, Error::Engine { .. }) && error.to_string().contains("docker network prune"), "{error}");
         let error = fault(400, "client version 1.41 is too old. Minimum supported API version is 1.44");
-        assert!(error.is_retryable() && matches!(error, Error::EngineUnreachable { .. }));
+        assert!(matches!(error, Error::EngineUnreachable { .. }));
     }
 
     #[test]
