@@ -1,6 +1,6 @@
 //! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry,
 //! metrics, a limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files,
-//! free ports, and the list of mounts.
+//! free ports, the list of mounts, and the state of a process.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
@@ -16,6 +16,7 @@ pub mod metrics;
 pub mod mountinfo;
 pub mod percent;
 pub mod ports;
+pub mod process;
 mod query;
 pub mod random;
 mod relay;

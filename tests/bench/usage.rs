@@ -32,7 +32,7 @@ pub fn threads(pid: i32) -> u64 {
 
 /// Whether a process has not exited.
 pub fn is_running(pid: i32) -> bool {
-    fields(&read(pid, "stat")).next().is_some_and(|state| state != "Z")
+    base::process::stat(pid).is_some_and(|stat| !stat.dying)
 }
 
 /// The cores that these processes use on average during the next `window`.

@@ -398,11 +398,8 @@ impl Cluster {
     }
 }
 
-// TODO: duplicates the zombie check in `src/cli/local/process.rs`.
 fn has_ended(pid: i32) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    // Beside a zombie, other threads may still hold ports and locks.
-    status.is_empty() || (status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
+    base::process::stat(pid).is_none()
 }
 
 fn barque(binary: &Path, dir: &Path, arguments: &[&str]) -> Result<String, Error> {

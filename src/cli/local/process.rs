@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use base::process::stat;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -135,28 +136,6 @@ fn signal(process: &Process, signal: Signal) {
         // It may have ended in between, which is what was wanted.
         let _ = kill(Pid::from_raw(process.pid), signal);
     }
-}
-
-struct Stat {
-    /// The kernel's short name for it.
-    name: String,
-    started: u64,
-    /// Its first thread has ended, others have not: its files and ports are still held.
-    dying: bool,
-}
-
-/// What the kernel says of a process; `None` when there is none, or only its remains.
-fn stat(pid: i32) -> Option<Stat> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name may hold anything, also spaces and brackets; the fields follow the last bracket.
-    let (head, fields) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_whitespace().collect();
-    let dead = matches!(fields.first(), Some(&"Z" | &"X"));
-    let threads: u32 = fields.get(17)?.parse().ok()?;
-    if dead && threads <= 1 {
-        return None;
-    }
-    Some(Stat { name: head.split_once('(')?.1.to_owned(), started: fields.get(19)?.parse().ok()?, dying: dead })
 }
 
 fn last_line(path: &Path) -> Option<String> {
