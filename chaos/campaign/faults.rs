@@ -157,7 +157,7 @@ impl Fault {
         matches!(self, Self::Rebuild | Self::Restore)
     }
 
-    /// Whether it begins with a snapshot of disks. Masters of earlier releases do not notice what follows.
+    /// Whether it begins with a snapshot of disks. Masters of releases before 0.3.0 do not notice what follows.
     pub fn uses_snapshots(self) -> bool {
         matches!(self, Self::RollBackOne | Self::RollBackMost | Self::RollBackAll | Self::CloneMaster)
     }

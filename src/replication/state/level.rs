@@ -6,10 +6,13 @@
 //! Until then masters of the older release can come back. A new cluster starts at the newest level of its founder.
 //! The level is a record in the state ([`objects::records::level`]).
 
-/// The newest level that this release knows. Each one is described here, with the release that came before it.
+/// The newest level that this release knows. Each one is described here, with the first release that has it.
 ///
-/// 1. The first; without a record a cluster is at this level.
-/// 2. After release 0.2.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
+/// A level that has been released never changes: a new command, format or rule needs the next one, level 3. A release
+/// that adds none keeps the level of the one before it.
+///
+/// 1. Release 0.1.0; without a record a cluster is at this level.
+/// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
 pub const LEVEL: u32 = 2;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.

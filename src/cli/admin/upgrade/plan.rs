@@ -190,6 +190,17 @@ mod tests {
     }
 
     #[test]
+    fn a_release_of_the_same_level_restarts_everything_and_leaves_nothing_to_finish() {
+        let later = release("1.1", 1);
+        let next = |masters, nodes| cluster(masters, nodes).next(&later);
+        assert_eq!(next(["1", "1", "1"], ["1", "1"]), Step::Master("m2".into()));
+        assert_eq!(next(["1.1", "1.1", "1.1"], ["1.1", "1"]), Step::Node("n2".into()));
+        assert_eq!(next(["1.1", "1.1", "1.1"], ["1.1", "1.1"]), Step::Done);
+        let upgraded = cluster(["1.1", "1.1", "1.1"], ["1.1", "1.1"]);
+        assert!(upgraded.obstacles(&release("1", 1)).is_empty(), "the way back stays open");
+    }
+
+    #[test]
     fn an_agent_of_the_same_version_without_policy_support_is_not_upgraded_yet() {
         let mut cluster = cluster(["2", "2", "2"], ["2", "2"]);
         cluster.nodes[1].supports_network_policies = false;
