@@ -5,6 +5,7 @@ import lzma
 import os
 import re
 import shutil
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -17,7 +18,19 @@ from harness.process import host
 from harness.site import on_each
 from harness.traffic import assert_pods_reach_each_other, containers
 
-RELEASE = "ea3a773"
+
+@dataclass(frozen=True)
+class Release:
+    """An earlier release. Its program is `COMMIT/barque.xz` in BARQUE_RELEASED."""
+
+    commit: str
+    level: int
+    feeds_watchdog: bool
+    configures_needrestart: bool
+
+
+RELEASE_0_2_0 = Release("ea3a773", level=1, feeds_watchdog=False, configures_needrestart=False)
+RELEASE_0_3_0 = Release("4e52f15", level=2, feeds_watchdog=True, configures_needrestart=True)
 NEEDRESTART = "/etc/needrestart/conf.d/barque.conf"
 ALLOW_ALL = {
     "apiVersion": "networking.k8s.io/v1",
@@ -27,24 +40,24 @@ ALLOW_ALL = {
 }
 
 
-def previous_package(package: Path, directory: Path) -> Path:
-    """The package with the program of the last release if BARQUE_RELEASED has it, else only with a lower version."""
+def previous_package(package: Path, release: Release, directory: Path) -> Path:
+    """The package with the program of a release if BARQUE_RELEASED has it, else only with a lower version."""
     tree = directory / "tree"
     host("dpkg-deb", "--raw-extract", package, tree)
     program = tree / "usr/bin/barque"
     if released := os.environ.get("BARQUE_RELEASED"):
-        program.write_bytes(lzma.decompress(Path(released, RELEASE, "barque.xz").read_bytes()))
-        # Its agent does not feed systemd's watchdog.
+        program.write_bytes(lzma.decompress(Path(released, release.commit, "barque.xz").read_bytes()))
+    if not release.feeds_watchdog:
         (unit,) = tree.rglob("barque-node.service")
         unit.write_text(re.sub(r"(?m)^Watchdog.*\n", "", unit.read_text()))
     version = host(program, "--version").split()[1] + "~previous"
     print(f"(from {version}) ", end="", flush=True)
     control = tree / "DEBIAN/control"
     control.write_text(re.sub(r"(?m)^Version: .*", f"Version: {version}", control.read_text()))
-    # That release had no file for needrestart.
-    shutil.rmtree(tree / "etc/needrestart")
-    for name in "conffiles", "md5sums":
-        (tree / "DEBIAN" / name).unlink()
+    (tree / "DEBIAN/md5sums").unlink()
+    if not release.configures_needrestart:
+        shutil.rmtree(tree / "etc/needrestart")
+        (tree / "DEBIAN/conffiles").unlink()
     previous = directory / "barque_previous.deb"
     host("dpkg-deb", "-Znone", "--build", tree, previous)
     return previous
@@ -64,10 +77,18 @@ def assert_needrestart_leaves_barque_alone(machine: Machine) -> None:
     assert re.search(r"Services to be restarted:\s+systemctl restart barque-", listed), f"it would not anyway: {listed}"
 
 
-def test_the_package_is_upgraded_one_machine_at_a_time(lab: Lab) -> None:
+def test_release_0_2_0_is_upgraded_one_machine_at_a_time_and_no_pod_restarts(lab: Lab) -> None:
+    upgrade_from(RELEASE_0_2_0, lab)
+
+
+def test_release_0_3_0_is_upgraded_one_machine_at_a_time_and_no_pod_restarts(lab: Lab) -> None:
+    upgrade_from(RELEASE_0_3_0, lab)
+
+
+def upgrade_from(release: Release, lab: Lab) -> None:
     lab.retire()
     with TemporaryDirectory() as directory:
-        machines = lab.fresh(3, previous_package(lab.package, Path(directory)))
+        machines = lab.fresh(3, previous_package(lab.package, release, Path(directory)))
     cluster = configure_by_hand(machines, machines)
     cluster.apply(manifests.claim("keeper"))
     cluster.start(manifests.pod_with_claim("keeper"))
@@ -90,9 +111,9 @@ def test_the_package_is_upgraded_one_machine_at_a_time(lab: Lab) -> None:
         cluster.wait_healthy()
     plan = json.loads(cluster.admin.out("barque upgrade check -o json"))
     assert not plan["networkPolicies"]["oldAgents"], plan
-    # The stand-in for the last release is this program, which founds a cluster at its own level.
+    # The stand-in for an earlier release is this program, which founds a cluster at its own level.
     level = plan["release"]["level"]
-    before = 1 if os.environ.get("BARQUE_RELEASED") else level
+    before = release.level if os.environ.get("BARQUE_RELEASED") else level
     assert plan["networkPolicies"]["pending"] == (["default/allow-all"] if before == 1 else []), plan
     finished = json.loads(cluster.admin.out("barque upgrade finish -o json"))
     assert (finished["before"], finished["level"]) == (before, level), finished

@@ -1,0 +1,290 @@
+//! Masters and agents of an earlier release beside today's. All tests that need `BARQUE_RELEASED` are here.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::{Cluster, Master, Shape};
+use nix::sys::signal::Signal;
+use objects::policy_enforcement::CONDITION;
+use serde_json::{Value, json};
+use state::level::LEVEL;
+use testkit::{PATIENCE, until};
+
+use super::rolling::{Load, assert_cannot_return, follow, follower, replace, upgrade};
+use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, chain, level, run};
+use crate::deployed::BARQUE;
+
+/// The program of an earlier release; `None` without `BARQUE_RELEASED`.
+fn program(release: Release, folder: &Path) -> Option<PathBuf> {
+    let released = std::env::var_os("BARQUE_RELEASED")?;
+    let packed = Path::new(&released).join(release.commit).join("barque.xz");
+    let program = folder.join("barque");
+    let file = std::fs::File::create(&program).expect("a file");
+    let unpacked = Command::new("xz").arg("-dc").arg(&packed).stdout(file).status().expect("xz");
+    assert!(unpacked.success(), "{}", packed.display());
+    run(Command::new("chmod").arg("+x").arg(&program));
+    Some(program)
+}
+
+/// Writes objects of several kinds, and lets the leader's duties write more.
+fn write(cluster: &Cluster, round: &str) {
+    let namespace = format!("round-{round}");
+    cluster.kubectl(&["create", "namespace", &namespace]).expect("a namespace");
+    let kubectl = |line: &str| {
+        let words = ["-n", &namespace].into_iter().chain(line.split(' ')).collect::<Vec<_>>();
+        cluster.kubectl(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
+    };
+    kubectl("create secret generic key --from-literal=a=b");
+    kubectl("create configmap settings --from-literal=a=b");
+    kubectl("create deployment web --image=web:1 --replicas=3");
+    kubectl("expose deployment web --port=80");
+    kubectl("create poddisruptionbudget web --selector=app=web --min-available=1");
+    kubectl("rollout status deployment web --timeout=60s");
+    kubectl("scale deployment web --replicas=1");
+    kubectl("delete configmap settings");
+}
+
+fn master_pid(cluster: &Cluster, name: &str) -> i32 {
+    until(name, || cluster.masters().ok()?.into_iter().find(|master| master.name == name && master.pid != 0)).pid
+}
+
+/// Replaces a master or an agent by one with an empty folder, which runs the cluster's program.
+fn rejoin(cluster: &Cluster, name: &str, pid: i32) {
+    cluster.signal(pid, Signal::SIGTERM).expect("a signal");
+    cluster.ended(pid).expect("its end");
+    std::fs::remove_dir_all(cluster.dir().join(name)).expect("its folder");
+    cluster.up().expect("it joins");
+}
+
+/// [`rejoin`] for a master, until it votes.
+fn rejoin_master(cluster: &Cluster, name: &str) {
+    rejoin(cluster, name, master_pid(cluster, name));
+    until("three masters again", || cluster.masters().is_ok_and(|masters| masters.len() == 3));
+    cluster.tolerates(1).expect("it votes");
+}
+
+#[test]
+fn release_0_1_0_cluster_is_upgraded_under_load_and_can_go_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_1_0, folder.path()), "BARQUE_RELEASED");
+    let cluster = Cluster::for_failover(&old, SHAPE).expect("a cluster of that release");
+    write(&cluster, "old");
+    let load = Load::start(&cluster);
+
+    // One master and one agent of today beside the others; then all, in the order that the command names.
+    let cluster = cluster.with_program(Path::new(BARQUE));
+    replace(&cluster, follower(&cluster).pid);
+    replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
+    write(&cluster, "one");
+    for (command, words) in [("master remove master-1", "cannot remove masters"), ("keys replace", "upgrade")] {
+        let mut barque = Command::new(BARQUE);
+        let output = barque.args(command.split(' ')).arg("--kubeconfig").arg(cluster.kubeconfig()).output();
+        let output = output.expect("it runs");
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words), "{output:?}");
+    }
+    let first = load.chain(&cluster);
+    let leader = cluster.leader().expect("a leader").name;
+    let steps = follow(Path::new(BARQUE), &cluster);
+    assert_eq!((steps.len(), &steps[1]), (4, &leader), "the leader is the last master: {steps:?}");
+    write(&cluster, "new");
+    assert_ne!(load.chain(&cluster), first);
+    let plan = upgrade(Path::new(BARQUE), &cluster, "check").expect("a plan");
+    assert!(plan["cluster"]["level"] == 1 && plan["next"]["step"] == "finish", "{plan}");
+
+    // The way back, on what today's has written.
+    let cluster = cluster.with_program(&old);
+    for master in cluster.masters().expect("masters") {
+        replace(&cluster, master.pid);
+    }
+    for node in cluster.nodes().expect("nodes") {
+        replace(&cluster, node.pid);
+    }
+    write(&cluster, "back");
+    load.chain(&cluster);
+
+    // Forward again, and this time the upgrade is finished.
+    let cluster = cluster.with_program(Path::new(BARQUE));
+    assert_eq!(follow(Path::new(BARQUE), &cluster).len(), 6);
+    let finished = upgrade(Path::new(BARQUE), &cluster, "finish").expect("a level that all know");
+    assert!(finished["before"] == 1 && finished["level"] == LEVEL, "{finished}");
+    load.chain(&cluster);
+    let cluster = assert_cannot_return(cluster, &old, Path::new(BARQUE));
+    load.end(&cluster);
+    chain(&cluster);
+    for round in ["old", "one", "new", "back"] {
+        // The last round may still be scaling down.
+        let namespace = format!("round-{round}");
+        let one_runs = cluster.wait(&format!("one running pod in {namespace}"), PATIENCE, || {
+            let phases =
+                cluster.kubectl(&["get", "pods", "-n", &namespace, "-o", "jsonpath={.items[*].status.phase}"])?;
+            if phases == "Running" { Ok(Some(())) } else { Err(harness::Error::Answer(phases)) }
+        });
+        one_runs.expect("its Deployment has one replica");
+    }
+}
+
+#[test]
+fn release_0_2_0_masters_and_agents_lead_follow_and_join_beside_new_ones() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_2_0, folder.path()), "BARQUE_RELEASED");
+    let new = Path::new(BARQUE);
+    let cluster = Cluster::for_failover(&old, Shape { nodes: 2, ..SHAPE }).expect("a cluster of that release");
+    let load = Load::start(&cluster);
+
+    // A new master joins two old ones, and one agent is new.
+    let cluster = cluster.with_program(new);
+    rejoin_master(&cluster, "master-3");
+    replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
+    write(&cluster, "one");
+    load.chain(&cluster);
+    // An old leader would close the connection at a lookup of usage.
+    let node_metrics = ["--context", "master-3", "get", "nodes.v1.metrics.k8s.io", "-o", "name"];
+    cluster.kubectl(&node_metrics).expect("a list, also under an old leader");
+
+    // All masters are new, and then an old one joins them.
+    for name in ["master-1", "master-2"] {
+        replace(&cluster, master_pid(&cluster, name));
+        let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).expect("its log");
+        assert!(!log.contains("/barque/v1/usage"), "{name} has denied a usage report: {log}");
+    }
+    until("the usage of the new agent alone", || {
+        cluster.kubectl(&node_metrics).is_ok_and(|names| names.lines().count() == 1)
+    });
+    let cluster = cluster.with_program(&old);
+    rejoin_master(&cluster, "master-2");
+    write(&cluster, "two");
+    load.chain(&cluster);
+
+    // The way back, on what the new ones have written.
+    for name in ["master-1", "master-3"] {
+        replace(&cluster, master_pid(&cluster, name));
+    }
+    replace(&cluster, cluster.nodes().expect("nodes")[0].pid);
+    write(&cluster, "back");
+    load.chain(&cluster);
+
+    let cluster = cluster.with_program(new);
+    finish_with_old_agents(&cluster);
+    load.chain(&cluster);
+    let cluster = assert_cannot_return(cluster, &old, new);
+    load.end(&cluster);
+    chain(&cluster);
+}
+
+/// Upgrades the masters of a cluster with a NetworkPolicy, finishes the upgrade, and then upgrades one of two agents.
+/// That one was new before, so its Node still has the condition that it wrote then.
+fn finish_with_old_agents(cluster: &Cluster) {
+    let new = Path::new(BARQUE);
+    let policy = cluster.dir().join("policy.json");
+    let deny = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
+    std::fs::write(&policy, deny.to_string()).expect("a file");
+    cluster.kubectl(&["create", "-f", &policy.to_string_lossy()]).expect("a policy");
+    let check = || until("a plan", || upgrade(new, cluster, "check"))["networkPolicies"].take();
+    let expected = json!({"pending": ["default/deny"], "oldAgents": ["node-1", "node-2"], "failingNodes": []});
+    until("both agents to be listed", || Some(check()).filter(|seen| *seen != expected).map_or(Ok(()), Err));
+    let text = until("the plan as text", || {
+        let output = Command::new(new).args(["upgrade", "check", "--kubeconfig"]).arg(cluster.kubeconfig()).output();
+        String::from_utf8(output.ok()?.stdout).ok().filter(|text| text.contains("Next:"))
+    });
+    assert!(text.starts_with("These NetworkPolicies") && text.contains("\n  default/deny\n"), "{text}");
+
+    for name in ["master-1", "master-2", "master-3"] {
+        replace(cluster, master_pid(cluster, name));
+    }
+    let reasons = || {
+        let path = format!("jsonpath={{.items[*].status.conditions[?(@.type=='{CONDITION}')].reason}}");
+        cluster.kubectl(&["get", "nodes", "-o", &path]).unwrap_or_else(|error| error.to_string())
+    };
+    assert!(!reasons().contains("AgentTooOld"), "nothing is enforced yet");
+    let finished = until("the end of the upgrade", || upgrade(new, cluster, "finish"));
+    assert!(finished["level"] == LEVEL && finished["networkPolicies"] == expected, "{finished}");
+    until("the leader to mark both agents", || reasons() == "AgentTooOld AgentTooOld");
+    replace(cluster, cluster.nodes().expect("nodes")[0].pid);
+    until("the upgraded agent to clear its condition", || reasons() == "Supported AgentTooOld");
+    assert_eq!(check(), json!({"pending": [], "oldAgents": ["node-2"], "failingNodes": []}));
+}
+
+#[test]
+fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_equal_journals() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_3_0, folder.path()), "BARQUE_RELEASED");
+    let new = Path::new(BARQUE);
+    let cluster = Cluster::for_failover(&old, Shape { nodes: 2, ..SHAPE }).expect("a cluster of that release");
+    let load = Load::start(&cluster);
+
+    // A new master and a new agent join under an old leader. Then the others are upgraded.
+    let cluster = cluster.with_program(new);
+    join_master_and_agent(&cluster, env!("CARGO_PKG_VERSION"));
+    write(&cluster, "one");
+    assert_masters_agree(&cluster, &load);
+    assert_eq!(follow(new, &cluster).len(), 3, "two masters and an agent differ in their release alone");
+    undelete_settings(new, &cluster, "one");
+
+    // Both releases know the same level, so there is nothing to finish, and an attempt leaves the way back open.
+    let plan = until("a plan", || upgrade(new, &cluster, "check"));
+    assert_eq!(plan["next"]["step"], "done", "{plan}");
+    let finished = until("an answer", || upgrade(new, &cluster, "finish"));
+    assert!(finished["before"] == RELEASE_0_3_0.level && finished["level"] == RELEASE_0_3_0.level, "{finished}");
+
+    // An old master and an old agent join under a new leader. Then the others go back, on what they have written.
+    let cluster = cluster.with_program(&old);
+    join_master_and_agent(&cluster, RELEASE_0_3_0.version);
+    write(&cluster, "two");
+    assert_masters_agree(&cluster, &load);
+    assert_eq!(follow(&old, &cluster).len(), 3);
+    undelete_settings(&old, &cluster, "two");
+    assert_masters_agree(&cluster, &load);
+    assert_eq!(level(&cluster.kubeconfig()), RELEASE_0_3_0.level);
+    load.end(&cluster);
+}
+
+/// Lets a follower and an agent join anew with the cluster's program, and waits until they alone have its `version`.
+fn join_master_and_agent(cluster: &Cluster, version: &str) {
+    // Not the founder, whose configuration names nobody to join.
+    let master = if cluster.leader().expect("a leader").name == "master-3" { "master-2" } else { "master-3" };
+    rejoin_master(cluster, master);
+    let node = cluster.nodes().expect("nodes").remove(0);
+    rejoin(cluster, &node.name, node.pid);
+    until(&format!("{master} and {} alone to run {version}", node.name), || {
+        let plan = upgrade(Path::new(BARQUE), cluster, "check")?;
+        let all = ["masters", "nodes"].into_iter().flat_map(|role| plan["cluster"][role].as_array().expect("a list"));
+        let names: Vec<&str> = all.filter(|it| it["version"] == version).filter_map(|it| it["name"].as_str()).collect();
+        if names == [master, node.name.as_str()] { Ok(()) } else { Err(plan.to_string()) }
+    });
+}
+
+/// Asserts that the masters have the same chain, and that each shows the same changes from its own journal.
+fn assert_masters_agree(cluster: &Cluster, load: &Load) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let query = json!({"limit": 500, "diffs": true});
+    let journal = |master: &Master| -> Result<Vec<Value>, harness::Error> {
+        let client = cluster.master_client(&master.name)?;
+        let history = runtime.block_on(client.create("/barque/v1/history", &query))?;
+        Ok(history["changes"].as_array().expect("changes").clone())
+    };
+    let equal_journals = || -> Result<(), harness::Error> {
+        let journals = cluster.masters()?.iter().map(journal).collect::<Result<Vec<_>, _>>()?;
+        assert!(journals.iter().all(|changes| !changes.is_empty()), "a master has no journal");
+        let Some(other) = journals.iter().find(|other| **other != journals[0]) else { return Ok(()) };
+        let first = journals[0].iter().zip(other).find(|(one, other)| one != other);
+        Err(harness::Error::Answer(format!(
+            "{} and {} changes; these differ: {first:?}",
+            journals[0].len(),
+            other.len()
+        )))
+    };
+    load.paused(|| {
+        chain(cluster);
+        until("equal journals", equal_journals);
+    });
+}
+
+/// Brings back the ConfigMap that [`write()`] has deleted in a round.
+fn undelete_settings(program: &Path, cluster: &Cluster, round: &str) {
+    let namespace = format!("--namespace=round-{round}");
+    let line = format!("undelete configmap/settings {namespace}");
+    ask(program, &cluster.kubeconfig(), &line).expect("the journal has its content");
+    let value = cluster.kubectl(&["get", "configmap", "settings", &namespace, "-o", "jsonpath={.data.a}"]);
+    assert_eq!(value.expect("it is back"), "b");
+}
