@@ -110,22 +110,21 @@ fn save_unless_only_user(path: &Path, is_own: impl Fn(&str) -> bool) -> Result<(
 /// Where to look for an administrator's kubeconfig: the flag, else all files that `KUBECONFIG` names, else the directory of
 /// `barque up`, else the member's own file and that of kubectl.
 pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
-    places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), &defaults())
+    places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), defaults)
 }
 
 /// As [`places`], for a command that cannot be undone: it does not choose between two clusters.
 pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
-    let named = places_of(flag.clone(), std::env::var_os("KUBECONFIG").as_deref(), &[]);
+    let named = places_of(flag.clone(), std::env::var_os("KUBECONFIG").as_deref(), Vec::new);
+    if !named.is_empty() {
+        return Ok(named);
+    }
     let found: Vec<PathBuf> = defaults().into_iter().filter(|path| path.exists()).collect();
     let trust = |path: &Path| Kubeconfig::load(path).ok().map(|file| file.trust);
     match found.as_slice() {
-        [first, second, ..] if named.is_empty() && (first == Path::new(DEFAULT) || trust(first) != trust(second)) => {
-            Err(Error::Usage(format!(
-                "found both {} and {}: select a cluster with --kubeconfig",
-                first.display(),
-                second.display()
-            )))
-        }
+        [first, second, ..] if first == Path::new(DEFAULT) || trust(first) != trust(second) => Err(Error::Usage(
+            format!("found both {} and {}: select a cluster with --kubeconfig", first.display(), second.display()),
+        )),
         _ => Ok(places(flag)),
     }
 }
@@ -133,19 +132,20 @@ pub fn certain_places(flag: Option<PathBuf>) -> Result<Vec<PathBuf>, Error> {
 fn defaults() -> Vec<PathBuf> {
     let mut paths = vec![DEFAULT.into(), std::env::home_dir().map(|home| home.join(OF_KUBECTL)).unwrap_or_default()];
     // Only root can read it. Without a master it has the node's few permissions, and kubectl's file may have more.
-    if std::fs::File::open(machine::KUBECONFIG).is_ok() {
+    if nix::unistd::access(machine::KUBECONFIG, nix::unistd::AccessFlags::R_OK).is_ok() {
         paths.insert(if Path::new(machine::MASTER_CONFIG).exists() { 1 } else { 2 }, machine::KUBECONFIG.into());
     }
     paths
 }
 
 /// The first of `defaults` that is there counts if nothing is named.
-fn places_of(flag: Option<PathBuf>, variable: Option<&OsStr>, defaults: &[PathBuf]) -> Vec<PathBuf> {
+fn places_of(flag: Option<PathBuf>, variable: Option<&OsStr>, defaults: impl FnOnce() -> Vec<PathBuf>) -> Vec<PathBuf> {
     let named = variable.into_iter().flat_map(std::env::split_paths).filter(|path| !path.as_os_str().is_empty());
     let places: Vec<PathBuf> = flag.map_or_else(|| named.collect(), |flag| vec![flag]);
     if !places.is_empty() {
         return places;
     }
+    let defaults = defaults();
     defaults.iter().find(|path| path.exists()).or(defaults.first()).into_iter().cloned().collect()
 }
 
@@ -183,13 +183,14 @@ mod tests {
     #[test]
     fn kubeconfigs_are_where_kubectl_looks() {
         let folder = tempfile::tempdir().unwrap();
-        let defaults = [DEFAULT.into(), folder.path().join("config")];
+        let defaults = [folder.path().join(DEFAULT), folder.path().join("config")];
+        let first = defaults[0].display().to_string();
         let places = |flag: Option<&str>, variable: Option<&str>| -> Vec<String> {
-            let found = places_of(flag.map(PathBuf::from), variable.map(OsStr::new), &defaults);
+            let found = places_of(flag.map(PathBuf::from), variable.map(OsStr::new), || defaults.to_vec());
             found.into_iter().map(|path| path.display().to_string()).collect()
         };
-        assert_eq!(places(None, None), [DEFAULT]);
-        assert_eq!(places(None, Some("")), [DEFAULT]);
+        assert_eq!(places(None, None), [first.as_str()]);
+        assert_eq!(places(None, Some("")), [first.as_str()]);
         assert_eq!(places(None, Some("a::/b/c")), ["a", "/b/c"]);
         assert_eq!(places(Some("x:y"), Some("a:b")), ["x:y"], "the flag names one file");
         std::fs::write(&defaults[1], "").unwrap();

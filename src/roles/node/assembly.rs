@@ -94,7 +94,7 @@ impl Node {
         options.share = settings.share;
         options.reserved = settings.reserved;
         options.beside_master =
-            Path::new(MASTER_CONFIGURATION).exists() || access.masters.addresses().iter().any(is_local);
+            access.masters.addresses().iter().any(is_local) || Path::new(MASTER_CONFIGURATION).exists();
         options.shutdown = settings.shutdown;
         options.volumes_dir.clone_from(&settings.volumes_dir);
         // Agents that share a machine would share the drivers' folder as well.

@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Runs tests without their user's home directory, kubeconfig and settings of Barque, kubectl and Helm.
+#   isolated.sh cargo nextest run
+set -euo pipefail
+
+# Toolchains and fetched clients stay where they are.
+export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
+export BARQUE_CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
+
+for name in $(compgen -e); do
+  case $name in
+    BARQUE_CLIENTS | BARQUE_COMMIT | BARQUE_RELEASED | BARQUE_WRITE_DOCUMENTS | KUBECTL) ;;
+    BARQUE_* | KUBE* | HELM_* | XDG_* | SUDO_*) unset "$name" ;;
+  esac
+done
+
+HOME=$(mktemp -d -t barque-home.XXXXXX)
+trap 'rm -rf "$HOME"' EXIT
+# The file does not exist. Without the variable, commands would fall back to /etc/barque/kubeconfig.
+export HOME KUBECONFIG=$HOME/kubeconfig
+"$@"
