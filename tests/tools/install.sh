@@ -5,6 +5,7 @@
 #   install.sh engine   a Docker engine, installed and running
 #   install.sh images   the packages for the images of the tutorial
 #   install.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
+#   install.sh nextest  the test runner
 #   install.sh test     what the tests need besides: a Docker engine, clients, images
 #   install.sh bench    etcd and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
@@ -84,6 +85,7 @@ build_tools() {
     exit 1
   fi
   for command in g++ make; do command -v "$command" >/dev/null || install g++ make; done
+  command -v rsync >/dev/null || install rsync
   has_libclang || install libclang-dev
   "$HERE/rocksdb.sh" build
 }
@@ -160,7 +162,7 @@ fetch_python() {
 
 # The sample controller, which has a lock file of its own.
 build_controller() {
-  local target=${CARGO_TARGET_DIR:-$HOME/.cache/barque/target}
+  local target=${CARGO_TARGET_DIR:-$HOME/.cache/barque/target}/controller
   cargo build -q --locked --target-dir "$target" --manifest-path "$HERE/../api/clients/controller/Cargo.toml" &&
     mkdir -p "$CLIENTS" && cp --remove-destination "$target/debug/ship-controller" "$CLIENTS/"
 }
@@ -295,9 +297,16 @@ kubernetes_tools() {
   ln -sfn "$CLIENTS/kubectl-1.37" "$folder/bin/kubectl"
 }
 
+test_runner() {
+  command -v python3 >/dev/null || install python3
+  cargo nextest --version >/dev/null 2>&1 || { say "installing cargo-nextest"; cargo install --locked cargo-nextest; }
+}
+
 test_tools() {
   rust_components
-  cargo nextest --version >/dev/null 2>&1 || { say "installing cargo-nextest"; cargo install --locked cargo-nextest; }
+  test_runner
+  # For nm.
+  need_package binutils
   need_package curl
   need_package openssl
   # Campaigns put each master into a network namespace and cut links with packet filters.
@@ -338,11 +347,12 @@ case "${1:-}" in
   engine) start_engine ;;
   images) image_tools ;;
   lint) lint_tools ;;
+  nextest) test_runner ;;
   test) test_tools ;;
   bench) bench_tools ;;
   kubernetes) kubernetes_tools ;;
   package) need_package dpkg-dev ;;
   test-package) start_engine; need_package debootstrap ;;
   test-machines) machine_tools ;;
-  *) say "usage: install.sh build|up|engine|images|lint|test|bench|kubernetes|package|test-package|test-machines"; exit 2 ;;
+  *) say "usage: install.sh build|up|engine|images|lint|nextest|test|bench|kubernetes|package|test-package|test-machines"; exit 2 ;;
 esac

@@ -101,9 +101,9 @@ def touched(base: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--base", help=f"the revision to compare with. Default: {default_base.__doc__}")
-    parser.add_argument("--times", type=int, default=20, help="how often each test runs")
     parser.add_argument("--among", default="all()", help="a filter of nextest for the tests that may run")
     parser.add_argument("--print", action="store_true", help="print the filter of nextest and run nothing")
+    parser.add_argument("nextest", nargs="*", help="the command that repeats tests; the filter is appended")
     arguments = parser.parse_args()
     os.chdir(git("rev-parse", "--show-toplevel").strip())
     base = arguments.base or default_base()
@@ -114,9 +114,7 @@ def main() -> int:
     if arguments.print:
         print(tests)
         return 0
-    subprocess.run(["cargo", "build", "--locked", "--workspace", "--all-targets"], check=True)
-    nextest = ["cargo", "nextest", "run", "--locked", "--workspace", "--config-file", "tests/nextest.toml"]
-    nextest += ["--stress-count", str(arguments.times), "--no-tests=warn", "-E", f"({tests}) & ({arguments.among})"]
+    nextest = [*arguments.nextest, "-E", f"({tests}) & ({arguments.among})"]
     load = [subprocess.Popen([sys.executable, "-c", LOAD, str(os.getpid())]) for _ in os.sched_getaffinity(0)]
     try:
         return subprocess.run(nextest, check=False).returncode
