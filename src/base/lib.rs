@@ -6,6 +6,7 @@
 
 pub mod backoff;
 mod blocking;
+pub mod claims;
 pub mod clock;
 pub mod deadline;
 mod error;

@@ -1,30 +1,20 @@
 //! Free ports for servers that need a port number in advance. Each port is claimed by one owner, a folder or a process,
 //! for as long as that exists, also while nothing listens on it.
 //!
-//! All programs of this machine share a folder of claims: symbolic links, each named after a port, to its owner. The
-//! ports lie outside the range from which the kernel takes those of outgoing connections.
+//! The ports are outside the range from which the kernel takes those of outgoing connections.
 
-use std::collections::BTreeSet;
-use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io::{Error, ErrorKind, Result};
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::{Range, RangeInclusive};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use crate::claims::Claims;
 use crate::random;
 
 /// Above the ports of well-known services and of an agent, below Kubernetes' node ports.
 const PORTS: Range<u16> = 11_000..30_000;
 /// The range from which Linux takes ports of outgoing connections.
 const OUTGOING: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// Mode of the folder of claims: all users may add claims, and remove only their own.
-const SHARED: u32 = 0o1777;
-/// How long to wait for the lock.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Interval between attempts to lock.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Claims `count` free ports for as long as the folder `owner` exists, which it must already, under an absolute name.
 ///
@@ -70,18 +60,15 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
 }
 
 fn restore_in(claims: &Path, owner: &Path, ports: &[u16]) -> Result<()> {
-    let _lock = lock(claims)?;
-    let taken = taken(claims)?;
-    ports
-        .iter()
-        .filter(|port| !taken.contains(*port))
-        .try_for_each(|port| symlink(owner, claims.join(port.to_string())))
+    let locked = Claims::lock(claims)?;
+    let taken = locked.taken()?;
+    ports.iter().filter(|port| !taken.contains(&port.to_string())).try_for_each(|port| locked.add(port, owner))
 }
 
 fn claim(claims: &Path, mut usable: Vec<u16>, owner: &Path, count: usize) -> Result<Vec<u16>> {
-    let _lock = lock(claims)?;
-    let taken = taken(claims)?;
-    usable.retain(|port| !taken.contains(port));
+    let locked = Claims::lock(claims)?;
+    let taken = locked.taken()?;
+    usable.retain(|port| !taken.contains(&port.to_string()));
     let mut ports = Vec::with_capacity(count);
     while ports.len() < count {
         if usable.is_empty() {
@@ -95,48 +82,17 @@ fn claim(claims: &Path, mut usable: Vec<u16>, owner: &Path, count: usize) -> Res
         let port = usable.swap_remove(random::below(usable.len()));
         // A program that claims no ports may listen there.
         if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            symlink(owner, claims.join(port.to_string()))?;
+            locked.add(port, owner)?;
             ports.push(port);
         }
     }
     Ok(ports)
 }
 
-/// The ports that are claimed. Claims whose owner is gone are removed.
-fn taken(claims: &Path) -> Result<BTreeSet<u16>> {
-    let mut taken = BTreeSet::new();
-    for entry in std::fs::read_dir(claims)? {
-        let entry = entry?;
-        let gone = std::fs::read_link(entry.path()).and_then(|owner| owner.try_exists()).is_ok_and(|exists| !exists);
-        // What another user has left behind stays claimed until they claim something.
-        if gone && std::fs::remove_file(entry.path()).is_ok() {
-            continue;
-        }
-        taken.extend(entry.file_name().to_str().and_then(|name| name.parse::<u16>().ok()));
-    }
-    Ok(taken)
-}
-
-/// Makes the folder of claims where there is none. Only one process at a time looks for ports; the lock ends with the
-/// file.
-fn lock(claims: &Path) -> Result<File> {
-    if DirBuilder::new().mode(SHARED).create(claims).is_ok() {
-        // The process may mask out what others need.
-        std::fs::set_permissions(claims, Permissions::from_mode(SHARED))?;
-    }
-    let file = File::open(claims)?;
-    let end = Instant::now() + PATIENCE;
-    loop {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if Instant::now() < end => std::thread::sleep(LOOK_EVERY),
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]

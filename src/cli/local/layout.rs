@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use base::claims::Claims;
 use configuration::RuntimeChoice;
 use objects::allocation::{AddressRange, Ipv6Ranges, Network};
 use serde::{Deserialize, Serialize};
@@ -93,7 +94,7 @@ pub struct LocalNode {
 }
 
 impl Layout {
-    /// Plans a new cluster in a folder. Its ports are its own for as long as the folder exists, also while it is
+    /// Plans a new cluster in a folder. Its ports and address ranges are its own for as long as the folder exists, also while it is
     /// stopped.
     pub fn plan(dir: &Path, masters: u8, nodes: u8, runtime: RuntimeChoice) -> Result<Self, Error> {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::file("create", dir))?;
@@ -117,7 +118,9 @@ impl Layout {
         // A machine without this file has no routes.
         let mut used = routes(&std::fs::read_to_string(ROUTES).unwrap_or_default());
         used.extend(own_name_servers());
-        let ranges = Ranges::draw(&used, base::random::u128());
+        let claims = std::env::temp_dir().join("barque-ranges");
+        let ranges = Ranges::claim(&claims, dir, &used, base::random::u128())
+            .map_err(Error::file("claim address ranges in", &claims))?;
         Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges, seccomp_default: None })
     }
 
@@ -154,6 +157,21 @@ impl Default for Ranges {
 impl Ranges {
     fn of(network: Network) -> Self {
         Self { pods: network.pods.to_string(), services: network.services.to_string(), ipv6: None }
+    }
+
+    /// Draws ranges that no other local cluster has, unless all are taken, and claims them for the directory `owner`. The
+    /// machine's routes do not show a cluster that is stopped or still starting.
+    fn claim(claims: &Path, owner: &Path, routes: &[AddressRange], random: u128) -> std::io::Result<Self> {
+        let claims = Claims::lock(claims)?;
+        let taken = claims.taken()?;
+        let claimed = taken.iter().filter_map(|name| name.replace('_', "/").parse().ok());
+        let ranges = Self::draw(&claimed.chain(routes.iter().copied()).collect::<Vec<_>>(), random);
+        let exhausted = Self::default();
+        if ranges.pods == exhausted.pods || ranges.services == exhausted.services {
+            return Ok(Self::draw(routes, random));
+        }
+        [&ranges.pods, &ranges.services].iter().try_for_each(|range| claims.add(range.replace('/', "_"), owner))?;
+        Ok(ranges)
     }
 
     /// Ranges of a new cluster, apart from all routes and name servers. Where a route covers all that there are, as that
@@ -259,6 +277,18 @@ pub fn absolute(dir: &Path) -> Result<PathBuf, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clusters_without_routes_get_different_ranges_until_all_are_taken() {
+        let (claims, owner) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let claim = |owner: &Path| Ranges::claim(claims.path(), owner, &[], 7).unwrap();
+        let all: Vec<Ranges> = (0..64).map(|_| claim(owner.path())).collect();
+        let distinct: std::collections::BTreeSet<_> = all.iter().flat_map(|it| [&it.pods, &it.services]).collect();
+        assert_eq!(distinct.len(), 128);
+        assert_eq!(claim(owner.path()), all[0], "a range is shared when none is left");
+        drop(owner);
+        assert_eq!([claim(claims.path()), claim(claims.path())], all[..2], "ranges are free when their owner is gone");
+    }
 
     #[test]
     fn a_plan_has_distinct_ports_and_survives_its_file() {
