@@ -29,8 +29,8 @@ impl SmallDisk {
         std::fs::create_dir_all(dir).expect("a folder");
         // `cat` lives as long as the pipe to it, and the mount as long as `cat`.
         let script = format!("mount -t tmpfs -o size={mib}m barque-test \"$0\" && echo mounted && exec cat");
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "--propagation", "private", "--", "sh", "-c", &script]).arg(dir);
+        let mut command = testkit::unshare_mounts(&[]);
+        command.args(["sh", "-c", &script]).arg(dir);
         let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("unshare (util-linux)");
         let mut line = String::new();
         BufReader::new(holder.stdout.take().expect("a pipe")).read_line(&mut line).expect("a pipe");

@@ -192,8 +192,8 @@ impl Site {
                 let file = here.join(boot);
                 std::fs::write(&file, format!("{boot}\n")).expect("a file");
                 let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
-                let mut command = Command::new("unshare");
-                command.args(["--mount", "--propagation", "private", "--", "sh", "-c", script]).arg(file).arg(BARQUE);
+                let mut command = testkit::unshare_mounts(&[]);
+                command.args(["sh", "-c", script]).arg(file).arg(BARQUE);
                 command
             }
         };

@@ -29,8 +29,7 @@ pub fn enter() -> Result<(), Error> {
     }
     let program = std::env::current_exe().map_err(Error::system("find this program"))?;
     // `exec`, so that a signal to this process ends `unshare`, and with it everything inside.
-    let refused = Command::new("unshare")
-        .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"])
+    let refused = testkit::unshare_mounts(&["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")

@@ -1,6 +1,8 @@
 //! What the tests of all crates share: polling for a condition, and preconditions that must hold in CI.
 
+mod namespaces;
 mod poll;
 pub mod precondition;
 
+pub use namespaces::unshare_mounts;
 pub use poll::{Observation, PATIENCE, TimedOut, Wait, until, until_async};

@@ -1,7 +1,6 @@
 //! All masters are lost: a backup and the keys bring the cluster back, and its nodes return by themselves.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use harness::Cluster;
@@ -170,8 +169,8 @@ fn restore_on_a_full_disk(config: &Path, backup: &Path, keys: &Path) {
     let script = r#"folder=$(dirname "$1"); cp "$1" "$2.json" && mount -t tmpfs -o size=128k small "$folder" || exit
         set -- "$0" master restore --config "$2.json" --backup "$2" --keys "$3"
         ! "$@" && mount -o remount,size=500m "$folder" && "$@""#;
-    let mut command = Command::new("unshare");
-    let output = command.args(["--mount", "sh", "-c", script, BARQUE]).args([config, backup, keys]).output().unwrap();
+    let mut command = testkit::unshare_mounts(&[]);
+    let output = command.args(["sh", "-c", script, BARQUE]).args([config, backup, keys]).output().unwrap();
     assert!(done(&output).contains("continues with only master"));
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
 }

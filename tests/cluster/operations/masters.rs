@@ -64,8 +64,8 @@ pub fn spawn(cluster: &Cluster, name: &str, command: &mut Command) -> Running {
 /// the configuration in `$1` and the folder in `$folder`.
 pub fn on_small_disk(cluster: &Cluster, master: &str, script: &str) -> Command {
     let mount = r#"folder=$(dirname "$1"); cd "$folder" && mount -t tmpfs -o size=400m small "$folder" && cp -a . "$folder" && cd / || exit"#;
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", &format!("{mount}\n{script}"), BARQUE]).arg(config(cluster, master));
+    let mut command = testkit::unshare_mounts(&[]);
+    command.args(["sh", "-c", &format!("{mount}\n{script}"), BARQUE]).arg(config(cluster, master));
     command
 }
 

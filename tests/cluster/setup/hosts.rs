@@ -55,8 +55,7 @@ impl Lan {
     /// Boots a host with the address 192.0.2.`number`.
     pub fn host(&self, number: u8, name: &str) -> Host {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut boot = Command::new("unshare");
-        boot.args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+        let mut boot = testkit::unshare_mounts(&["--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         boot.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/setup/boot.sh"));
         let holder = Holder::start(boot.arg(dir.path()).args([name, env!("CARGO_BIN_EXE_barque")]));
         let plug = format!("ip link add port{number} up master lan type veth peer name eth0 netns {}", holder.0.id());

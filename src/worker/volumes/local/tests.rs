@@ -112,8 +112,9 @@ async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
     volumes.make(&volume("one", 32, true)).await.unwrap();
     volumes.mount(&volume("one", 32, true)).await.unwrap();
     // Like an engine that is late, it has mounts of its own and ends after a second.
-    let script = ["--mount", "sh", "-c", "echo; exec sleep 1"];
-    let mut other = Command::new("unshare").args(script).stdout(Stdio::piped()).spawn().unwrap();
+    let mut other = testkit::unshare_mounts(&[]);
+    other.env("KEEP_MOUNTS", volumes.place.path());
+    let mut other = other.args(["sh", "-c", "echo; exec sleep 1"]).stdout(Stdio::piped()).spawn().unwrap();
     io::Read::read_exact(&mut other.stdout.take().unwrap(), &mut [0]).unwrap();
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
     let large = LocalVolume { is_made: true, is_growing: true, ..volume("one", 96, true) };
