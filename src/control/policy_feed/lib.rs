@@ -4,6 +4,10 @@
 //! The node's own pods and their policies are computed anew from one state whenever one of them changes, so a pod always
 //! comes with policies that are at least as new as the pod. Peers follow events: each group has filtered watches, and a
 //! change of a pod reaches only the nodes whose policies can name it.
+//!
+//! A stream begins with a linearizable read and everything in it, so it needs neither resumption nor a revision floor.
+//! With a reflector for each selector instead, a node would hold hundreds of watches, learn other pods' names and
+//! labels, and not know whether its policies are as new as a pod.
 
 mod compile;
 mod group;

@@ -3,6 +3,9 @@
 //!
 //! Each address and port has a record that is created on the condition that there is none. So of two masters that
 //! choose the same one only the first succeeds, and the other chooses again.
+//!
+//! The records are IPAddresses, and `nodeports.barque`, which the API does not serve. Masters choose at random, without
+//! coordination.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Equal pods of one transaction, which are admitted once.
+//!
+//! This applies only in a cluster without webhooks and policies. Quota is charged for each pod.
 
 use objects::Kind;
 use serde_json::{Value, json};

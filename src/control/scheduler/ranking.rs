@@ -3,6 +3,9 @@
 //! One pod changes the spread score of every node in its zone, so a single heap would not do. Nodes are therefore divided
 //! into cells: the nodes of a cell always have equal counts and equal relative scores, so only its best node can win. A
 //! change of a pod moves only its own node, and a decision compares one node per cell.
+//!
+//! The first pod of a template filters and scores every node. A change of a node discards all rankings, and a pod with
+//! claims always looks at every node.
 
 use std::collections::{BTreeMap, BinaryHeap};
 

@@ -1,6 +1,9 @@
 //! Scheduling loop: it follows the changes of the state, plans the pods that are due, and writes the results.
 //!
 //! Pods that arrive while one plan is written make up the next, so plans grow with the load.
+//!
+//! One plan is written before the next is made, so a failed write is simply taken out of the snapshot. Planning runs on
+//! a blocking thread. Pods without claims are bound in batches, and one by one if a batch is refused.
 
 mod engine;
 mod mirror;

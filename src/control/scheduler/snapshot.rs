@@ -1,5 +1,8 @@
 //! The scheduler's view of the cluster. It is changed one object at a time, and logs the changes of pods so that what is
 //! derived from it can follow.
+//!
+//! Pods that are equal for scheduling share one template, and an index finds templates by label, owner and
+//! anti-affinity.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;

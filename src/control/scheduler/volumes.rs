@@ -1,5 +1,5 @@
 //! The volumes of a pod's claims: on which nodes the pod can have them, and what has to be bound once a node is chosen
-//! (`framework/plugins/volumebinding`).
+//! (`framework/plugins/volumebinding`). Claims of pods that were placed by someone else follow the same rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! read. `barque dashboard` serves the [`asset`]s, adds what one master cannot know ([`raft`], [`log`]), and performs the
 //! [`Action`]s with the caller's credential. maud escapes all text, and nothing is inline, so that the content security
 //! policy can forbid it.
+//!
+//! Tabs poll, and pause in proportion to their page's render time. That bounds a master's load whatever the rate of
+//! changes, and keeps no state per tab. The script is embedded as it is, so the build needs no JavaScript tools.
 
 mod action;
 mod pages;

@@ -1,5 +1,5 @@
 //! `barque undelete`: the manifests that bring back a deleted object with what went with it, and what cannot come back.
-//! The caller creates them like any other objects.
+//! The caller creates them like any other objects. So undelete needs no rights or write path of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 

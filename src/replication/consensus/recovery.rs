@@ -1,5 +1,9 @@
 //! Recovery of a cluster from the state of one master, while none of its masters runs. Afterwards that master is the only
 //! one, in an epoch of its own.
+//!
+//! Revisions resume far above any that were ever issued and history restarts, so no old object looks newer and all
+//! watchers relist. The recovered state does not know the highest revision, so it is estimated from the agents and the
+//! elapsed time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,11 @@
 //! The RocksDB instance: opened with checks of the data folder, and written in batches.
+//!
+//! Each master randomizes its limits (16 to 32 MiB per write buffer, 32 to 64 MiB for the write-ahead log) so that
+//! masters do not flush together. With 16 clients on two cores, the slowest creates took 58 to 134 ms while two masters
+//! flushed, and 24 to 29 ms while one did.
+//!
+//! Files of the write-ahead log are not reused. That would make syncs cheaper, but RocksDB allows it only in recovery
+//! modes that take a damaged record for the end of the log, which silently loses acknowledged writes.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;

@@ -4,6 +4,9 @@
 //! On disk history is an undo log: a row holds only what a revision *replaced*. What it *wrote* is the object itself,
 //! or what the next change of that object replaced, so that a create costs its bytes once. A row in the journal's format
 //! ends with the journal's note.
+//!
+//! History is bounded by age, size and count, and compacted by a command in the log. A watch is a position in it, and
+//! any master can serve any page of a list.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! Secondary index of the objects: by label, owner, some fields, and pending deletion.
 //!
-//! The index is derived from [`IndexedMeta`] as objects change. It is neither stored nor replicated.
+//! The index is derived from [`IndexedMeta`] as objects change. It is neither stored nor replicated. It is part of each
+//! immutable state, so a lookup always agrees with the objects. Reverse lookups belong to the controller that needs
+//! them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

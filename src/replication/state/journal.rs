@@ -3,6 +3,10 @@
 //! It has the writes of [`Origin::Editor`], and those deletions and changes of a spec by the cluster itself that are not
 //! the upkeep of derived objects. Unlike the history it has gaps, so an entry keeps both versions of its object. Its rules
 //! are part of `apply` from [`crate::level::JOURNAL`] on: a change of them, or of a limit, needs a new level.
+//!
+//! A client's transaction carries its user and field manager, and `apply` records them, so all masters have the same
+//! journal. Only `apply` has an index by name, which it changes in place; readers scan the bounded journal. The
+//! creation of a new name bypasses that index, whose cache misses would be most of its cost.
 
 mod entry;
 mod rows;

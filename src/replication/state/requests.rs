@@ -1,5 +1,8 @@
 //! Answers of recent transactions, by request id: a repeated transaction gets the first answer and is not applied
 //! twice.
+//!
+//! A write whose response was lost in a change of leader is resent with the same random id, so its outcome is unknown
+//! only when the deadline passes.
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
 //! State of the cluster, and the application of committed commands to it.
+//!
+//! The state includes a hash chain over all changes, which each master reports at `/barque/v1/status`. Different chains
+//! at the same revision mean that masters have diverged. The chain covers each object's bytes: hashing only a checksum
+//! would be a weaker check, and the full hash costs about 4%.
 
 use std::sync::Arc;
 

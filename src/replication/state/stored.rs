@@ -1,4 +1,11 @@
 //! Stored objects: an object at one revision, and its views.
+//!
+//! A revision is not a log index: each change to one object has its own, so that a watch can resume between two changes
+//! of one entry.
+//!
+//! An object is stored as canonical JSON beside its frequently used metadata, so GET and LIST copy bytes.
+//! `resourceVersion` is inserted on the way out, because only `apply` knows it. Typed views are large and only recent
+//! ones are cached; code that reads many objects keeps a small summary with each revision instead.
 
 use std::borrow::Cow;
 use std::fmt;

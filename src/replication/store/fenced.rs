@@ -1,5 +1,6 @@
 //! The store of one tenure: what the scheduler and the controllers write with. Each of its transactions carries the
-//! fencing token of the tenure, so that none is applied after another leader has taken over.
+//! fencing token of the tenure, so that none is applied after another leader has taken over. They get no other store,
+//! so an unfenced write does not compile.
 
 use state::{Change, Committed, Origin, Precondition, State, Token};
 use tokio::time::Instant;

@@ -1,5 +1,8 @@
 //! The interval of node heartbeats. It grows with the number of agents, so that the masters receive about the same
 //! number of heartbeats per second in every large cluster.
+//!
+//! Every master derives the interval from its own state, and the leader derives the grace period from it, so they
+//! exchange nothing.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

@@ -5,6 +5,8 @@
 //! Checked where a write is proposed, never where it is applied, so that masters with different limits still hold the
 //! same state. Writes that are proposed at the same time do not see each other: together they may exceed the limit by
 //! their own size.
+//!
+//! Agents, the scheduler, controllers and small updates have a reserve above the limit.
 
 use objects::sealing::DATA_KEYS;
 use state::{Change, Origin, State, Transaction};

@@ -1,5 +1,7 @@
 //! Node heartbeats: when each node was last heard from, and whether other nodes reach the routers of silent ones. Soft
 //! state of the leader, never replicated; only the conditions and evictions that follow from it are.
+//!
+//! Heartbeats arrive through any master. A new leader gives every node a new grace period.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Included, Unbounded};

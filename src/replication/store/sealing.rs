@@ -1,5 +1,8 @@
 //! Sealing of Secrets in a transaction: each is encrypted before it is proposed, on the condition that its data key
 //! still exists when the write is applied.
+//!
+//! Memory and disks hold the ciphertext beside readable metadata; `Stored::content` decrypts it. Re-encrypting a Secret
+//! keeps its revision (`Change::Rewrite`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! Routes each change to the inboxes of the watches that it concerns. An inbox holds a bounded number of revisions; the
 //! events themselves stay in the history.
+//!
+//! A topic is a namespace, and a name, node or label. A watch that resumes from an older revision, or whose inbox has
+//! overflowed, searches the history instead.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

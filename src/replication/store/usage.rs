@@ -1,5 +1,7 @@
 //! CPU and memory usage of nodes and pods, as agents report it. Soft state of the leader, never replicated: a new
-//! leader knows it after one round of reports.
+//! leader knows it after one round of reports. So `metrics.k8s.io` needs no scraper and no log entries. Masters before
+//! 0.3.0 get neither reports nor lookups: a master announces that it accepts them, in responses to heartbeats and to a
+//! peer's hello.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

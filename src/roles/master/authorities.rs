@@ -4,6 +4,9 @@
 //! The leader gives the next generation to every master, and writes into the state that it takes over, with all keys sealed
 //! anew. The former one stays trusted until an administrator ends that, when agents, users and pods know the new one.
 //! The authorities' own keys never are in the log: whoever holds the former ones could read them there.
+//!
+//! The leader sends them over connections that it opens itself. Only the administrator can end the replacement, because
+//! programs in pods load the CA at startup, and nobody else knows when they have been restarted.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
 //! The scheduler's filters for explanations. Building them reads all pods, so they are kept while queries keep coming.
+//!
+//! Their snapshot follows the state's events, and is freed a minute or two after the last query.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};

@@ -6,7 +6,7 @@
 //! - a marker object that is older than this process's last acknowledged write to it. This still shows after the
 //!   cluster has passed its former revision.
 //!
-//! Neither counts while another master has the newer state.
+//! Neither counts while another master has the newer state. All reflectors relist after a rollback is detected.
 
 use std::time::Duration;
 

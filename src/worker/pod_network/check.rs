@@ -1,5 +1,7 @@
 //! What a node finds out about its network when it is asked: the ways to other nodes, to its name server and to the
 //! API, and the way from one of its pods to a Service.
+//!
+//! Only endpoints and pod addresses are probed: the right to read `nodes/proxy` must not allow scans of other networks.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //!
 //! A proxy cannot be asked what it has applied, so it is recognized by its connections. A connection to a Service looks
 //! the same once it has left the client's node, so that node is asked ([`crate::origins`]).
+//!
+//! The wait lasts three to five seconds; a fixed delay would slow every pod down. If the client's node does not reply,
+//! the pod waits.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

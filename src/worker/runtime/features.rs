@@ -1,4 +1,6 @@
 //! What a container engine enforces on its machine.
+//!
+//! Limits that the engine discards are reported on the Node, and never cause a resize.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,9 @@
 //!
 //! While pods use a volume, the other node gets its data round by round, as far as the file system can keep the state of a moment.
 //! Then this agent asks for the end of the pods, and sends the rest. From then on the volume belongs to the other node.
+//!
+//! Data are sent by blocks, not by files. The leader reassigns the volume only when the target has all data on disk, so
+//! exactly one node has the valid copy at any time.
 
 // TODO: a move calls the target node twice before its pods stop; once would do.
 

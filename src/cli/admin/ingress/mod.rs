@@ -1,4 +1,7 @@
 //! `barque ingress`: runs Traefik as the cluster's Ingress and Gateway API controller.
+//!
+//! Masters and agents know nothing of HTTP routing. The command never installs Gateway API's definitions, because Helm
+//! refuses objects that exist.
 
 mod cluster;
 mod manifests;

@@ -1,4 +1,7 @@
 //! `barque net why`: gathers what is known about the way from a pod to a Service, pod or address, and shows it.
+//!
+//! The agent connects from the pod's network namespace, because policies treat the router differently. The outcome is
+//! compared with the verdict of `network_model::policies`, which also finds nodes with outdated rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

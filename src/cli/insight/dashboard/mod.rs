@@ -1,6 +1,8 @@
 //! `barque dashboard`: serves the masters' pages to a browser on this machine, with the kubeconfig's credential.
 //!
 //! Browsers do not go to the API port: they do not trust its certificate, and `/proxy` serves pods' pages from that origin.
+//!
+//! The command fills in the Raft group from all masters, so it shows their disagreement and needs no quorum.
 
 mod actions;
 mod gate;

@@ -1,4 +1,6 @@
 //! `barque join`: adds this machine to a cluster, or another role to a member.
+//!
+//! The token is not stored. A machine that has become a master issues its own node token, so it counts as one use.
 
 use std::io::{IsTerminal, Read};
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,9 @@
 //! Fair limits on concurrent requests and connections: a number of permits in all, and no holder gets more than are
 //! left over.
+//!
+//! A caller that holds more than are free waits in a bounded queue and then gets a 429, or no further connection. All
+//! service accounts of a namespace count as one caller, and so do all connections from one address without a
+//! certificate. Agents and administrators have separate limits, so users cannot starve them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

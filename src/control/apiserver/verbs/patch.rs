@@ -1,4 +1,7 @@
 //! PATCH: JSON patch, merge patch, strategic merge patch, server-side apply.
+//!
+//! An agent's patch of a pod's status or of its Lease starts from this master's own copy, and requires the object to be
+//! unchanged. After a conflict, a refusal or no change it is repeated with a linearizable read.
 
 use std::sync::Arc;
 

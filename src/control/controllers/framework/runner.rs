@@ -1,5 +1,9 @@
 //! The work loop of a controller: watches add keys to its queue, a few keys are reconciled at a time, failed ones are
 //! retried with back-off.
+//!
+//! Bursts are merged; single changes are not delayed. Changed keys overtake a new leader's initial listing, and a
+//! controller yields its thread every millisecond. After an expensive sync, a workload pauses for four times that
+//! sync's CPU time.
 
 use std::any::Any;
 use std::ops::ControlFlow;

@@ -2,6 +2,8 @@
 //!
 //! Follows upstream's `endpointslice/trafficdist` and `endpointslice/topologycache`. Unlike there, the result does not
 //! depend on the hints that the slices have now, so every leader computes the same.
+//!
+//! The CPUs of each zone are summed from node events. Routers drop the pods of dead machines before they apply hints.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! (built-in plugins and policies, then webhooks, and both again after a change), the validation of the kind,
 //! [`Write::validate`] (policies, then webhooks), and [`Write::charge`], whose result belongs to the transaction. That
 //! the namespace exists and is not terminating is a precondition of the transaction.
+//!
+//! Controllers' updates skip policies and webhooks, which could keep a status from ever becoming correct. Nor do
+//! webhooks see everything that controllers create: a webhook without endpoints would block the creation of its own
+//! endpoints.
 
 pub(crate) mod node;
 pub mod webhooks;

@@ -1,5 +1,8 @@
 //! Node restriction: what node agents may create and change. In upstream's words
 //! (`plugin/pkg/admission/noderestriction/admission.go`).
+//!
+//! Unlike upstream, a node may delete its own Node, so that `barque leave` needs no administrator. That is refused
+//! while the Node has an administrator's taints or labels, which the node would shed by registering again.
 
 use std::collections::BTreeSet;
 

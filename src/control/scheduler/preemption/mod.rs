@@ -5,6 +5,10 @@
 //!
 //! A nominated pod is in the snapshot as a *reservation*: a copy of it on its node, which all filters count as they count
 //! any pod. So other pods take its room only through a preemption of their own, which needs a higher priority.
+//!
+//! The reservation is derived from `status.nominatedNodeName` alone, so a new leader has the same. A plan ends with its
+//! first nomination: the next one reads victims and budgets from the state, so no plan has to predict them. A search
+//! visits every pod, but runs only if some pod has a lower priority, and once per plan for a template without victims.
 
 mod trial;
 

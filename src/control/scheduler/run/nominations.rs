@@ -1,4 +1,7 @@
 //! The transaction and the events of a nomination.
+//!
+//! The nomination, the victims' deletion and the charge to their disruption budgets are one transaction, so a failed
+//! write or a change of leader evicts no pod without a nomination.
 
 use std::sync::Arc;
 

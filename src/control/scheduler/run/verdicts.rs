@@ -1,4 +1,6 @@
 //! All obstacles of a pending pod on all nodes, for explanations. Pure.
+//!
+//! They come from the scheduler's own filters, so no explanation can disagree with it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! The choice of the node that announces an address.
+//!
+//! The leader chooses from the nodes' `Ready` conditions, so there is no second failure detector and no lease per
+//! address.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,8 @@
 //! The FloatingAddress: the record of one allocated address. Its name is the address, so no address is allocated twice.
+//!
+//! Agents announce only what records say, because tenants' controllers can write a Service's status. The record's
+//! `epoch` is at least the revision at which its holder was chosen, so it orders holders even across a release of the
+//! address.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,8 @@
 //! The decisions of an agent: which phase it applies, and when it confirms it.
+//!
+//! An agent reports its key and phase in an annotation of its Node, which no other agent may write and all watch
+//! already. It confirms a step only after handshakes with its peers, and after it has seen their reports of the same
+//! step, because its watch may lag.
 
 use crate::pod_encryption::{Member, Phase, Role, Switch};
 

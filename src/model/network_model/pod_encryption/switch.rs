@@ -1,4 +1,7 @@
 //! The cluster's switch, and when the leader may move it to the next phase.
+//!
+//! The switch is a hidden record, so no client can delete it and heartbeats bring it without another watch. Agents save
+//! it and follow only a higher `step`, so a lagging master or a restored backup cannot turn encryption off.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 //!
 //! Each kind is a [`Declaration`]. What all kinds have in common (decoding, canonical form, metadata, patches, field
 //! ownership, deletion) is in the other modules of this crate, which read the declaration. A kind that is not in
-//! [`ALL`] is not served.
+//! [`ALL`] is not served. One version of a kind is stored, and the others are converted.
 
 mod address;
 mod admission;

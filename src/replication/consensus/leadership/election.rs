@@ -5,6 +5,10 @@
 //! master itself did not run does not count as silence, and both extend the silence for a limited time. They do not
 //! when the process of the leader has ended, because that closes the connection: then the silence counts from its last
 //! message.
+//!
+//! openraft 0.9 has no pre-vote and randomizes its timeout only once, so its timer is not used. A denied pre-vote
+//! returns the other master's term, which the candidate adopts before it retries: newer terms and longer logs cannot
+//! block elections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

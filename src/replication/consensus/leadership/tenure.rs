@@ -4,6 +4,9 @@
 //! when the entry [`Command::Lead`] of this process is applied here, and ends when openraft's vote or role changes, or
 //! when the lease of the quorum, measured here, has expired. A later tenure has a new fencing token. The only voter is its
 //! own quorum and needs no lease, however slow it is.
+//!
+//! The index of the `Lead` entry is the fencing token. A leader also steps down when that entry is not committed in
+//! time.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};

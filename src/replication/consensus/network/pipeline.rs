@@ -7,6 +7,10 @@
 //!
 //! An append that is answered this way is never sent, so its commit index is announced separately. In a stream of writes
 //! the next entry is sent ahead to carry it, also to a follower that is close (see `pace`).
+//!
+//! A follower is distant from a round trip of 2 ms on. Pipelining to close ones only makes batches smaller: three
+//! masters and 16 clients on two cores reached 609 to 741 creates per second with three entries in flight, and 825 to
+//! 890 with one.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

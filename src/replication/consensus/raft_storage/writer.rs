@@ -2,6 +2,9 @@
 //!
 //! Nobody waits for rows of the state. Those that follow a synced write do not wake the thread: they are written with
 //! the next job, or after [`ROWS_DELAY_MAX`]. The order of jobs is kept.
+//!
+//! An entry's rows, the last applied index and the membership are one batch in the same write-ahead log as the entry,
+//! so they need no sync of their own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

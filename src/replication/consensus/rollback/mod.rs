@@ -11,6 +11,11 @@
 //!   the minority stops with its data unchanged.
 //!
 //! `ledger` makes these decisions; `monitor` gives it the facts and stores what it must remember.
+//!
+//! Rolled-back masters can reuse a term and an index, so masters also compare tenures and entry checksums. Diverged
+//! histories are never merged. A clone is told from a moved master by calling the address in the log: if another
+//! process of that master responds there, the newcomer exits. None of this is in the log, and releases before 0.3.0 are
+//! sent no reports.
 
 mod ledger;
 mod monitor;

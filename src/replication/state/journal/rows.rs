@@ -6,6 +6,9 @@
 //!
 //! A note outlives a dropped entry. Loading skips it again: by the limits of one object, which depend only on that
 //! object's later entries, or by the stored revision up to which the journal was trimmed.
+//!
+//! Most entries of a flood are dropped before they get a row. The rows share the history's table: a new column family
+//! would keep releases before 0.3.0 from opening the database.
 
 use std::ops::Bound;
 use std::sync::Arc;

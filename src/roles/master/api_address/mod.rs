@@ -3,6 +3,9 @@
 //!
 //! `rules` decides which addresses are usable, `machine` applies that to this machine, `holder` follows the record and the
 //! leadership, and `change` sets and removes the record.
+//!
+//! The tenure's fencing token is the announcer's term. The price of this design: a change of leader resets the
+//! connections through the address, and without a quorum nothing answers there.
 
 mod change;
 mod holder;

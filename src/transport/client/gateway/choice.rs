@@ -1,4 +1,6 @@
 //! The choice of the master for new connections. Pure.
+//!
+//! The leader is preferred: that saves a hop for writes, and hides failures of followers from clients.
 
 use super::masters::Health;
 use crate::Address;

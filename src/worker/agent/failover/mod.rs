@@ -10,6 +10,9 @@
 //! 3. An expired permit is extended or released only if a linearizable read, after the write, still finds the pod.
 //! 4. A write that names pods is conditional on the Lease's revision, so a delayed one cannot follow a withdrawal.
 //! 5. No supervisor restarts an agent that was told to stop, so it withdraws its promise or stops the pods.
+//!
+//! A renewal is a committed write and not a heartbeat, because a deposed leader still answers heartbeats. Nodes without
+//! such pods write nothing more.
 
 mod guard;
 mod options;

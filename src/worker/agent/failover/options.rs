@@ -1,4 +1,7 @@
 //! The settings of failover leases, and the time after which an agent with them has stopped its pods. Pure.
+//!
+//! Only a supervised agent takes a lease, because a dead agent stops no pod. The leader's wait includes the time in
+//! which systemd restarts the agent, or a hardware watchdog resets the machine.
 
 use std::path::PathBuf;
 use std::time::Duration;

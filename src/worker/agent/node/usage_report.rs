@@ -1,5 +1,7 @@
 //! Usage reports to the masters, for `metrics.k8s.io` and autoscalers. A report that fails is not repeated: the next
 //! sample replaces it.
+//!
+//! Reports have a route of their own, which keeps heartbeats small, and are no more frequent than heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! What a planned shutdown of the machine means for a pod. Pure.
+//!
+//! Only pods that a controller can replace elsewhere fail: the others would be lost, or be created and rejected in a
+//! loop.
 
 use k8s_openapi::api::core::v1::Pod;
 use pods::failure::Failure;

@@ -1,4 +1,7 @@
 //! The limits of a pod's ephemeral storage, with the messages of upstream's kubelet. Pure.
+//!
+//! A `sizeLimit` is enforced by eviction, as upstream. A loop device for each `emptyDir` would give ENOSPC instead, but
+//! slow the start of pods and reserve nothing.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;

@@ -1,4 +1,8 @@
 //! From a series of readings to shortages, node conditions and the time of the next reading. Pure.
+//!
+//! Pressure is polled, at an interval that shrinks with the headroom: disks have no notification, and PSI triggers need
+//! a stall that lasts. If a pod takes memory faster, the kernel kills it within the pods' cgroup, and the agent turns
+//! that into an eviction.
 
 use super::conditions::Conditions;
 use super::thresholds::{EvictionOptions, Pressure, Signal, Thresholds};

@@ -2,6 +2,9 @@
 //! and after them critical ones are stopped. The rest of the agent keeps running meanwhile, with DNS and routing.
 //!
 //! Every wait has a deadline: the machine also goes down without masters.
+//!
+//! The shutdown is the stop of the agent's unit, which systemd orders before Docker and the master. An inhibitor lock,
+//! as a kubelet takes, would need logind, D-Bus and a higher `InhibitDelayMaxSec`.
 
 pub(crate) mod state;
 

@@ -2,6 +2,9 @@
 //!
 //! Two tasks run (`sampler`). One reads CPU and memory (`collector`), the other measures storage (`storage`), which can
 //! take long, and leaves its `figures` for the next sample. What only scrapers need is read when they ask (`details`).
+//!
+//! The engine's statistics are not used, because they take a second per call. Pods have no cgroup of their own, so a
+//! pod's usage is the sum of its containers'.
 
 mod collector;
 mod details;

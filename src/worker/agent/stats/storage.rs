@@ -1,7 +1,7 @@
 //! The measurement of writable layers, logs and volumes. Blocks.
 //!
 //! Each round measures everything that is small. A large directory is continued between rounds, in turn with the other
-//! large ones, so that it delays nothing but its own figure.
+//! large ones, so that it delays nothing but its own figure. Each directory walk holds one file descriptor.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Holds a pod back until the rules for it are in the kernel.
+//!
+//! A sandbox waits until its pod is in the masters' stream, because the pod comes with policies from the same state.
+//! Without policies this costs one short line per pod.
 
 use super::resolve::{Holder, Holders};
 use std::collections::{BTreeMap, BTreeSet};

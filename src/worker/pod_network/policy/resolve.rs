@@ -2,6 +2,9 @@
 //!
 //! The addresses of this node's pods come from its sandboxes and never from the masters, who learn of them later. So a
 //! local peer is allowed from its first packet on, and an address that is reused inherits nothing.
+//!
+//! Other nodes learn an address from the pod's status, which is written as soon as the sandbox exists if the cluster
+//! has policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,7 @@
 //! The model on disk, for an agent that starts without masters.
+//!
+//! Isolated pods are saved before they start, so a sandbox can be recreated without masters. A pod that the masters
+//! have lost keeps its rules as long as it has a sandbox.
 
 use super::model::Model;
 use base::blocking;

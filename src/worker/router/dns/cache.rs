@@ -1,4 +1,7 @@
 //! Answers of other name servers, kept within a limit of entries and of bytes.
+//!
+//! Keys include the name servers that were asked, so a change of the DNS rules needs no flush and cannot race with
+//! pending queries.
 
 use hickory_proto::op::Query;
 use std::collections::{BTreeMap, HashMap};

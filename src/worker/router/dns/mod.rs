@@ -3,6 +3,11 @@
 //!
 //! [`answer`] decides what a name of the cluster stands for, by an [`Index`] of the view and without I/O. [`Resolver`]
 //! serves sockets, asks the node's name servers and keeps their answers. Names follow the Kubernetes DNS specification.
+//!
+//! Every agent serves DNS at a fixed address in its router, so DNS depends neither on masters nor on pods. DNS pods
+//! behind a Service would fail together with what they are needed for, and NAT on the way drops queries. Queries bypass
+//! connection tracking, where two that leave one socket at once can race. Only the wire format comes from a library:
+//! answers come from a map, and other queries are forwarded.
 
 mod answer;
 mod cache;

@@ -1,5 +1,6 @@
 //! Names and numbers that belong to one node of one cluster. All come from one hash, so that other nodes know them
-//! without being told, and several nodes and clusters can share a machine.
+//! without being told, and several nodes and clusters can share a machine. That includes the MAC address and the VNI,
+//! so VXLAN needs no address learning.
 
 use sha2::{Digest, Sha256};
 use std::fmt::Write;

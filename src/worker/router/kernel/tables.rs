@@ -3,6 +3,9 @@
 //! Listing a large table takes long. So each has two marks. The map `applied` leads to an empty chain whose name holds a digest
 //! of the content: an element, so that it changes with others in one transaction. A rule leads to another empty chain. Whether
 //! both chains are in use tells whether the table is there with its rules, and whether it is the right one.
+//!
+//! Rules are text for `nft -f -`, which is atomic and readable in logs. The libraries for netlink or JSON lack features
+//! that whole tables need, or run `nft` themselves.
 
 use super::Error;
 use super::elements::{Connection, ELEMENTS_MAX};

@@ -1,4 +1,9 @@
 //! Which tunnel leads to each node on another machine, by the phase of encryption. Pure.
+//!
+//! WireGuard is a second link in the router, and a phase only changes routes. While both links exist, their reverse
+//! path filter is loose, because a peer may send by one and be answered by the other. The MTU shrinks one phase before
+//! traffic moves. `Required` deletes the VXLAN link, so a missing module or key leaves other machines unreachable
+//! rather than reached in the clear.
 
 use super::Setup;
 use super::keys::KeyPair;

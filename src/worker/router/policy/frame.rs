@@ -3,6 +3,9 @@
 //! Pods are identified by their links, so one element covers both families, whatever source address a pod claims. Traffic
 //! is checked in the forward hook, after DNAT and before SNAT. Neighbor discovery and the router's own packets do not
 //! pass that hook.
+//!
+//! The machine marks forwarded packets that carry the node's address, such as those that Docker masquerades, with a
+//! fixed TTL. They must not pass as a pod's own node, and a packet mark does not survive the link to the router.
 
 use super::drops;
 use super::model::{Builtin, Direction};

@@ -6,6 +6,10 @@
 //! A new connection is looked up by its pod's link in a verdict map, which leads to the chain of the pod's set of policies,
 //! and from there to a chain for each policy. Many policies of one pod share a chain. Peers are elements of sets.
 //!
+//! More than eight policies of a pod are compiled as one, with a verdict map of ports. Many groups of one rule share a
+//! set while a node's copies stay within 100,000 members. Chains and sets are named by hashes. A restarted agent
+//! replaces the table while a copy enforces.
+//!
 //! [`Router::enforce`]: crate::kernel::Router::enforce
 
 mod compile;

@@ -1,6 +1,9 @@
 //! Which tracked connections end because their peer is no longer one.
 //!
 //! Tracked connections pass unchecked. The entry of a deleted pod would therefore admit the next pod with its address.
+//!
+//! A new pod's entries are deleted too. A TCP segment without SYN opens no connection against a pod's isolated
+//! direction, so a server cannot bring a deleted entry back.
 
 use super::frame::LocalNode;
 use super::model::{Direction, Enforcement, Peer, PodPort, Ports, Rule};

@@ -5,6 +5,9 @@
 //! is a few elements. Everything here is pure: [`Rules::create`] and [`Rules::steps`] return text for `nft -f -`.
 //!
 //! IPv4 and IPv6 have tables of their own, with the same chains and maps.
+//!
+//! Only session affinity needs chains of its own. A chain per Service and endpoint, as in kube-proxy, would make every
+//! sync grow with the cluster.
 
 mod away;
 mod destinations;

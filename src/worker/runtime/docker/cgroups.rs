@@ -1,5 +1,5 @@
 //! `memory.oom.group`: on cgroup v2 the kernel kills all processes of a container that runs out of memory, as with a
-//! kubelet. Docker has no option for it.
+//! kubelet. Docker has no option for it. It is set through systemd, or in the cgroup itself.
 
 use crate::pods_cgroup::CGROUP_ROOT as ROOT;
 use bollard::models::ContainerInspectResponse;

@@ -2,6 +2,10 @@
 //!
 //! It lies directly below the root, so that its CPU weight counts against all system services together. Which limits are
 //! in force is read back from the kernel: systemd accepts them without the controllers too.
+//!
+//! There are no cgroups for QoS classes or pods. The limits protect whatever runs outside, so the master needs no
+//! cgroup of its own. The slice has no default dependencies, or systemd would stop its containers at the start of a
+//! shutdown.
 
 use super::cgroup_driver::Driver;
 use super::engine::Docker;

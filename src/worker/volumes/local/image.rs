@@ -1,4 +1,7 @@
 //! The file of a volume: made with its file system, and mounted by a loop device.
+//!
+//! The file enforces the volume's size without quotas or a volume manager. Its space is preallocated, because a sparse
+//! file loses acknowledged writes when the disk fills up.
 
 use super::{LocalVolume, deleted, file_system};
 use crate::programs::run;

@@ -6,6 +6,8 @@
 //!
 //! Data are made once. The volume's annotation says that they were; if they are missing later, the pod waits and says so, and
 //! never gets an empty volume instead.
+//!
+//! Volumes are not replicated: databases do that better, and synchronous replication below them slows every write.
 
 mod changes;
 mod copies;

@@ -1,4 +1,7 @@
 //! Snapshots of local volumes: copies of their files in the folder `snapshots`.
+//!
+//! Nothing is frozen: the copy is crash-consistent, and an agent that dies meanwhile leaves no pod stuck. Snapshots
+//! with reserved space get their own blocks.
 
 use super::copies::{Uncopied, copy, reserve};
 use super::{LocalVolume, LocalVolumes, image};

@@ -1,4 +1,7 @@
 //! Allocation and release of a Service's floating addresses. Its records and its status change in one transaction.
+//!
+//! Unlike a cluster IP, the address is not allocated in the client's request, because a Service may wait for a pool.
+//! Allocation reads only a pool's validated status, and no change of a pool takes an address from a Service.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! The CustomResourceDefinitions of AddressPools and FloatingAddresses. Created once the cluster's level allows them, and
 //! again after a deletion.
+//!
+//! They are not built-in kinds, because those need rows in the generated table of upstream's fields.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;

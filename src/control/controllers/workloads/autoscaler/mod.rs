@@ -3,6 +3,13 @@
 //! Each is evaluated on a timer. `proposal.rs` turns one metric into replicas, `decide.rs` combines the metrics, and
 //! `history.rs` applies `behavior`; those are pure. A change of replicas and the status that records it are one
 //! transaction.
+//!
+//! A timer is needed because usage is not in the state and causes no events. Every 3 s an autoscaler reads its own pods
+//! and the leader's usage table. Requests to metrics APIs, writes of measured values and the default rate limits keep
+//! upstream's 15 s. Evaluations do not wait for each other; requests are limited for each aggregated server.
+//!
+//! A new leader can rely on `ScaledToZero` and `lastScaleTime`. Recommendations are not replicated, so its
+//! stabilization windows restart.
 
 mod decide;
 mod history;

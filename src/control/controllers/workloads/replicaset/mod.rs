@@ -1,4 +1,7 @@
 //! ReplicaSets and ReplicationControllers: keep as many pods as `spec.replicas` asks for.
+//!
+//! A set reports partial progress, such as 20 of 50 pods ready, at most every 250 ms, and anything else at once. While
+//! a hundred sets or more change together, one with unavailable pods reports its counts at most every three seconds.
 
 mod decide;
 

@@ -1,5 +1,6 @@
 //! Callers without a client certificate, such as Prometheus and metrics-server. With a bearer token and the RBAC right
-//! they may read metrics and statistics, as from a kubelet (`pkg/kubelet/server/auth.go`), and nothing else.
+//! they may read metrics and statistics, as from a kubelet (`pkg/kubelet/server/auth.go`), and nothing else. Logs and
+//! exec go through a master, which audits them.
 
 mod reviews;
 mod verdicts;
