@@ -1,4 +1,4 @@
-//! The connections that are tried, and what the model of the crate `policies` says about each. Pure.
+//! The connections that are tried, and what `network_model::policies` says about each. Pure.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,6 @@
 //! Seeded random NetworkPolicies on three machines. A matrix of real connections must match the model of the crate
-//! `policies` after each change and while agents and masters are down, and must differ from it with a planted fault.
+//! `network_model` after each change and while agents and masters are down, and must differ from it with a planted
+//! fault.
 
 mod matrix;
 mod objects;

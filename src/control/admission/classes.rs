@@ -13,7 +13,7 @@ use crate::values::{cached, cluster_object, list, text};
 
 /// The former annotation for the class of a claim.
 const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-/// The class of local volumes that exists without an object (`claims::LOCAL_PATH_CLASS`).
+/// The class of local volumes that exists without an object (`placement::claims::LOCAL_PATH_CLASS`).
 const BUILT_IN_CLASS: &str = "local-path";
 const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io";
 const INGRESS_CLASSES: &str = "ingressclasses.networking.k8s.io";

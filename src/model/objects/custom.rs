@@ -1,6 +1,6 @@
 //! The behaviour of custom resources: one version of a CustomResourceDefinition.
 //!
-//! The crate `schemas` implements [`CustomKind`]. The [`Kind`](crate::Kind) of a custom resource uses it where the
+//! The crate `crd` implements [`CustomKind`]. The [`Kind`](crate::Kind) of a custom resource uses it where the
 //! kinds of this crate use their declaration (`kinds`) and the field table ([`fields`](crate::fields)).
 
 use jiff::Timestamp;

@@ -1,6 +1,7 @@
 //! The node's part in encryption: it follows the cluster's switch, and reports its key and its progress on its Node.
 //!
-//! The decisions are in `pod_encryption::follow`. This file gathers their input from the machine and the router.
+//! The decisions are in `network_model::pod_encryption::follow`. This file gathers their input from the machine and the
+//! router.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //! the API.
 //!
 //! [`maintain`] makes the router and keeps it up to date; pod workers ask [`PodNetwork`] how a new sandbox gets its
-//! network. What packets do is decided in the crate `network`. Without a router, for which [`Mode::Bridge`] names the
+//! network. What packets do is decided in the crate `router`. Without a router, for which [`Mode::Bridge`] names the
 //! reason, pods are on the container engine's bridge and reach pods of this machine only.
 //!
 //! [`Context`] is all that this crate knows of the agent.
@@ -381,7 +381,7 @@ fn busy<'a>(ports: &'a [PortMapping], busy: &BTreeSet<(Protocol, u16)>) -> Optio
     ports.iter().find(|port| busy.contains(&(protocol(port.protocol), port.host_port)))
 }
 
-/// The protocol of a pod's port, in the words of the crate `network`.
+/// The protocol of a pod's port, in the words of the crate `router`.
 fn protocol(protocol: runtime::Protocol) -> Protocol {
     match protocol {
         runtime::Protocol::Tcp => Protocol::Tcp,

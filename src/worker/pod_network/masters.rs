@@ -1,7 +1,7 @@
 //! Endpoints at masters' addresses. Whoever may write endpoints could otherwise reach masters from the address of a node,
 //! which their firewalls let in.
 
-// TODO: each update scans all Services and endpoints once, here and in `network/rules/planner.rs`, before only the
+// TODO: each update scans all Services and endpoints once, here and in `router/rules/planner.rs`, before only the
 // changed ones are planned.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Moves of local volumes from this node to others, as the leader asks for them (`claims::move_of`).
+//! Moves of local volumes from this node to others, as the leader asks for them (`placement::claims::move_of`).
 //!
 //! While pods use a volume, the other node gets its data round by round, as far as the file system can keep the state of a moment.
 //! Then this agent asks for the end of the pods, and sends the rest. From then on the volume belongs to the other node.

@@ -1,6 +1,7 @@
 //! CustomResourceDefinitions: accept their names, and delete their custom resources before them.
 //!
-//! As upstream's `apiextensions-apiserver/pkg/controller/{status,establish,finalizer}`; the decisions are in `schemas`.
+//! As upstream's `apiextensions-apiserver/pkg/controller/{status,establish,finalizer}`; the decisions are in the crate
+//! `crd`.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! volumes, snapshots, moves to other nodes, and attachments.
 //!
 //! Claims that are bound together with a pod are the scheduler's (`scheduler/volumes.rs`). What both bind, they bind by the
-//! rules of the crate `claims`.
+//! rules of `placement::claims`.
 
 mod attachments;
 mod claims;

@@ -14,7 +14,7 @@ use state::Stored;
 
 use crate::Target;
 
-/// Annotations of volumes and snapshots by which the leader grants room (`claims`).
+/// Annotations of volumes and snapshots by which the leader grants room (`placement::claims`).
 const MOVES_TO: &str = "/metadata/annotations/volumes.barque~1moves-to";
 const ROOM_GRANTED: &str = "/metadata/annotations/volumes.barque~1room-granted";
 /// The namespace of node leases.

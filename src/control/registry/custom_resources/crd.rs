@@ -1,4 +1,4 @@
-//! Defaults, validation and deletion of CustomResourceDefinitions, by the rules in `schemas`. Other kinds pass.
+//! Defaults, validation and deletion of CustomResourceDefinitions, by the rules of the crate `crd`. Other kinds pass.
 
 use crd::definition;
 use jiff::Timestamp;

@@ -1,5 +1,5 @@
-//! Validation rules of custom resources in CEL (`x-kubernetes-validations`): `expressions` behind the trait of
-//! `schemas`.
+//! Validation rules of custom resources in CEL (`x-kubernetes-validations`): the crate `cel` behind the trait of
+//! the crate `crd`.
 //!
 //! Follows upstream's `pkg/apiserver/schema/cel/compilation.go`.
 

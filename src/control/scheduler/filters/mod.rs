@@ -1,8 +1,8 @@
 //! Filters: the rules that exclude nodes for a pod, in the order and words of upstream.
 //!
 //! A filter that only needs the node is part of [`fits`]; those that count pods across nodes are in `counts/`, and
-//! volumes in `volumes.rs`. The rules for resources, ports and node affinity are in the crate `fit`, because the agent
-//! checks some of them again.
+//! volumes in `volumes.rs`. The rules for resources, ports and node affinity are in the crate `placement`, because the
+//! agent checks some of them again.
 
 mod node_affinity;
 mod node_name;

@@ -1,6 +1,6 @@
 //! Validation rules in CEL (`x-kubernetes-validations`).
 //!
-//! The API server implements [`RuleCompiler`] with the crate `expressions`. Here is everything else: where rules are
+//! The API server implements [`RuleCompiler`] with the crate `cel`. Here is everything else: where rules are
 //! allowed, on which values they are evaluated, what `oldSelf` is, the cost limits, and the texts of violations.
 //! Follows upstream's `pkg/apiserver/schema/cel/validation.go` and
 //! `pkg/apis/apiextensions/validation/{validation,cel_validation}.go`.

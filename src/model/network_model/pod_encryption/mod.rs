@@ -4,7 +4,7 @@
 //! after all Ready nodes have confirmed the current one in their [`Report`]. Nodes in adjacent phases accept what the
 //! other sends, so no packet is lost on the way. [`follow`] has the decisions of an agent.
 //!
-//! Not here: keys, links and rules (`network`).
+//! Not here: keys, links and rules (`router`).
 
 pub mod follow;
 mod member;

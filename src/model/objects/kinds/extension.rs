@@ -1,7 +1,7 @@
 //! CustomResourceDefinitions and APIServices.
 //!
 //! Follows `staging/src/k8s.io/kube-aggregator/pkg/apis/apiregistration/{v1/defaults,validation/validation}.go`. The
-//! crate `schemas` validates definitions; the API server serves the kinds that they describe.
+//! crate `crd` validates definitions; the API server serves the kinds that they describe.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
 //! openraft's storage interfaces: the log and the vote, the state machine and snapshots, all kept by the crate
-//! `storage`.
+//! `database`.
 
 pub mod durability;
 pub mod log_store;

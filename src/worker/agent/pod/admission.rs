@@ -1,5 +1,5 @@
 //! The admission of a pod to this node, with the checks and messages of upstream's kubelet. The scheduler uses the same
-//! rule (`fit`).
+//! rule (`placement`).
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use objects::sysctls::SAFE;

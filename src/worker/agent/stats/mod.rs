@@ -1,4 +1,4 @@
-//! The resource usage of the node and its pods, read from cgroups and the kernel through the crate `usage`.
+//! The resource usage of the node and its pods, read from cgroups and the kernel through `crate::usage`.
 //!
 //! Two tasks run (`sampler`). One reads CPU and memory (`collector`), the other measures storage (`storage`), which can
 //! take long, and leaves its `figures` for the next sample. What only scrapers need is read when they ask (`details`).

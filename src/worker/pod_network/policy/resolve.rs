@@ -240,7 +240,7 @@ fn port_key((name, protocol): (&str, Protocol)) -> String {
     format!("{name}/{}", protocol.as_str())
 }
 
-/// The same protocol as the crate `network` names it.
+/// The same protocol as the crate `router` names it.
 pub(super) fn protocol(protocol: Protocol) -> router::Protocol {
     match protocol {
         Protocol::Tcp => router::Protocol::Tcp,

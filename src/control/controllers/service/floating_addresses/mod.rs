@@ -1,7 +1,7 @@
 //! Floating addresses: their kinds, the status of pools, allocation to Services, and the node that holds each address.
 //!
-//! The decisions are in the crate `floating`. Allocation is a step of the controller of load balancers, so that a Service's
-//! status has one writer.
+//! The decisions are in `network_model::floating`. Allocation is a step of the controller of load balancers, so that a
+//! Service's status has one writer.
 
 mod allocator;
 mod definitions;
