@@ -25,10 +25,9 @@ fn written(rows: &[(String, Vec<Outcome>)]) -> String {
     let mut text = HEAD.to_owned();
     text.push_str("\n## API behavior\n\nEach row is a test against three masters, through the leader and through a follower (`tests/api/behaviours/`).\n");
     for (group, behaviours) in BEHAVIOURS {
-        let _ = write!(text, "\n### {group}\n\n| | Behavior | Works | Test |\n|---|---|---|---|\n");
+        let _ = write!(text, "\n### {group}\n\n| Behavior | Works | Test |\n|---|---|---|\n");
         for one in *behaviours {
-            let number = one.test[1..3].trim_start_matches('0');
-            let _ = writeln!(text, "| {number} | {} | {} | `{}` |", one.title, works(one.missing), one.test);
+            let _ = writeln!(text, "| {} | {} | `{}` |", one.title, works(one.missing), one.test);
         }
     }
     text.push_str("\n## Kinds and verbs\n\nEvery built-in kind, tested through a follower: ✓ works, · does not exist upstream either.\n\n");

@@ -24,7 +24,7 @@ mod writes;
 struct Behaviour {
     /// What holds, in one sentence.
     title: &'static str,
-    /// The test that shows it; its name begins with the behaviour's number.
+    /// The test that shows it.
     test: &'static str,
     /// What does not hold yet, and why; empty where all of it does.
     missing: &'static str,
@@ -121,9 +121,9 @@ behaviours! {
 }
 
 #[test]
-fn every_behaviour_stands_once() {
-    let tests = BEHAVIOURS.iter().flat_map(|(_, all)| *all);
-    let numbers: Vec<&str> = tests.map(|one| one.test.get(1..3).unwrap_or("")).collect();
-    let wanted: Vec<String> = (1..=62).map(|number| format!("{number:02}")).collect();
-    assert_eq!(numbers, wanted);
+fn behaviour_titles_are_unique() {
+    let mut titles = std::collections::BTreeSet::new();
+    for one in BEHAVIOURS.iter().flat_map(|(_, all)| *all) {
+        assert!(titles.insert(one.title), "{} repeats the title {:?}", one.test, one.title);
+    }
 }
