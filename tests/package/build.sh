@@ -96,7 +96,7 @@ tarball() {
   local name=barque-$VERSION-linux-$ARCH-glibc$GLIBC
   lay "$draft/tar" /usr/local site-functions
   install -D -m 644 "$HERE/LICENSE" "$draft/tar/usr/local/share/doc/barque/LICENSE"
-  # needrestart reads only /etc: docs/operations.md says how to link this file there.
+  # needrestart reads only /etc: docs/upgrades.md says how to link this file there.
   install -D -m 644 "$HERE/config/needrestart.conf" "$draft/tar/usr/local/share/barque/needrestart.conf"
   mv "$draft/tar/usr/local" "$draft/$name"
   tar -C "$draft" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -cf - "$name" |

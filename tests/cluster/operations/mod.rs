@@ -1,4 +1,5 @@
-//! The commands of `docs/operations.md`, one after the other on one cluster: each finds what the others have left.
+//! The commands of `docs/operations.md` and the pages that it lists, one after the other on one cluster: each finds
+//! what the others have left.
 
 #[cfg(test)]
 mod agents;

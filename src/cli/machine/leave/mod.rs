@@ -64,9 +64,7 @@ pub async fn run(args: LeaveArgs) -> Result<(), Error> {
         return delete_archives(&args);
     }
     if !systemd::is_booted() {
-        return Err(refusal(
-            "`barque leave` needs systemd to stop the services; see docs/operations.md#remove-a-master",
-        ));
+        return Err(refusal("`barque leave` needs systemd to stop the services; see docs/machines.md#remove-a-master"));
     }
     let (departure, mut remaining) = check(&journal, &args, &mut progress).await?;
     if args.dry_run {
@@ -122,7 +120,7 @@ async fn check(
     let losses = departure.losses();
     if !losses.is_empty() && !args.accept_loss && !args.force {
         return Err(refusal(&format!(
-            "the cluster would lose:\n  {}\nMove them to other nodes (docs/operations.md#remove-a-machine), or add --accept-loss",
+            "the cluster would lose:\n  {}\nMove them to other nodes (docs/machines.md#remove-a-machine), or add --accept-loss",
             losses.join("\n  ")
         )));
     }
@@ -178,7 +176,7 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
             let node = record.map(|record| format!("\n  kubectl delete node {}", record.name));
             let commands: String = master.into_iter().chain(node).collect();
             let rebuild = if member.master.is_some() {
-                "\nIf the other masters are no majority, see docs/operations.md#rebuild-from-one-master."
+                "\nIf the other masters are no majority, see docs/recovery.md#rebuild-from-one-master."
             } else {
                 ""
             };
