@@ -276,7 +276,7 @@ impl Scenario {
             match (expected.allowed, &outcome) {
                 (true, Outcome::Answered(_)) | (false, Outcome::Dropped) => {}
                 (true, _) => found.blocked.push(format!("{cell}: {outcome:?}")),
-                // A refusal counts too: policies drop silently (E16).
+                // A refusal counts too: policies drop silently.
                 (false, _) => found.leaks.push(format!("{cell}: {outcome:?}")),
             }
         }

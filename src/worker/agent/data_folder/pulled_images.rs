@@ -65,7 +65,6 @@ impl PulledImages {
 mod tests {
     use super::*;
 
-    /// W45.
     #[test]
     fn a_private_image_is_for_those_who_pulled_it() {
         let mut images = PulledImages::default();

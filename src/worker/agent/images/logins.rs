@@ -193,7 +193,7 @@ mod tests {
         json!({"auth": STANDARD.encode(format!("{user}:hunter2"))})
     }
 
-    /// W42: both types of Secrets, `auth` or its two parts, as tools and people write them.
+    /// Both types of Secrets, `auth` or its two parts, as tools and people write them.
     #[test]
     fn logins_are_read_in_every_form() {
         let json = |value: Value| value.to_string();
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    /// W43: which keys are for an image, the most specific first.
+    /// Which keys are for an image, the most specific first.
     #[test]
     fn the_most_specific_login_is_first() {
         let chosen = |keys: &[&str], image: &str| -> Vec<String> {

@@ -1,4 +1,4 @@
-//! From the proposals of all metrics to a number of replicas and a status (W25 to W27). Follows upstream's
+//! From the proposals of all metrics to a number of replicas and a status. Follows upstream's
 //! `horizontal.go`, with its reasons.
 
 use std::time::Duration;

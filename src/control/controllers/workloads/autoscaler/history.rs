@@ -1,4 +1,4 @@
-//! Stabilization windows and rate limits (W26), and the recent past that they need. Pure: the time is an argument.
+//! Stabilization windows and rate limits, and the recent past that they need. Pure: the time is an argument.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The number of replicas that one metric proposes (W23, W24). Follows upstream's `replica_calculator.go`.
+//! The number of replicas that one metric proposes. Follows upstream's `replica_calculator.go`.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Finds autoscalers that have the same target or select the same pods (W27).
+//! Finds autoscalers that have the same target or select the same pods.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -49,7 +49,7 @@ fn n29_to_n31_peers_and_ports_of_all_policies_add_up() {
         for probe in [(near, Tcp, at(to, 8000)), (near, Sctp, at(to, 9)), (far_place, Udp, at(to, 8125))] {
             passes(probe, &web.place);
         }
-        // N34: the endpoint's port counts, not the Service's.
+        // The endpoint's port counts, not the Service's.
         near.meets(&web.place, service, at(to, 8080));
         scene.blocks(&[
             (near, Tcp, at(to, 8081)),
@@ -70,7 +70,7 @@ fn n29_to_n31_peers_and_ports_of_all_policies_add_up() {
         scene.blocks(&[(near, Tcp, at(to, 8000)), (near, Tcp, at(to, 8081)), (near, Tcp, at(other, 8080))]);
     }
 
-    // E16: a drop names its side.
+    // A drop names its side.
     let drops = here(east.router.recent_drops()).unwrap();
     for (to, from) in web.addresses().into_iter().zip(client.addresses()) {
         for (port, direction, packets) in [(8000, Egress, 1), (8081, Ingress, 2)] {
