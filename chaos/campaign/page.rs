@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rules_that_were_exercised_are_said_to_hold() {
+    fn report_marks_only_exercised_rules_as_passed() {
         let results = |verdict| {
             let report = report(verdict, 0);
             ["watches", "quorum", "rebuild"]
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excerpt_stays_text_and_the_size_is_bounded() {
+    fn log_excerpt_is_escaped_and_bounded_in_size() {
         let finding = Finding { rule: "new rule", text: "<b>".to_owned(), excerpt: vec!["<script>".to_owned()] };
         let [few, many] = [10, 99_999].map(|operations| render(&report(vec![finding.clone()].into(), operations), ""));
         assert!(few.contains("<pre>&lt;script&gt;</pre>") && few.contains("<span>new rule</span>"), "{few}");

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_found_where_it_was_put() {
+    fn test_value_round_trips_through_objects_and_patches() {
         let object = CONFIG_MAPS.object("a", 7, Some(3));
         assert_eq!(
             (name_of(&object), CONFIG_MAPS.value_of(&object), revision_of(&object)),

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_need_an_order() {
+    fn histories_without_a_valid_order_fail_the_linearizability_check() {
         let wrong: &[&str] = &["linearizability"];
         let cases: &[Case] = &[
             ("nothing", &[], &[]),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_explained_by_what_contradicts() {
+    fn violation_report_lists_the_contradicting_operations() {
         let noise = ["a read 0-1 absent", "a create 1 2-3 done 1", "a read 4-5 found 1 1", "a compare 1 2 6-7 done 2"];
         let wrong =
             ["a write 3 8-9 done 3", "a read 10-11 found 2 2", "a read 12-13 found 3 3", "a delete 14-15 done 0"];
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn many_findings_of_one_rule_are_counted() {
+    fn findings_beyond_ten_per_rule_are_only_counted() {
         let lines: Vec<String> = (0..30).map(|key| format!("k{key} delete 0-1 done 0")).collect();
         let verdict = linear(&history(&lines.iter().map(String::as_str).collect::<Vec<_>>()), 100);
         assert_eq!(verdict.findings().len(), 11);

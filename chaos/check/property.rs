@@ -15,7 +15,7 @@ fn plan(seed: u64) -> Plan {
 }
 
 #[test]
-fn what_is_right_holds() {
+fn correct_simulated_histories_pass_all_checks() {
     for seed in 0..150 {
         let verdict = all(&simulate(plan(seed)));
         assert!(verdict.holds(), "seed {seed}: {verdict}");
@@ -44,7 +44,7 @@ fn by_lists(history: &History) -> bool {
 }
 
 #[test]
-fn what_is_spoiled_is_caught() {
+fn corrupted_histories_fail_the_matching_check() {
     let spoils: [(&str, Spoil, Catches); 12] = [
         ("stale read", stale_read, by_linear),
         ("stale read", stale_read, by_revisions),

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_survivor_has_what_was_acknowledged_and_perhaps_what_was_under_way() {
+    fn recovered_state_has_acknowledged_writes_and_may_have_in_flight_ones() {
         let history = history(&[
             "a create 1 0-1 done 11",
             "b create 2 2-3 done 12",

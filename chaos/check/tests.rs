@@ -177,7 +177,7 @@ fn watches_are_ordered_and_complete() {
 }
 
 #[test]
-fn lists_are_one_moment() {
+fn lists_must_be_consistent_snapshots() {
     let (one, two, three) = ("a create 1 0-1 done 5", "b create 2 2-3 done 6", "a write 3 4-5 done 7");
     let whole = "watch w 0-9 5:a=1 6:b=2 7:a=3 8:b=gone";
     let wrong: &[&str] = &["list"];
@@ -200,7 +200,7 @@ fn lists_are_one_moment() {
 }
 
 #[test]
-fn what_cannot_be_judged_is_no_pass() {
+fn uncheckable_history_is_undecided_instead_of_passing() {
     let cases: &[(&str, &[&str])] = &[
         ("nobody watched", &[CREATE]),
         ("a write outside of what was watched", &[CREATE, "watch w 0-4"]),
@@ -227,7 +227,7 @@ fn what_cannot_be_judged_is_no_pass() {
 }
 
 #[test]
-fn a_quiet_campaign_does_not_count() {
+fn campaign_with_too_few_operations_fails_the_coverage_check() {
     let history = history(&["a create 1 0-1 done 5", "a read 2-3 absent", "a write 2 2-3 absent", "watch w 0-9 5:a=1"]);
     let least = Wanted { reads: 1, creates: 1, watches: 1, events: 1, ..Wanted::default() };
     assert_eq!(coverage(&history, &least), Vec::new());
@@ -270,7 +270,7 @@ fn the_summary_counts_every_answer() {
 }
 
 #[test]
-fn what_others_write_is_seen_alike() {
+fn watchers_must_agree_on_writes_by_other_clients() {
     let cases: &[Case] = &[
         ("alike", &["watch w 0-9 5:a=1 7:a=gone", "watch v 0-9 5:a=1 7:a=gone", "list 1-2 at 6 a=1@5"], &[]),
         ("one saw less", &["watch w 0-9 5:a=1 7:a=2", "watch v 0-9 5:a=1"], &["watch-gap"]),

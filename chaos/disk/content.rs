@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn space_is_needed_where_nothing_was_written() {
+    fn writes_need_space_only_in_unallocated_ranges() {
         let mut content = Content::default();
         content.write(0, b"abc");
         assert!(!content.needs_space(0, 3, false));

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_samples_break_nothing() {
+    fn mutated_samples_cause_no_failure() {
         for target in TARGETS {
             for (number, sample) in (0..).zip(target.samples) {
                 for seed in 0..CHANGED {
@@ -113,7 +113,7 @@ mod tests {
 
     /// Each sample as it is, cut off everywhere, and with each byte turned over.
     #[test]
-    fn samples_and_their_neighbours_break_nothing() {
+    fn samples_and_their_mutations_cause_no_failure() {
         for target in TARGETS {
             assert!(!target.samples.is_empty(), "{} has nothing to start from", target.name);
             for sample in target.samples {

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_what_they_are_said_to_be() {
+    fn command_and_snapshot_samples_decode() {
         for sample in COMMAND {
             Command::decode(sample).unwrap();
         }

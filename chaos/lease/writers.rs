@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_writer_that_returns_has_overlapped() {
+    fn writer_that_reappears_after_its_successor_counts_as_overlap() {
         for (log, expected) in [
             ("", false),
             ("a 1\na 1\na 2\nb 3\nb 3\n", false),

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tally_tells_when_requests_failed() {
+    fn tally_records_when_requests_failed() {
         let now = Instant::now();
         let visit = |at: u64, fault: Option<&str>| Visit {
             way: 0,

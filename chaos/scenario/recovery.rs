@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_is_lost_in_the_middle_is_found() {
+    fn write_lost_in_the_middle_of_the_history_is_detected() {
         let now = Instant::now();
         let written = ["a", "b", "c", "d"].map(|name| Written { name: name.into(), began: now, acknowledged: now });
         let lost = |found: &[&str]| missing(&written, &found.iter().map(|name| (*name).to_owned()).collect());

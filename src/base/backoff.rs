@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_grow_to_the_maximum_and_start_over() {
+    fn delays_grow_to_the_maximum_and_can_be_reset() {
         let mut backoff = Backoff::new(ms(100), 2.0, ms(500), 0.0);
         let delays: Vec<Duration> = (0..5).map(|_| backoff.next_delay()).collect();
         assert_eq!(delays, [ms(100), ms(200), ms(400), ms(500), ms(500)]);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_settings_do_no_harm() {
+    fn extreme_and_nan_settings_do_not_panic() {
         let mut backoff = Backoff::new(ms(900), f64::NAN, ms(500), f64::INFINITY);
         assert_eq!(backoff.next_delay(), ms(500));
         let mut huge = Backoff::new(ms(1), f64::MAX, Duration::MAX, 0.0);

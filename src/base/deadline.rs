@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn names_what_it_waited_for() {
+    async fn timeout_error_names_the_awaited_operation() {
         let waited = Duration::from_millis(5);
         let outcome = within(waited, "an answer", std::future::pending::<()>()).await;
         let elapsed = outcome.unwrap_err();

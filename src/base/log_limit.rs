@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_a_second_and_the_rest_is_counted() {
+    fn lines_beyond_the_rate_limit_are_dropped_and_counted() {
         let (mut window, start) = (Window::default(), Instant::now());
         let seen: Vec<Option<u64>> = (0..6).map(|_| window.admit(start, 3)).collect();
         assert_eq!(seen, [Some(0), Some(0), Some(0), None, None, None]);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_carries_the_count_only_when_there_is_one() {
+    fn line_reports_the_suppressed_count_only_when_nonzero() {
         let limit = LogLimit::new(2);
         let mut lines = Vec::new();
         for _ in 0..10 {

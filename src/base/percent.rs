@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_encoded_is_decoded_again() {
+    fn percent_encoding_round_trips() {
         for (text, encoded) in [
             ("a=b,c d/é~", "a%3Db%2Cc%20d%2F%C3%A9~"),
             ("a/b?ä=%", "a%2Fb%3F%C3%A4%3D%25"),

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_has_one_owner_until_that_is_gone() {
+    fn port_has_one_owner_until_the_owner_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let (claims, first, second) = (folder.path().join("claims"), folder.path().join("a"), folder.path().join("b"));
         std::fs::create_dir(&first).unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_moved_keeps_its_ports_but_none_of_others() {
+    fn moved_directory_keeps_its_ports_and_takes_none_of_other_owners() {
         let folder = tempfile::tempdir().unwrap();
         let [claims, first, moved, second] = ["claims", "a", "b", "c"].map(|name| folder.path().join(name));
         std::fs::create_dir(&first).unwrap();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn many_who_claim_at_once_get_ports_of_their_own() {
+    fn concurrent_claims_get_distinct_ports() {
         let claiming: Vec<_> = (0..8).map(|_| std::thread::spawn(|| for_process::<16>().unwrap())).collect();
         let ports: Vec<u16> = claiming.into_iter().flat_map(|one| one.join().unwrap()).collect();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 128);

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_whole_and_fit() {
+    fn numeric_parameters_must_be_integers_in_range() {
         let query = Query::parse("tail=7&less=-1&word=x&empty=");
         assert_eq!(query.number::<u64>("tail"), Ok(Some(7)));
         assert_eq!(query.number::<i64>("less"), Ok(Some(-1)));

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_do_not_repeat() {
+    fn random_values_do_not_repeat() {
         let uids: HashSet<String> = (0..1000).map(|_| uid()).collect();
         assert_eq!(uids.len(), 1000);
         let numbers: HashSet<u128> = (0..1000).map(|_| u128()).collect();

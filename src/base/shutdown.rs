@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_child_scope_ends_alone_or_with_its_parent() {
+    async fn child_scope_is_cancelled_alone_or_with_its_parent() {
         let outer = Shutdown::new();
         let (first, second) = (outer.child(), outer.stopping().child());
         first.trigger();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_guard_ends_its_scope() {
+    async fn dropping_a_guard_cancels_its_scope() {
         let guard = Shutdown::new().trigger_on_drop();
         let stopping = guard.stopping();
         assert!(!stopping.is_stopping());

@@ -277,7 +277,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     #[tokio::test]
-    async fn every_ending_is_reported() {
+    async fn every_task_exit_is_reported() {
         assert_eq!(spawn("clean", async {}).join().await, Ending::Finished);
         let failing = spawn("failing", async { Err::<(), _>("no disk") });
         assert_eq!(failing.name(), "failing");
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_critical_end_calls_the_hook_and_a_common_one_does_not() {
+    async fn only_a_critical_task_exit_calls_the_fatal_hook() {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let group = TaskGroup::new("group").on_fatal(move |name, ending| {
             sender.send((name.to_owned(), ending.clone())).unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_with_the_scope_is_not_a_fault() {
+    async fn task_exit_during_shutdown_is_not_a_failure() {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let scope = Shutdown::new();
         let group = TaskGroup::new("group").within(&scope.stopping()).on_fatal(move |name, _| {
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ending_a_group_leaves_nothing_behind() {
+    async fn stopping_a_group_leaves_no_task_running() {
         struct Gone(mpsc::UnboundedSender<()>);
         impl Drop for Gone {
             fn drop(&mut self) {

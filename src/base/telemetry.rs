@@ -127,7 +127,7 @@ mod tests {
 
     /// Runs a second time, in a process of its own whose standard error is a full disk.
     #[test]
-    fn a_log_on_a_full_disk_ends_nobody() {
+    fn logging_to_a_full_disk_does_not_crash_the_process() {
         const SECOND: &str = "BARQUE_TEST_FULL_DISK";
         if std::env::var_os(SECOND).is_some() {
             init(Format::Text, "info").unwrap();
@@ -135,7 +135,7 @@ mod tests {
             return;
         }
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let own = ["telemetry::tests::a_log_on_a_full_disk_ends_nobody", "--exact", "--nocapture"];
+        let own = ["telemetry::tests::logging_to_a_full_disk_does_not_crash_the_process", "--exact", "--nocapture"];
         let mut second = std::process::Command::new(std::env::current_exe().unwrap());
         let run = second.args(own).env(SECOND, "yes").stderr(full).output().unwrap();
         let said = String::from_utf8_lossy(&run.stdout);

@@ -659,12 +659,12 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_grammar_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn the_contract_of_scripts_is_kept() {
+    fn command_lines_used_by_scripts_parse_and_invalid_ones_fail() {
         for line in [
             "barque up --masters 3 --nodes 3 --dir x --runtime sim --detach",
             "barque up --seccomp-default=false",

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_begins_with_the_release_and_names_the_rest() {
+    fn version_line_shows_release_commit_kubernetes_version_and_data_format() {
         let version = Version { release: "1.2.3", commit: None, kubernetes: "v1.37.0", data_format: 4 };
         assert_eq!(version.line(), "1.2.3 (commit unknown, Kubernetes v1.37.0, data format 4)");
         let own = serde_json::to_value(Version::own()).unwrap();

@@ -163,7 +163,7 @@ fn one_line((code, errors): &(Option<i32>, String), words: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_refused_and_the_log_names_them() {
+async fn unauthenticated_clients_are_rejected_and_logged() {
     let house = House::new(1);
     let foreign = Authority::generate("elsewhere").expect("another authority");
 
@@ -213,7 +213,7 @@ async fn strangers_are_refused_and_the_log_names_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_that_are_no_good_are_refused_and_the_log_names_them() {
+async fn invalid_tokens_are_rejected_and_logged() {
     let house = House::new(0);
     let hash = house.authority.serving().expect("the serving authority").hash().expect("its hash");
     let rows = [
@@ -235,7 +235,7 @@ async fn tokens_that_are_no_good_are_refused_and_the_log_names_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_used_up_by_whoever_joins_with_it() {
+async fn joining_consumes_the_token() {
     let house = House::new(0);
     let create = |uses: &[&str]| {
         let mut command = Command::new(BARQUE);

@@ -57,7 +57,7 @@ async fn readiness(client: &Client) -> Vec<(Value, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_gets_429_and_starves_nobody() {
+async fn request_flood_gets_429_without_starving_other_clients() {
     let shape = Shape { masters: 3, nodes: 2, runtime: "sim" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let leader = cluster.leader().expect("a leader").name;

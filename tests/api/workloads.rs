@@ -61,7 +61,7 @@ fn freeze(cluster: &Cluster, nodes: &[Node], signal: Signal) {
 }
 
 #[test]
-fn a_rollout_past_its_deadline_fails_in_upstreams_words() {
+fn rollout_past_its_deadline_fails_with_upstream_message() {
     let cluster = cluster(1);
     apply(
         &cluster,
@@ -87,7 +87,7 @@ fn a_rollout_past_its_deadline_fails_in_upstreams_words() {
 }
 
 #[test]
-fn when_most_nodes_vanish_nothing_is_moved() {
+fn no_pods_are_evicted_when_most_nodes_disappear() {
     let cluster = failover_cluster(3);
     ok(&cluster, "create deployment web --image=sim --replicas=6");
     ok(&cluster, "rollout status deployment web --timeout=60s");
@@ -185,7 +185,7 @@ fn rolls(cluster: &Cluster, kind: &str, name: &str) {
 }
 
 #[test]
-fn sets_of_every_kind_are_driven_by_kubectl() {
+fn kubectl_manages_stateful_sets_daemon_sets_and_other_workloads() {
     let mut cluster = cluster(2);
     for client in ["kubectl-1.32", "kubectl-1.37"] {
         require!(let Some(client) = harness::fetched_client(client), "{client}, which `make test` fetches");

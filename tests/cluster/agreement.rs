@@ -65,7 +65,7 @@ fn agreed(cluster: &Cluster, through: &Through) -> (u64, String) {
 }
 
 #[test]
-fn all_masters_hold_and_show_the_same() {
+fn all_masters_store_and_serve_the_same_state() {
     let shape = Shape { masters: 3, nodes: 0, runtime: "sim" };
     let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let masters = cluster.masters().unwrap();

@@ -50,98 +50,98 @@ fn kubectl_writes_through_the_api_address_when_its_holder_is_killed() {
 }
 
 #[test]
-fn a_planted_stale_read_is_found() {
+fn injected_stale_read_is_detected() {
     let page = report_of(&["planted", "stale-read"]);
     assert!(page.contains("A rule was violated") && page.contains("<pre>"), "the report shows no excerpt");
 }
 
 #[test]
-fn a_planted_early_acknowledgement_is_found() {
+fn injected_early_acknowledgement_is_detected() {
     chaos(&["planted", "early-acknowledgement"]);
 }
 
 #[test]
-fn a_planted_trust_in_clocks_is_found() {
+fn injected_reliance_on_clocks_is_detected() {
     chaos(&["planted", "trusted-clock"]);
 }
 
 #[test]
-fn a_thawed_leader_without_the_tenure_check_is_found() {
+fn resumed_leader_without_the_tenure_check_is_detected() {
     chaos(&["planted", "unfenced-duty"]);
 }
 
 #[test]
-fn a_thawed_leader_within_the_tenure_check_does_no_harm() {
+fn resumed_leader_within_the_tenure_check_does_no_harm() {
     chaos(&["planted", "slow-duty"]);
 }
 
 #[test]
-fn the_planted_hidden_quorum_loss_is_found() {
+fn injected_hidden_quorum_loss_is_detected() {
     chaos(&["planted", "hidden-quorum-loss"]);
 }
 
 #[test]
-fn the_planted_early_level_is_found() {
+fn injected_early_level_is_detected() {
     chaos(&["planted", "early-level"]);
 }
 
 #[test]
-fn the_planted_kept_member_is_found() {
+fn injected_kept_member_is_detected() {
     chaos(&["planted", "kept-member"]);
 }
 
 #[test]
-fn the_planted_kept_keys_is_found() {
+fn injected_kept_keys_are_detected() {
     chaos(&["planted", "kept-keys"]);
 }
 
 #[test]
-fn the_planted_ignored_hints_is_found() {
+fn injected_ignored_hints_are_detected() {
     chaos(&["planted", "ignored-hints"]);
 }
 
 #[test]
-fn the_planted_short_log_is_found() {
+fn injected_short_log_is_detected() {
     chaos(&["planted", "short-log"]);
 }
 
 #[test]
-fn the_planted_older_backup_is_found() {
+fn injected_older_backup_is_detected() {
     chaos(&["planted", "older-backup"]);
 }
 
 #[test]
-fn the_planted_same_epoch_is_found() {
+fn injected_same_epoch_is_detected() {
     chaos(&["planted", "same-epoch"]);
 }
 
 #[test]
-fn the_planted_forgotten_epoch_is_found() {
+fn injected_forgotten_epoch_is_detected() {
     chaos(&["planted", "forgotten-epoch"]);
 }
 
 #[test]
-fn the_planted_stale_backup_is_found() {
+fn injected_stale_backup_is_detected() {
     chaos(&["planted", "stale-backup"]);
 }
 
 #[test]
-fn the_planted_changed_secret_is_found() {
+fn injected_changed_secret_is_detected() {
     chaos(&["planted", "changed-secret"]);
 }
 
 #[test]
-fn the_planted_lost_agent_is_found() {
+fn injected_lost_agent_is_detected() {
     chaos(&["planted", "lost-agent"]);
 }
 
 #[test]
-fn the_planted_stopped_pod_is_found() {
+fn injected_stopped_pod_is_detected() {
     chaos(&["planted", "stopped-pod"]);
 }
 
 #[test]
-fn the_planted_accepted_clone_is_found() {
+fn injected_accepted_clone_is_detected() {
     chaos(&["planted", "accepted-clone"]);
 }
 

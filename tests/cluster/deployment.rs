@@ -152,7 +152,7 @@ fn status(kubeconfig: &Path) -> Value {
 }
 
 #[test]
-fn three_machines_as_the_document_says() {
+fn documented_three_machine_deployment_works() {
     let mut site = Site::start();
     let mut nodes = [site.node(1), site.node(2)];
     site.ok("create deployment web --image=sim --replicas=4");
@@ -211,7 +211,7 @@ fn three_machines_as_the_document_says() {
 }
 
 #[test]
-fn a_nodes_own_endpoint_resets_connections_to_a_frozen_master_and_leads_elsewhere() {
+fn node_local_endpoint_resets_connections_to_a_frozen_master_and_fails_over() {
     let site = Site::start();
     let node = site.node(1);
     let through = site.through(&node.gateway);
@@ -283,7 +283,7 @@ fn a_dead_master_is_replaced_and_a_leader_removed_by_one_command_each() {
 }
 
 #[test]
-fn a_named_user_has_only_the_last_role_and_outlives_a_master() {
+fn issued_user_has_only_the_latest_role_and_survives_a_master_failure() {
     let site = Site::start();
     let issue = |flags: &str| {
         let mut command = Command::new(BARQUE);

@@ -103,7 +103,7 @@ fn missing(caller: &Caller, names: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn a_cluster_whose_disks_fill_up_refuses_what_grows_and_goes_on() {
+fn cluster_with_full_disks_rejects_growth_and_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     require!(let Some(disk) = SmallDisk::mount(&place.dir.join("data"), MODEST), "root");

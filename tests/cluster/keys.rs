@@ -49,7 +49,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn no_disk_of_any_master_holds_a_secret_in_the_clear() {
+fn no_master_stores_a_secret_in_plaintext_on_disk() {
     let folder = tempfile::tempdir().expect("a folder");
     let here = folder.path();
     let (config, token) = (here.join("kubeconfig"), here.join("token"));

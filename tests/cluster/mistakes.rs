@@ -48,7 +48,7 @@ fn found(place: &Place) -> (Running, PathBuf) {
 }
 
 #[test]
-fn lost_files_of_a_master_cost_no_other_file() {
+fn master_with_missing_files_fails_without_changing_other_files() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     let (mut running, kubeconfig) = found(&place);
@@ -126,7 +126,7 @@ fn backups_and_keys_overwrite_only_their_own_kind() {
 }
 
 #[test]
-fn invalid_address_costs_no_token_and_any_name_joins() {
+fn invalid_address_consumes_no_token_and_any_name_can_join() {
     let folder = tempfile::tempdir().unwrap();
     let first = Place::make(folder.path(), "a", "127.0.0.1", None);
     let (_first, kubeconfig) = found(&first);

@@ -32,7 +32,7 @@ fn kill(cluster: &Cluster, master: &Master) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readiness_tells_stops_and_lost_quorums() {
+async fn readyz_reports_shutdown_and_quorum_loss() {
     let shape = Shape { masters: 3, nodes: 1, runtime: "sim" };
     let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     cluster.kubectl(&["create", "configmap", "kept", "--from-literal=a=1"]).unwrap();
@@ -129,7 +129,7 @@ fn processes_of(dir: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seven_masters_lose_the_leader_and_do_without_it() {
+async fn seven_masters_survive_leader_failure_and_its_removal() {
     let shape = Shape { masters: 7, nodes: 0, runtime: "sim" };
     let cluster = Cluster::for_failover(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
     let dead = cluster.leader().unwrap();

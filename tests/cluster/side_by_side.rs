@@ -134,7 +134,7 @@ fn a_copy_that_was_never_started_is_removed_without_touching_the_original() {
 }
 
 #[test]
-fn a_folder_that_was_moved_is_the_same_cluster_also_when_it_ran() {
+fn moved_directory_is_the_same_cluster_even_if_it_was_running() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut local = Local(folder.path().join("a"));
     local.up();
@@ -214,7 +214,7 @@ impl Site {
 }
 
 #[test]
-fn a_name_is_one_machines_until_it_falls_silent() {
+fn node_name_is_reserved_until_its_machine_stops_responding() {
     let site = Site::start();
     let mut first = site.node("first", "127.0.0.71", &site.token(), "60", None);
     site.ready("127.0.0.71");
@@ -237,7 +237,7 @@ fn a_name_is_one_machines_until_it_falls_silent() {
 }
 
 #[test]
-fn a_cloned_disk_is_no_second_node() {
+fn cloned_disk_cannot_run_as_a_second_node() {
     testkit::require!(testkit::precondition::is_root(), "root");
     let site = Site::start();
     let token = site.token();
@@ -301,7 +301,7 @@ fn kubeconfigs_are_read_as_kubectl_reads_them() {
 }
 
 #[test]
-fn a_kubeconfig_out_of_date_is_called_so() {
+fn outdated_kubeconfig_is_reported() {
     let site = Site::start();
     let authority = Authority::load(&site.place.dir.join("pki")).expect("a file").expect("an authority");
     let mut file = client::Kubeconfig::load(&site.kubeconfig).expect("a kubeconfig");

@@ -82,7 +82,7 @@ fn an_occupied_port_is_named() {
 }
 
 #[test]
-fn an_address_list_without_a_master_is_told() {
+fn address_list_without_a_master_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let [dead] = free_ports();
     let dead = format!("127.0.0.1:{dead}");
@@ -107,7 +107,7 @@ fn an_address_list_without_a_master_is_told() {
 }
 
 #[test]
-fn a_gateway_to_no_master_says_so_and_goes_on() {
+fn gateway_without_a_reachable_master_logs_it_and_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     let [listen] = free_ports();
@@ -273,7 +273,7 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[test]
-fn damage_is_refused_and_named_and_a_torn_end_is_not_damage() {
+fn corruption_is_rejected_and_reported_but_a_torn_log_tail_is_tolerated() {
     let stopped = stopped();
     let remedy = "join it again";
     let flip = |bytes: &mut Vec<u8>| {
@@ -317,7 +317,7 @@ impl Drop for Local {
 }
 
 #[test]
-fn without_an_engine_up_says_so_and_goes_on_simulated() {
+fn up_without_an_engine_warns_and_falls_back_to_simulation() {
     let local = Local(tempfile::tempdir().unwrap());
     let dir = local.0.path().to_str().unwrap();
     let up = |host: &str, runtime: &str| {
@@ -378,7 +378,7 @@ fn notified(folder: &Path, name: &str, arguments: &[&str]) -> (UnixDatagram, Run
 }
 
 #[test]
-fn systemd_is_told_when_masters_serve_and_nodes_are_registered_and_not_before() {
+fn systemd_is_notified_only_once_masters_serve_and_nodes_are_registered() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
     let place = Place::make(here, "m", "127.0.0.1", None);

@@ -62,7 +62,7 @@ fn whole(cluster: &Cluster) {
 }
 
 #[test]
-fn masters_take_the_files_and_processors_that_they_may() {
+fn masters_raise_their_file_limit_and_get_a_larger_cpu_share() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, 1_024, most).expect("what a shell gives");
     let cluster = cluster();
@@ -81,7 +81,7 @@ fn masters_take_the_files_and_processors_that_they_may() {
 }
 
 #[test]
-fn a_leader_that_is_ending_is_brought_back() {
+fn up_restarts_a_terminating_leader() {
     let cluster = cluster();
     for round in 0..ROUNDS {
         let leader = cluster.leader().expect("a leader");
@@ -91,7 +91,7 @@ fn a_leader_that_is_ending_is_brought_back() {
 }
 
 #[test]
-fn an_agent_and_the_gateway_that_are_ending_are_brought_back() {
+fn up_restarts_a_terminating_agent_and_gateway() {
     let cluster = cluster();
     for round in 0..ROUNDS {
         end_and_up(&cluster, &["node-1", "gateway"], if round % 2 == 0 { Signal::SIGTERM } else { Signal::SIGKILL });
@@ -100,7 +100,7 @@ fn an_agent_and_the_gateway_that_are_ending_are_brought_back() {
 }
 
 #[test]
-fn masters_that_end_one_after_the_other_leave_no_write_without_an_answer() {
+fn masters_stopping_in_sequence_answer_every_write() {
     let cluster = cluster();
     for round in 0..ROUNDS {
         // The leader first: its successor may be the next one that ends.
@@ -126,7 +126,7 @@ fn masters_that_end_one_after_the_other_leave_no_write_without_an_answer() {
 }
 
 #[test]
-fn a_cluster_gains_ipv6_addresses_when_its_masters_name_some() {
+fn cluster_gains_ipv6_when_its_masters_configure_ipv6_cidrs() {
     let cluster = cluster();
     let kubectl = |line: &str| {
         cluster.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|error| panic!("{line}: {error}"))

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_readings() {
+    fn quantiles_are_actual_samples() {
         let mut samples = Samples::default();
         assert_eq!(samples.worst(), 0.0);
         for reading in [5, 1, 3, 2, 4] {

@@ -57,7 +57,7 @@ fn files_are_short() {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_a_module_doc_comment() {
     let undocumented: Vec<String> = all_sources()
         .iter()
         .filter(|path| !fs::read_to_string(path).unwrap().starts_with("//!"))
@@ -142,7 +142,7 @@ fn crates_use_only_lower_levels() {
 
 /// The files of a crate that import each other in a circle can only be understood, and moved, together.
 #[test]
-fn import_circles_do_not_grow() {
+fn import_cycles_do_not_grow() {
     // Most files in one circle, by crate; the other crates have none.
     let allowed: BTreeMap<&str, usize> = [
         ("admission", 2),

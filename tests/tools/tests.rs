@@ -28,7 +28,7 @@ fn tools(mode: &str, ci: bool, programs: &[(&str, &str)]) -> (bool, String, bool
 }
 
 #[test]
-fn an_engine_of_others_is_not_started_twice() {
+fn inaccessible_running_engine_is_not_started_again() {
     let programs = [
         ("docker", "echo 'permission denied while trying to connect to the Docker daemon socket' >&2; exit 1"),
         ("dockerd", "touch $MARK"),
@@ -45,7 +45,7 @@ fn an_engine_of_others_is_not_started_twice() {
 }
 
 #[test]
-fn rust_that_is_absent_old_or_incomplete_is_named_with_the_remedy() {
+fn missing_old_or_incomplete_rust_toolchain_is_reported_with_a_fix() {
     let (fine, said, _) = tools("build", false, &[("cargo", "exit 127")]);
     assert!(!fine && said.contains("cargo is missing") && said.contains("rustup"), "{said}");
     let (fine, said, _) = tools("build", false, &[("cargo", "echo 'cargo 1.85.1 (abc 2025-01-01)'")]);

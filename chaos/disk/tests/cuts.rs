@@ -69,7 +69,7 @@ fn overwritten_bytes_and_lengths_go_back_to_the_last_sync() {
 }
 
 #[test]
-fn cached_pages_and_open_handles_do_not_outlive_a_cut() {
+fn power_cut_invalidates_cached_pages_and_open_handles() {
     let mounted = Mounted::new();
     mounted.write_synced("file", &[b'a'; 20_000]);
     let mut held = OpenOptions::new().read(true).write(true).open(mounted.at("file")).unwrap();
@@ -123,7 +123,7 @@ fn a_rename_without_a_sync_of_the_bytes_leaves_what_was_synced() {
 }
 
 #[test]
-fn names_survive_up_to_the_last_one_that_was_synced() {
+fn power_cut_keeps_directory_changes_up_to_the_last_synced_one() {
     let mounted = Mounted::new();
     fs::create_dir(mounted.at("folder")).unwrap();
     fs::write(mounted.at("folder/1"), b"unsynced").unwrap();
@@ -142,7 +142,7 @@ fn names_survive_up_to_the_last_one_that_was_synced() {
 }
 
 #[test]
-fn removed_files_come_back_unless_that_was_synced() {
+fn power_cut_undoes_unsynced_removals() {
     let mounted = Mounted::new();
     mounted.write_synced("1", b"one");
     mounted.write_synced("2", b"two");
@@ -156,7 +156,7 @@ fn removed_files_come_back_unless_that_was_synced() {
 }
 
 #[test]
-fn a_handle_that_syncs_each_write_needs_no_sync() {
+fn writes_through_a_sync_handle_survive_without_fsync() {
     let mounted = Mounted::new();
     let mut options = OpenOptions::new();
     options.write(true).create(true).custom_flags(OFlag::O_DSYNC.bits());

@@ -31,7 +31,7 @@ fn concerned(before: &Names, after: &Names) -> BTreeSet<u64> {
 }
 
 #[test]
-fn a_cut_equals_the_copy_at_the_last_synced_change() {
+fn directory_tree_after_a_power_cut_equals_the_last_synced_state() {
     let mut seed = 20_261_125_u64;
     let mut next = |below: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

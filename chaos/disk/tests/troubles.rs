@@ -19,7 +19,7 @@ fn code(result: io::Result<impl std::fmt::Debug>) -> Errno {
 }
 
 #[test]
-fn a_full_disk_takes_nothing_new_until_it_has_room() {
+fn full_disk_rejects_new_data_until_space_is_freed() {
     let mounted = Mounted::new();
     mounted.write_synced("file", b"twelve bytes");
     let file = OpenOptions::new().write(true).open(mounted.at("file")).unwrap();
@@ -110,7 +110,7 @@ fn a_sync_that_hangs_holds_up_only_its_caller() {
 }
 
 #[test]
-fn a_cut_answers_the_syncs_that_wait_and_makes_nothing_of_them_durable() {
+fn power_cut_releases_pending_syncs_without_making_them_durable() {
     let mounted = Mounted::new();
     mounted.write_synced("file", b"old");
     mounted.disk.trouble(Trouble::SlowSync(Duration::MAX));

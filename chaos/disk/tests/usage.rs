@@ -16,7 +16,7 @@ use super::{Mounted, is_mounted, until};
 use crate::{Disk, Trouble};
 
 #[test]
-fn sparse_files_and_reserved_space() {
+fn sparse_files_and_preallocation_are_supported() {
     let mounted = Mounted::new();
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(mounted.at("file")).unwrap();
     file.write_all_at(b"end", 1 << 20).unwrap();
@@ -43,7 +43,7 @@ fn sparse_files_and_reserved_space() {
 }
 
 #[test]
-fn folders_links_modes_and_open_files_that_were_removed() {
+fn directories_links_modes_and_unlinked_open_files_are_supported() {
     let mounted = Mounted::new();
     fs::create_dir_all(mounted.at("a/b")).unwrap();
     assert_eq!(fs::metadata(mounted.at("a")).unwrap().nlink(), 3);
@@ -94,7 +94,7 @@ fn locks_hold_between_processes() {
 }
 
 #[test]
-fn a_disk_in_use_goes_away_and_lets_go_of_who_hangs_in_it() {
+fn busy_disk_unmounts_and_releases_blocked_callers() {
     let folder = tempfile::Builder::new().prefix("disk-").tempdir().unwrap();
     let disk = Disk::mount(&folder.path().join("made/on/demand")).unwrap();
     let at = disk.path().to_owned();

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_without_a_controller_are_losses_and_daemons_stay() {
+    fn unmanaged_pods_count_as_lost_and_daemon_set_pods_are_not_evicted() {
         let owner = |kind: &str, controller: bool| json!([{"kind": kind, "controller": controller}]);
         // Owners and phase; whether the pod is evicted, and whether it is lost.
         for (owners, phase, expected) in [
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn claimed_volumes_that_only_this_node_reaches_are_losses() {
+    fn claimed_node_local_volumes_count_as_lost() {
         let claim = json!({"namespace": "shop", "name": "db"});
         for (nodes, claim, is_lost) in [
             (json!(["n1"]), &claim, true),

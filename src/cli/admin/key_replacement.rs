@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_waits_for_masters_that_answer_with_the_former_keys() {
+    fn replacement_waits_for_masters_that_still_serve_the_old_ca() {
         let view = |name: &str, hash: Option<&str>| {
             let view = hash.map(|hash| json!({"serving_authority": hash})).ok_or_else(|| "refused".to_owned());
             (Some(name.to_owned()), "https://m:6443".parse().unwrap(), view)
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_away_are_named() {
+    fn unavailable_nodes_are_listed() {
         let text = finished(&json!({"missed": ["n1", "n2"]}), true);
         assert!(
             text.contains("nothing was changed") && text.contains("These nodes are unreachable: n1, n2."),

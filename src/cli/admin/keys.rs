@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_is_over_when_everything_lies_under_a_newer_key() {
+    fn rotation_is_complete_when_all_secrets_use_a_newer_key() {
         for (keys, left, over) in [
             (keys(0, &[(1, true, 5)]), 0, false),
             (keys(0, &[(1, false, 5)]), 5, false),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_lost_is_said() {
+    fn rebuild_summary_reports_possible_data_loss() {
         let rebuilt = Rebuilt {
             master: "m1".into(),
             lost: vec!["m2".into(), "m3".into()],

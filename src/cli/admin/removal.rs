@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_says_how_many_may_fail() {
+    fn removal_summary_states_the_fault_tolerance() {
         assert!(text("m", false, 4, 1).contains("m was removed: 4 masters are left, of which 1 may fail"));
         assert!(text("m", false, 2, 0).contains("2 masters are left, so the cluster tolerates no failure"));
         assert!(

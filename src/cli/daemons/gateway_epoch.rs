@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_counts_for_its_own_cluster_only() {
+    fn saved_epoch_applies_only_to_its_own_cluster() {
         let folder = tempfile::tempdir().unwrap();
         let kubeconfig = folder.path().join("config");
         let [one, other] = ["one", "other"].map(|id| identity::Authority::generate(id).unwrap().serving().unwrap());

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pending_target_tells_a_reboot_from_a_shutdown() {
+    fn pending_systemd_target_distinguishes_reboot_from_shutdown() {
         for (target, expected) in [
             ("multi-user.target", None),
             ("reboot.target", Some(MachineStop::Reboot)),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_supervisor_is_one_that_watches_this_very_process() {
+    fn systemd_watchdog_is_used_only_if_it_watches_this_pid() {
         for (variables, expected) in [
             ("NOTIFY_SOCKET=/s WATCHDOG_USEC=15000000 WATCHDOG_PID=7 BARQUE_RESTART_SECONDS=1", Some((15, Some(1)))),
             ("NOTIFY_SOCKET=/s WATCHDOG_USEC=15000000", Some((15, None))),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unit_declares_the_restart_that_it_configures() {
+    fn unit_restart_delay_variable_matches_restart_sec() {
         let unit = include_str!("../../../config/barque-node.service");
         let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).expect(key);
         assert_eq!(value("Environment=BARQUE_RESTART_SECONDS="), value("RestartSec="));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_of_both_kinds_are_reached() {
+    fn notify_reaches_path_and_abstract_sockets() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let name = format!("barque-notify-{}", std::process::id());

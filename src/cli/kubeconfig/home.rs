@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_private_to_its_user_and_goes_with_its_last_entry() {
+    fn kubeconfig_is_private_and_is_removed_with_its_last_entry() {
         let dir = tempfile::tempdir().unwrap();
         let account = account(dir.path());
         account.edit("1", |document| document.remove("1")).unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_followed_only_to_the_users_own_kubeconfig() {
+    fn symlink_is_followed_only_to_the_users_own_kubeconfig() {
         let dir = tempfile::tempdir().unwrap();
         let account = account(dir.path());
         add(&account).unwrap();

@@ -261,7 +261,7 @@ users:
     }
 
     #[test]
-    fn empty_files_are_kubeconfigs_and_other_files_are_not() {
+    fn empty_file_is_a_valid_kubeconfig_and_unrelated_content_is_rejected() {
         for text in ["", "# nothing\n", "\u{feff}kind: Config\r\nclusters: null\r\n"] {
             assert!(Document::parse(text).unwrap().is_empty(), "{text:?}");
         }

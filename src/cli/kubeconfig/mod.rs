@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kubeconfigs_are_where_kubectl_looks() {
+    fn kubeconfig_lookup_order_matches_kubectl() {
         let folder = tempfile::tempdir().unwrap();
         let defaults = [folder.path().join(DEFAULT), folder.path().join("config")];
         let first = defaults[0].display().to_string();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_named_for_their_cluster_and_keep_names_that_they_have() {
+    fn entries_are_named_after_their_cluster_and_keep_existing_names() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kubeconfig");
         let authority = Authority::generate("0123456789").unwrap();

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_has_distinct_ports_and_survives_its_file() {
+    fn layout_has_distinct_ports_and_round_trips_through_its_file() {
         let folder = tempfile::tempdir().unwrap();
         assert!(Layout::load(folder.path()).unwrap().is_none());
         let plan = Layout::plan(folder.path(), 3, 2, RuntimeChoice::Sim).unwrap();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_apart_from_the_machines_routes() {
+    fn chosen_cidrs_do_not_overlap_host_routes() {
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
             eth0\t00000000\t0101A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
             bq1\t0002810A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n\
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_ranges_are_apart_from_the_machines_routes() {
+    fn chosen_ipv6_cidrs_do_not_overlap_host_routes() {
         let line = |destination: &str, bits: &str| {
             let none = "0".repeat(32);
             format!("{destination:0<32} {bits} {none} 00 {none} 00000100 00000001 00000000 00000001     eth0\n")

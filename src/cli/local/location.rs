@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_told_from_a_folder_that_was_moved() {
+    fn copied_directory_is_distinguished_from_a_moved_one() {
         let outer = tempfile::tempdir().unwrap();
         let place = |name: &str| outer.path().join(name);
         std::fs::create_dir(place("a")).unwrap();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_of_an_older_folder_stands_until_it_is_settled() {
+    fn first_recorded_origin_is_kept_until_the_location_is_recorded() {
         let outer = tempfile::tempdir().unwrap();
         for (name, known) in [("moved", Origin::Moved("/old".into())), ("copied", Origin::Copied("/old".into()))] {
             let dir = outer.path().join(name);

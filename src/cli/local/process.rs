@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_told_to_end_says_so() {
+    fn terminating_process_is_reported_as_ending() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(standing(folder.path(), "m"), Standing::Gone);
         let own = Process::of(i32::try_from(std::process::id()).unwrap());
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_folder_does_not_name_the_processes_of_the_original() {
+    fn copied_directory_does_not_claim_the_processes_of_the_original() {
         let outer = tempfile::tempdir().unwrap();
         let [one, two, moved] = ["one", "two", "moved"].map(|name| outer.path().join(name));
         std::fs::create_dir_all(one.join("m")).unwrap();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_are_quoted() {
+    fn last_log_lines_of_a_process_are_quoted() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("m")).unwrap();
         std::fs::write(folder.path().join("m/log"), "one\nbarque: no port\n\n").unwrap();

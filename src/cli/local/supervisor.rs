@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ran_before_is_started_again_and_what_was_started_must_not_end() {
+    fn adopted_process_is_restarted_and_exit_of_a_spawned_one_is_an_error() {
         let folder = tempfile::tempdir().unwrap();
         let mut child = sleeper(folder.path(), "m");
         let mut supervisor = Supervisor::new(folder.path().to_owned(), Vec::new());

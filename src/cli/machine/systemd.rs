@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_units_start_what_there_is() {
+    fn systemd_units_have_valid_commands_and_restart_settings() {
         for unit in
             [include_str!("../../../config/barque-master.service"), include_str!("../../../config/barque-node.service")]
         {

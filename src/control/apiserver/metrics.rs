@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exposition_counts_what_happened() {
+    fn metrics_count_served_requests() {
         let metrics = Metrics::default();
         metrics.answered(Request { verb: "get", resource: "pods".into(), code: 200 }, 0.004);
         let watching = metrics.longrunning();

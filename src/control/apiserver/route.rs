@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_canonical_names_nothing() {
+    fn non_canonical_paths_match_no_route() {
         for path in [
             "",
             "/",
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_lies_in_one_scope_only() {
+    fn each_kind_is_routed_only_in_its_own_scope() {
         for kind in objects::kind::all() {
             let root = if kind.group.is_empty() { "api" } else { "apis" };
             let named = |scope: &str| {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_name_objects() {
+    fn paths_are_parsed_into_resource_routes() {
         let rows = [
             ("/api/v1/pods", "pods", "", None, None),
             ("/api/v1/namespaces", "namespaces", "", None, None),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxied_path_ends_at_the_proxy() {
+    fn route_parsing_stops_at_the_proxy_subresource() {
         let rows = [
             ("/api/v1/namespaces/d/pods/p/proxy", "/api/v1/namespaces/d/pods/p/proxy", ""),
             ("/api/v1/namespaces/d/pods/p/proxy/", "/api/v1/namespaces/d/pods/p/proxy", "/"),

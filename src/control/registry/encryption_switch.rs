@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_agents_are_known_by_the_condition_of_network_policies() {
+    fn old_agents_are_detected_by_the_network_policy_condition() {
         let node = json!({"status": {"conditions": [{"type": CONDITION, "status": "True", "reason": AGENT_TOO_OLD}]}});
         assert_eq!(Member::read(&node).role, pod_encryption::Role::TooOld);
     }

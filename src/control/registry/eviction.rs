@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_is_asked() {
+    fn eviction_is_checked_against_the_disruption_budget() {
         let status = |allowed: i64, healthy: i64| json!({"observedGeneration": 2, "disruptionsAllowed": allowed, "currentHealthy": healthy, "desiredHealthy": 2});
         let failed = json!({"observedGeneration": 2, "conditions":
             [{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale"}]});
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_disruption_closes_the_budget() {
+    fn last_allowed_disruption_sets_disruption_allowed_to_false() {
         let open = json!({"type": "DisruptionAllowed", "status": "True", "reason": "SufficientPods"});
         let open = budget(json!({"disruptionsAllowed": 1, "conditions": [open]}));
         let closed = decide(&open, 0, "b", true).unwrap().unwrap();

@@ -69,7 +69,7 @@ async fn an_empty_list_is_no_change() {
 }
 
 #[tokio::test]
-async fn what_users_made_immutable_is_renewed() {
+async fn controllers_can_renew_a_secret_that_a_user_made_immutable() {
     let leader = Leader::start();
     let token = leader.put(json!({"apiVersion": "v1", "kind": "Secret", "immutable": true, "data": {"token": "YQ=="},
         "type": "Opaque", "metadata": {"name": "t", "namespace": "d"}}));

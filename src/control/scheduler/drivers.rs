@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_gets_as_many_volumes_as_its_driver_allows_and_where_there_is_room() {
+    fn csi_attach_limit_and_storage_capacity_filter_nodes() {
         let csi_node = json!({"metadata": {"name": "n1"},
             "spec": {"drivers": [{"name": "d", "nodeID": "x", "allocatable": {"count": 2}}]}});
         let driver = json!({"metadata": {"name": "d"}, "spec": {"storageCapacity": true}});

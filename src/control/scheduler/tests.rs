@@ -108,7 +108,7 @@ fn anti_affinity_keeps_pods_apart_both_ways() {
 }
 
 #[test]
-fn affinity_draws_pods_together_and_lets_the_first_in() {
+fn affinity_colocates_pods_and_admits_the_first_one() {
     let social = |name: &str| labelled(name, json!({"app": "web"}), rule("podAffinity", "zone"));
     let pods: Vec<_> = ["a", "b", "c"].map(social).into();
     let found = places(three(), &pods);
@@ -145,7 +145,7 @@ fn spread_constraints_hold_the_skew() {
 }
 
 #[test]
-fn spread_constraints_count_the_nodes_they_are_told_to() {
+fn spread_constraints_honor_node_inclusion_policies() {
     let of = |policies: Value| {
         let mut constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
             "labelSelector": {"matchLabels": {"app": "web"}}});

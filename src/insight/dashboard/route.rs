@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_survives_its_query() {
+    fn route_round_trips_through_its_query_string() {
         let key = Key::new("clusterroles.rbac.authorization.k8s.io", "", "a&page=nodes#\"<b> ü");
         let route = Route { previous: true, from: 50, ..Route::object(&key, Tab::Yaml) };
         assert_eq!(Route::parse(&route.query()), route);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn status_and_bookkeeping_are_no_difference() {
+    fn status_and_managed_metadata_are_excluded_from_diffs() {
         let before = json!({"metadata": {"name": "a", "generation": 1}, "status": {"ready": 1}});
         let after = json!({"metadata": {"name": "a", "generation": 2, "annotations": {LAST_APPLIED: "{}"}}});
         assert_eq!(between(&before, &after), [""; 0]);

@@ -120,7 +120,7 @@ fn a_node_without_addresses_or_router_explains_its_pods_and_services() {
 }
 
 #[test]
-fn routes_are_probed_only_for_a_named_service_and_a_failed_probe_is_told() {
+fn routes_are_probed_only_for_a_named_service_and_failures_are_reported() {
     let (state, caller) =
         (state([ready_node("a"), ready_node("b"), pod("p", None, "a", &ready()), service()]), Administrator::default());
     let check = Check::Routes { node: "a".to_owned() };
@@ -150,7 +150,7 @@ fn a_failed_mount_is_read_from_the_pod_or_else_from_its_event() {
 }
 
 #[test]
-fn failures_that_were_overcome_are_no_problems() {
+fn resolved_failures_are_not_reported() {
     let exit = json!({"terminated": {"exitCode": 1, "finishedAt": LONG_AGO}});
     let container =
         |state: &Value| json!([{"name": "main", "state": state, "lastState": exit, "restartCount": 5, "ready": true}]);
@@ -181,7 +181,7 @@ fn pressure_and_the_limit_of_an_autoscaler_are_read_from_conditions() {
 }
 
 #[test]
-fn a_name_stays_one_word_of_its_command() {
+fn names_are_shell_quoted_in_suggested_commands() {
     let mut needy = pod("p", None, "a", &json!({"phase": "Pending"}));
     needy["spec"]["volumes"] = json!([{"name": "v", "configMap": {"name": "x'; true #"}}]);
     let command = report([ready_node("a"), needy], None).findings.remove(0).command.unwrap();
@@ -229,7 +229,7 @@ fn a_service_leads_to_an_operators_workload_without_pods() {
 }
 
 #[test]
-fn a_cycle_of_owners_ends() {
+fn owner_reference_cycle_terminates() {
     let map = |name, owner| object("v1", "ConfigMap", name, Some(("v1", "ConfigMap", owner)), json!({}));
     assert_eq!(
         report([map("a", "b"), map("b", "a")], Some("cm/a")).summary,

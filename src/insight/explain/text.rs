@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escape_codes_stay_text() {
+    fn terminal_escape_codes_are_neutralized() {
         let shown = paragraph("", "a\u{1b}[2Jb\u{9b}c\u{7f}\u{202e}d\r\nü");
         assert_eq!(shown, "a\\u{1b}[2Jb\\u{9b}c\\u{7f}\\u{202e}d ü\n");
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_counted() {
+    fn long_name_lists_are_abbreviated_with_a_count() {
         let list = |count: usize| names(&["a", "b", "c", "d", "e", "f", "g", "h"][..count]);
         assert_eq!([0, 1, 2, 3].map(list), ["", "a", "a and b", "a, b and c"]);
         assert_eq!(list(6), "a, b, c, d, e and f");

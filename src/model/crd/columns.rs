@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_are_upstreams() {
+    fn printer_column_cells_match_upstream() {
         let now: Timestamp = "2024-01-01T00:10:00Z".parse().expect("a time");
         let object = json!({
             "metadata": {"name": "a", "creationTimestamp": "2024-01-01T00:00:00Z"},
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_columns_are_told_why() {
+    fn invalid_columns_are_rejected_with_a_reason() {
         for (column, field) in [
             (json!({"type": "string", "jsonPath": ".a"}), "c.name"),
             (json!({"name": "a", "jsonPath": ".a"}), "c.type"),

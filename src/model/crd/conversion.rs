@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_believed_when_they_are_about_the_same_objects() {
+    fn conversion_response_must_contain_the_same_objects() {
         let asked = review("v1", "id", "a.b/v2", &[object("v1", json!({"x": "1"}))]);
         let answer = |uid: &str, status: &str, objects: Vec<Value>| {
             json!({
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_known_review_is_spoken() {
+    fn first_supported_conversion_review_version_is_chosen() {
         assert_eq!(review_version(&json!({"conversionReviewVersions": ["v7", "v1beta1", "v1"]})), Some("v1beta1"));
         assert_eq!(review_version(&json!({"conversionReviewVersions": ["v7"]})), None);
     }

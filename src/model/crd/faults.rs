@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn causes_read_as_upstreams() {
+    fn error_causes_match_upstream() {
         assert_eq!(
             type_invalid("spec.a", &json!("string"), "spec.a in body must be of type integer: \"string\"").message,
             "Invalid value: \"string\": spec.a in body must be of type integer: \"string\""

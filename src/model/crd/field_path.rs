@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_read_as_upstreams_paths() {
+    fn field_paths_are_formatted_like_upstream() {
         let (root, spec) = (FieldPath::ROOT, FieldPath::at("spec"));
         let versions = spec.field("versions");
         let first = versions.index(0);

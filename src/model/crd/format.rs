@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_hold_as_upstreams() {
+    fn formats_are_validated_like_upstream() {
         for (name, good, bad) in [
             ("bsonobjectid", &["507f1f77bcf86cd799439011"][..], &["507f"][..]),
             ("byte", &["YQ==", "YWI="], &["", "YQ", "Y?=="]),
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_formats_say_nothing() {
+    fn unknown_formats_are_not_recognized() {
         assert!(!Format::of("cron", Some(Type::String)).is_known());
         assert!(!Format::of("int32", Some(Type::String)).is_known());
         assert!(!Format::of("uint32", Some(Type::Integer)).is_known());

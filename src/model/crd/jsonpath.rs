@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_find_what_upstreams_do() {
+    fn json_paths_match_upstream_results() {
         let object = json!({
             "metadata": {"annotations": {"a.b/c": "x"}},
             "spec": {"n": 3, "list": [1, 2, 3, 4], "map": {"a": 1, "b": 2}},
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_outside_is_refused() {
+    fn unsupported_json_path_syntax_is_rejected() {
         for path in [
             "spec",
             ".spec..a",

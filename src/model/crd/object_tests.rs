@@ -62,7 +62,7 @@ fn told(causes: Vec<Cause>) -> Vec<String> {
 }
 
 #[test]
-fn a_body_becomes_an_object() {
+fn body_is_pruned_and_defaulted_into_an_object() {
     let (kind, version) = (kind(), version());
     let body = json!({
         "kind": "CronTab", "metadata": {"name": "a", "nope": 1, "creationTimestamp": null}, "foo": 1,
@@ -99,7 +99,7 @@ fn bodies_that_are_no_object_are_refused() {
 }
 
 #[test]
-fn objects_are_judged_as_upstream_does() {
+fn objects_are_validated_like_upstream() {
     let (kind, version) = (kind(), version());
     for (object, causes) in [
         (object(json!({"cronSpec": "* * * * */5", "replicas": 3})), &[][..]),
@@ -136,7 +136,7 @@ fn objects_are_judged_as_upstream_does() {
 }
 
 #[test]
-fn what_was_stored_before_can_be_changed() {
+fn update_tolerates_unchanged_invalid_fields() {
     let (kind, version) = (kind(), version());
     let old = object(json!({"cronSpec": "bad", "hosts": ["a", "a"], "replicas": 1}));
     let new = object(json!({"cronSpec": "bad", "hosts": ["a", "a", "b"], "replicas": 2}));
@@ -146,7 +146,7 @@ fn what_was_stored_before_can_be_changed() {
 }
 
 #[test]
-fn reads_follow_the_schema_of_today() {
+fn reads_apply_the_current_schema() {
     let mut stored = object(json!({"cronSpec": "* * * * *", "gone": 1}));
     stored["metadata"]["labels"] = json!({"a": 7});
     read(&version().schema, &mut stored);
@@ -166,7 +166,7 @@ fn a_new_object_has_no_status() {
 }
 
 #[test]
-fn rules_wait_until_an_object_is_well_formed() {
+fn cel_rules_run_only_on_well_formed_objects() {
     let mut definition = definition();
     definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["x-kubernetes-validations"] =
         json!([{"rule": "true"}]);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn components_say_what_an_object_is() {
+    fn schema_is_converted_to_an_openapi_component() {
         let schema = Schema::parse(&json!({
             "type": "object", "description": "A thing.",
             "properties": {

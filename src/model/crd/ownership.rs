@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_says_what_is_owned_how() {
+    fn schema_determines_field_ownership_granularity() {
         let schema = Schema::parse(&json!({
             "type": "object",
             "properties": {

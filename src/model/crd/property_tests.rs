@@ -121,7 +121,7 @@ fn fitting(dice: &mut StdRng, schema: &Value, depth: u64) -> Value {
 }
 
 #[test]
-fn what_is_done_twice_is_done_once_and_what_is_valid_stays_valid() {
+fn pruning_and_defaulting_are_idempotent_and_preserve_validity() {
     let mut dice = StdRng::seed_from_u64(1);
     let (mut valid, mut changed) = (0, 0);
     for round in 0..3000 {

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_definition_gives_kinds_once_it_is_established() {
+    fn crd_is_served_once_it_is_established() {
         let mut value = crate::object::tests::definition();
         let read = |value: &Value| Arc::new(Definition::read(value, None).expect("a definition"));
         assert!(kinds(&read(&value), &DefinitionState::read(&value)).is_empty());

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_absent_list_is_made_by_set_only() {
+    fn only_set_creates_a_missing_conditions_list() {
         for absent in [Value::Null, json!({}), json!({"conditions": null})] {
             let mut status = absent.clone();
             remove(&mut status, "A");

@@ -309,7 +309,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn every_row_reads_and_every_type_exists() {
+    fn field_table_parses_and_all_referenced_types_exist() {
         let rows: usize = messages().map(|message| message.fields().len()).sum();
         let fields = include_str!("fields.tsv").lines().skip(1).filter(|line| line.contains('\t'));
         assert_eq!(rows, fields.count());
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_has_its_message() {
+    fn every_kind_has_a_protobuf_message() {
         for kind in kind::all() {
             let message = message(&kind.message).unwrap_or_else(|| panic!("{}", kind.message));
             assert!(message.field("metadata").is_some());

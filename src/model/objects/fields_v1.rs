@@ -339,7 +339,7 @@ mod tests {
     use crate::property_tests::pick;
 
     #[test]
-    fn what_is_no_set_is_refused() {
+    fn invalid_fields_v1_is_rejected() {
         let mut deep = json!({});
         for _ in 0..DEPTH_MAX + 2 {
             deep = json!({ "f:a": deep });
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_sets() {
+    fn union_intersection_and_difference_are_correct() {
         let set = |value: Value| FieldSet::decode(&value).unwrap();
         let a = set(json!({"f:a": {".": {}, "f:x": {}}, "f:b": {}}));
         let b = set(json!({"f:a": {"f:x": {}, "f:y": {}}}));
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_read_as_upstreams() {
+    fn paths_are_formatted_like_upstream() {
         let set = FieldSet::decode(&json!({"f:spec": {"f:containers": {"k:{\"name\":\"a\"}": {"f:image": {}}}},
             "f:metadata": {"f:finalizers": {"v:\"x\"": {}}}, "f:l": {"i:3": {}}}))
         .unwrap();

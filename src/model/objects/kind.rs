@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_stands_twice() {
+    fn kind_names_are_unique() {
         let mut plurals: Vec<(&str, &str, &str)> = Vec::new();
         for kind in all() {
             let plural = (kind.group.as_str(), kind.version.as_str(), kind.plural.as_str());

@@ -71,7 +71,7 @@ fn entries_that_cannot_be_read_are_refused() {
 }
 
 #[test]
-fn a_creation_owns_what_it_says() {
+fn create_owns_the_fields_it_sets() {
     let object = created(json!({"a": "1"}), "m");
     assert_eq!(
         object["metadata"]["managedFields"],
@@ -107,7 +107,7 @@ fn a_creation_owns_what_it_says() {
 }
 
 #[test]
-fn an_update_takes_what_it_changes() {
+fn update_takes_ownership_of_changed_fields() {
     let object = created(json!({"a": "1", "b": "1", "c": "1"}), "first");
     let object = changed(&object, json!({"a": "2", "b": "1", "d": "1"}), "second");
     assert_eq!(
@@ -126,7 +126,7 @@ fn an_update_takes_what_it_changes() {
 }
 
 #[test]
-fn nothing_changed_moves_nothing() {
+fn no_op_update_leaves_managed_fields_unchanged() {
     let object = created(json!({"a": "1"}), "m");
     assert_eq!(changed(&object, json!({"a": "1"}), "other"), object);
     // A client that does not know the entries cannot delete them.
@@ -137,7 +137,7 @@ fn nothing_changed_moves_nothing() {
 }
 
 #[test]
-fn a_reset_ends_the_bookkeeping() {
+fn reset_clears_managed_fields() {
     let object = created(json!({"a": "1"}), "m");
     for reset in [json!([]), json!([{}]), json!([{"manager": null}])] {
         let mut new = object.clone();
@@ -159,7 +159,7 @@ fn a_reset_ends_the_bookkeeping() {
 }
 
 #[test]
-fn a_client_may_hand_fields_over() {
+fn client_can_rewrite_managed_fields_to_transfer_ownership() {
     // kubectl's migration: the entry of client-side apply becomes one of server-side apply.
     let object = created(json!({"a": "1"}), "kubectl-client-side-apply");
     let mut new = object.clone();
@@ -174,7 +174,7 @@ fn a_client_may_hand_fields_over() {
 }
 
 #[test]
-fn status_and_spec_keep_apart() {
+fn status_and_spec_ownership_are_separate() {
     let mut object =
         json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"}, "spec": {"replicas": 1}});
     update(deployment(), None, &mut object, "m", NOW, None).unwrap();
@@ -187,7 +187,7 @@ fn status_and_spec_keep_apart() {
 }
 
 #[test]
-fn old_updaters_are_folded() {
+fn oldest_update_entries_are_merged_beyond_the_limit() {
     let mut object = created(json!({"k": "0"}), "m");
     for at in 0..15 {
         let mut data = object["data"].clone();

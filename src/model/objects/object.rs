@@ -291,7 +291,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn the_revision_is_spliced_and_never_stored() {
+    fn resource_version_is_spliced_in_and_never_stored() {
         let pod = kind::by_kind("v1", "Pod").expect("served");
         let value = json!({
             "apiVersion": "v1", "kind": "Pod",

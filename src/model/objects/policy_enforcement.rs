@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn e14_support_is_declared_by_a_current_condition() {
+    fn policy_support_is_declared_by_a_current_node_condition() {
         for (kind, value, reason, time, supported) in [
             (CONDITION, "False", "Supported", "now", true),
             (CONDITION, "True", "NoRouter", "now", true),

@@ -167,7 +167,7 @@ impl Document {
 }
 
 #[test]
-fn a_json_patch_does_what_lists_and_maps_do_or_nothing() {
+fn json_patch_matches_the_reference_model_or_changes_nothing() {
     let (mut fitting, mut refused) = (0, 0);
     for seed in 0..3000 {
         let mut random = StdRng::seed_from_u64(seed);
@@ -242,7 +242,7 @@ fn a_selector_selects_what_each_of_its_requirements_allows() {
 }
 
 #[test]
-fn quantities_are_numbers_of_billionths() {
+fn quantities_behave_as_integer_nano_units() {
     const SUFFIXES: [(&str, i128); 13] = [
         ("n", 1),
         ("u", 1000),

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_quantity_is_refused() {
+    fn invalid_quantities_are_rejected() {
         let long = "1".repeat(101);
         for text in [
             "",
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn spelling_is_canonical() {
+    fn quantities_are_formatted_canonically() {
         for (text, canonical) in [
             ("0", "0"),
             ("0Gi", "0"),
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn every_milli_amount_survives_its_spelling() {
+    fn milli_quantities_round_trip_through_text() {
         let mut milli: i64 = 1;
         while milli < i64::MAX / 7 {
             for value in [milli, -milli, milli * 5, milli + 1] {

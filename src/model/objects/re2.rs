@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_is_refused() {
+    fn patterns_that_go_rejects_are_rejected() {
         for pattern in [
             "(",
             "[",
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_without_an_end_is_quoted_as_in_go() {
+    fn unterminated_class_error_matches_go() {
         let error = compile("^[a-", SIZE_MAX, NESTING_MAX).expect_err("no end");
         assert_eq!(error, "error parsing regexp: missing closing ]: `[a-`");
     }

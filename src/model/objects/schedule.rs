@@ -235,7 +235,7 @@ mod tests {
     use crate::time;
 
     #[test]
-    fn what_is_no_schedule_is_refused_in_upstreams_words() {
+    fn invalid_schedules_are_rejected_with_upstream_messages() {
         for (text, expected) in [
             ("", "empty spec string"),
             ("* * * *", "expected exactly 5 fields, found 4: [* * * *]"),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_of_a_zone_decide() {
+    fn schedule_follows_its_time_zone() {
         check("0 9 * * *", "Europe/Berlin", "2026-03-28T00:00:00Z", &["2026-03-28T08:00:00Z", "2026-03-29T07:00:00Z"]);
         check("0 0 * * *", "Asia/Kolkata", "2026-03-28T00:00:00Z", &["2026-03-28T18:30:00Z"]);
         // Half past two does not come on the day on which clocks go forward, and comes twice when they go back.

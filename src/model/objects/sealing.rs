@@ -113,7 +113,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn a_sealed_object_shows_only_its_indexed_metadata() {
+    fn encrypted_object_exposes_only_indexed_metadata() {
         let secret = kind::by_kind("v1", "Secret").unwrap();
         let value = json!({"apiVersion": "v1", "kind": "Secret", "type": "t", "data": {"a": "aHVudGVyMg=="},
             "metadata": {"name": "s", "uid": "u", "labels": {"l": "1"}, "annotations": {"x": "hunter2"}}});
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_says_whose_key_it_keeps_and_whether_it_still_seals() {
+    fn key_record_round_trips_with_its_number_and_retired_state() {
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let first = record(3, "AAAA", "u", now).unwrap();
         assert_eq!(read_record(&first).unwrap(), ("AAAA".to_owned(), now));

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_upstreams() {
+    fn status_messages_match_upstream() {
         assert_eq!(Status::not_found("", "pods", "x").message, "pods \"x\" not found");
         assert_eq!(Status::already_exists("apps", "deployments", "x").message, "deployments.apps \"x\" already exists");
         let invalid = Status::invalid(

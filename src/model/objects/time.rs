@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "",
             "now",
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_read_as_in_go() {
+    fn durations_parse_as_in_go() {
         for (text, expected) in [
             ("0", Some(0)),
             ("1h30m", Some(5400)),

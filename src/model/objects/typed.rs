@@ -40,7 +40,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn a_view_that_does_not_fit_says_which_object() {
+    fn decode_error_names_the_object() {
         let pod = kind::by_kind("v1", "Pod").unwrap();
         let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "namespace": "b", "uid": "u"}, "spec": 7});
         let error = typed::<Pod>(&Object::new(pod, &value).unwrap()).unwrap_err();
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_quoted() {
+    fn decode_error_does_not_leak_secret_data() {
         let secret = kind::by_kind("v1", "Secret").unwrap();
         let value =
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a", "uid": "u"}, "data": "hunter2"});
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_holds_what_was_stored() {
+    fn typed_view_matches_the_stored_object() {
         let pod = kind::by_kind("v1", "Pod").unwrap();
         let value = json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "uid": "u"},

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_resized_holds_what_it_may_need() {
+    fn resizing_pod_reserves_the_most_it_may_need() {
         let pod = |asked: &str, granted: &str, reason: &str| -> Pod {
             serde_json::from_value(json!({
                 "spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": asked}}}]},

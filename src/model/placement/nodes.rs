@@ -68,7 +68,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn labels_and_names_decide() {
+    fn node_affinity_matches_labels_and_names() {
         let node: Node =
             serde_json::from_value(json!({"metadata": {"name": "n1", "labels": {"zone": "a", "cores": "8"}}})).unwrap();
         let affinity = |term: Value| {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_toleration_covers_what_it_names() {
+    fn toleration_matches_only_the_taints_it_names() {
         for (toleration, expected) in [
             (json!({"operator": "Exists"}), true),
             (json!({"key": "a", "operator": "Exists"}), true),

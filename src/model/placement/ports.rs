@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_holds_the_ports_of_what_keeps_running() {
+    fn host_ports_come_from_containers_and_sidecars_only() {
         let numbers = |spec: Value| -> Vec<i32> { ports(spec).iter().map(|held| held.port).collect() };
         let container = |port: Value| json!({"name": "c", "ports": [port]});
         let mut sidecar = container(json!({"containerPort": 2, "hostPort": 82}));

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_falls_into_its_parts() {
+    fn rule_is_split_into_atomic_rules() {
         assert_eq!(
             breakdown(&rule("get,list -,apps pods x")),
             rules(&["get - pods x", "list - pods x", "get apps pods x", "list apps pods x"])
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_cover_as_upstream_says() {
+    fn rule_coverage_matches_upstream() {
         for (held, asked, missing) in [
             (vec!["* * *", "* url *"], vec!["get - pods", "* * *", "* url *", "get url /a"], vec![]),
             (vec!["get,list - pods"], vec!["get - pods"], vec![]),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_of_too_many_parts_is_judged_as_a_whole() {
+    fn oversized_rule_is_checked_without_splitting() {
         let many = |count: usize| -> Vec<String> { (0..count).map(|number| format!("x{number}")).collect() };
         let mut huge = rule("get - pods");
         (huge.verbs, huge.api_groups, huge.resources) = (many(1000), many(1000), many(1000));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn several_errors_read_as_upstreams() {
+    fn aggregated_errors_are_formatted_like_upstream() {
         let missing = |kind, name: &str| Error::NotFound { kind, name: name.into() };
         let one = missing(RbacKind::ClusterRole, "x");
         let other = missing(RbacKind::Role, "y");

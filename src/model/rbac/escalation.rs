@@ -196,7 +196,7 @@ mod tests {
     const NEVER: fn(&Attributes<'_>) -> bool = |_| false;
 
     #[test]
-    fn nobody_gives_what_they_do_not_hold() {
+    fn users_cannot_grant_permissions_they_lack() {
         let small = role("r", &["get - pods", "update - configmaps a"]);
         let large = role("r", &["get,watch,delete - pods", "get url /x", "delete - secrets a,b"]);
         assert_eq!(check_as("ann", &[], &write(RbacKind::Role, "n", &small), NEVER), Ok(()));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn escalate_and_bind_are_asked_about_precisely() {
+    fn escalate_and_bind_checks_use_the_exact_role() {
         let large = role("r", &["* * *"]);
         let asked = |write: &RbacWrite<'_>, answer: bool| {
             let mut seen = None;
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_binding_needs_all_that_its_role_gives() {
+    fn binding_requires_every_permission_of_its_role() {
         for (namespace, kind, name, expected) in [
             ("n", "ClusterRole", "reader", "ok"),
             ("m", "ClusterRole", "reader", "ok"),
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregation_needs_everything() {
+    fn aggregation_rule_requires_full_permissions() {
         let aggregated = json!({"metadata": {"name": "r"}, "aggregationRule": {"clusterRoleSelectors": [{}]}});
         let plain = role("r", &["get - pods"]);
         for (old, new, allowed) in [
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn upkeep_by_garbage_collection_passes() {
+    fn garbage_collection_updates_skip_the_escalation_check() {
         let mut old = role("r", &["* * *"]);
         old["metadata"]["finalizers"] = json!(["x/y"]);
         old["metadata"]["managedFields"] = json!([{"manager": "m"}]);

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn bindings_give_their_role_where_they_are() {
+    fn bindings_grant_their_role_only_in_their_scope() {
         let mut index = Index::default();
         role(&mut index, "", "reader", "pods");
         role(&mut index, "n", "reader", "secrets");
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_role_is_said_and_stops_nothing() {
+    fn missing_role_is_reported_and_other_bindings_still_apply() {
         let mut index = Index::default();
         bind(&mut index, "", "a", ("ClusterRole", "gone"), &["User/u"]);
         bind(&mut index, "n", "b", ("Role", "gone"), &["User/u"]);
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_come_change_and_go() {
+    fn index_follows_creates_updates_and_deletes() {
         let mut index = Index::default();
         let allowed = |index: &Index, user: &str| answer(index, user, &[], "get - pods n p").0;
         role(&mut index, "n", "r", "pods");

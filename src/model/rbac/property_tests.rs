@@ -69,7 +69,7 @@ fn allow(rules: &[Rule], wanted: &Attributes<'_>) -> bool {
 }
 
 #[test]
-fn parts_allow_what_the_rule_allows() {
+fn split_rules_allow_exactly_what_the_rule_allows() {
     let requests = all_requests();
     for seed in 1..=400 {
         let rule = some_rule(&mut StdRng::seed_from_u64(seed));
@@ -81,7 +81,7 @@ fn parts_allow_what_the_rule_allows() {
 }
 
 #[test]
-fn the_cover_check_is_the_models() {
+fn cover_check_agrees_with_the_reference_model() {
     let requests = all_requests();
     let mut outcomes = [0, 0];
     for seed in 1..=1500 {
@@ -130,7 +130,7 @@ fn some_subject(random: &mut StdRng, users: &[&str]) -> Value {
 
 /// Whether the index, fed change by change, answers as a walk over all bindings does.
 #[test]
-fn the_index_answers_as_a_walk_over_all_bindings() {
+fn index_agrees_with_a_scan_of_all_bindings() {
     let groups = ["g0".to_owned(), "g1".to_owned()];
     let users = ["u0", "u1", "system:serviceaccount:n0:s", "system:serviceaccount:n1:s"];
     let names = ["x", "y", "z"];

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn bindings_get_subjects_and_are_made_anew_for_another_role() {
+    fn bindings_gain_subjects_and_are_recreated_for_another_role() {
         let subject = |name: &str| json!({"kind": "Group", "name": name});
         let binding = |role: &str, names: &[&str]| {
             let subjects: Vec<Value> = names.iter().map(|name| subject(name)).collect();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_built_in_policy_is_up_to_date_with_itself() {
+    fn reconciling_the_built_in_policy_with_itself_changes_nothing() {
         for (kind, object) in crate::bootstrap::objects().unwrap() {
             assert_eq!(step(kind, Some(&object), &object), Ok(Step::Nothing), "{object}");
         }

@@ -52,7 +52,7 @@ mod tests {
     use crate::rule::tests::rule;
 
     #[test]
-    fn rules_are_listed_once_and_apart() {
+    fn resource_and_non_resource_rules_are_deduplicated_and_listed_separately() {
         let mut index = Index::default();
         let mut put = |kind: RbacKind, namespace: &str, name: &str, value: Value| {
             index.insert(&Key::new(kind.resource(), namespace, name), &value).unwrap();

@@ -216,7 +216,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn requests_match_as_upstream_says() {
+    fn request_matching_follows_upstream() {
         for (own, wanted, expected) in [
             ("get - pods", "get - pods n p", true),
             ("get - pods", "list - pods n -", false),

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_are_whom_upstream_means() {
+    fn subject_matching_follows_upstream() {
         let groups = ["g".to_owned(), "system:authenticated".to_owned()];
         for (subject, namespace, user, expected) in [
             (json!({"kind": "User", "name": "u"}), "", "u", true),

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_whole_or_refused() {
+    fn incomplete_backup_is_rejected() {
         let (head, state) = lived();
         let path = Path::new("b");
         let bytes = write(Vec::new(), path, &head, &state).unwrap();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_and_text() {
+    fn fsync_quantiles_are_computed_and_exported() {
         let counters = Counters::default();
         assert_eq!(counters.fsync_quantile_us(0.5), 0);
         for _ in 0..98 {

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_master_has_to_know_the_level() {
+    fn every_master_must_support_the_cluster_level() {
         let masters = |known: [Option<u32>; 3]| (1..).map(|number| format!("m{number}")).zip(known).collect::<Vec<_>>();
         assert_eq!(obstacles(&masters([Some(2), Some(3), Some(2)]), 2), Vec::<String>::new());
         let reasons = obstacles(&masters([Some(1), Some(2), None]), 2);

@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_voters_of_one_name_none_replaces_the_other() {
+    fn voters_with_the_same_name_do_not_replace_each_other() {
         let mut view = view(&[&[1, 2, 3]], &[1, 2, 3], &[1, 2]);
         view.names.insert(3, "m2".into());
         view.alive = set(&[1, 2]);
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_dead_voter_others_wait_until_they_are_of_use() {
+    fn with_a_dead_voter_learners_are_promoted_only_if_tolerance_improves() {
         let mut view = view(&[&[1, 2, 3]], &[1, 2, 3, 4, 5], &[1, 2, 4]);
         view.alive = set(&[1, 2, 4]);
         assert_eq!(next_voters(&view), None, "three of four would be needed");

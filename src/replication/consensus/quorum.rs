@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_quorum_is_told_from_an_election() {
+    fn lost_quorum_is_distinguished_from_an_election() {
         assert_eq!(missing(1, 3).as_deref(), Some("no quorum: 1 of 3 masters is reachable, 2 are needed"));
         assert_eq!(missing(2, 5).as_deref(), Some("no quorum: 2 of 5 masters are reachable, 3 are needed"));
         assert_eq!([missing(2, 3), missing(1, 1), missing(0, 0)], [None, None, None]);

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_became_slow_shows_and_one_slow_sync_does_not() {
+    fn sustained_slow_fsync_is_reported_and_a_single_one_is_not() {
         let (mut syncs, now) = (RecentSyncs::default(), Instant::now());
         let (fast, slow) = (Duration::from_millis(1), Duration::from_millis(400));
         syncs.record(now, slow);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_state_that_is_taken_up_later_falls_behind_no_revision_that_was_given() {
+    fn later_recovery_from_an_older_state_never_reuses_revisions() {
         let folder = tempfile::tempdir().unwrap();
         // A recovery so many seconds after the first one; returns the revision that it goes on from.
         let recover = |second: u64, revision: u64, seen: u64| {

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_leaves_a_majority_that_answers() {
+    fn removal_must_leave_a_reachable_majority() {
         let refused = |voters: &[u64], alive: &[u64], id| {
             let outcome = check(&[set(voters)], &set(alive), id);
             outcome.err().map(|error| error.to_string()).unwrap_or_default()

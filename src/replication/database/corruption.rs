@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_damaged_file_counts() {
+    fn last_corrupted_file_in_the_rocksdb_log_is_reported() {
         let text = "1 [WARN] [/db_impl.cc:1] /d/db/000004.log: dropping 9 bytes; Corruption: checksum mismatch\n\
                     2 [WARN] /d/db/000007.log: dropping 7 bytes; Corruption: checksum mismatch\n\
                     3 [WARN] /elsewhere/1.log: dropping 7 bytes\n4 [WARN] /d/db/000009.log: fine\n";

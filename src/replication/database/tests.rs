@@ -74,7 +74,7 @@ fn every_write_is_there_after_a_restart() {
 }
 
 #[test]
-fn installing_replaces_all_or_nothing() {
+fn snapshot_install_is_atomic() {
     let folder = tempfile::tempdir().unwrap();
     let mut storage = Storage::open(folder.path()).unwrap();
     synced(&storage, |batch| {
@@ -149,7 +149,7 @@ fn an_old_folder_without_an_owner_gets_one() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn second_process_cannot_open_the_database() {
     let folder = tempfile::tempdir().unwrap();
     let _held = Storage::open(folder.path()).unwrap();
     let error = Storage::open(folder.path()).err().expect("refused");
@@ -289,7 +289,7 @@ fn a_damaged_table_is_refused_when_it_is_read() {
 }
 
 #[test]
-fn a_list_of_files_that_ends_early_is_no_crash() {
+fn truncated_manifest_is_reported_as_corruption() {
     let folder = tempfile::tempdir().unwrap();
     let mut storage = Storage::open(folder.path()).unwrap();
     for index in 1..=3 {
@@ -328,7 +328,7 @@ fn a_list_of_files_that_ends_early_is_no_crash() {
 }
 
 #[test]
-fn a_missing_part_of_the_log_is_noticed() {
+fn missing_wal_file_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(&folder.path().join("live")).unwrap();
     // A flush closes the file of the write-ahead log, which the row of the other column family still needs.
@@ -347,7 +347,7 @@ fn a_missing_part_of_the_log_is_noticed() {
 
 /// Clean-ups of `*.log` and log rotation remove or empty the file: also after several files, and after an orderly end.
 #[test]
-fn the_newest_part_of_the_log_is_missed_too() {
+fn missing_or_emptied_newest_wal_file_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     let live = folder.path().join("live");
     let mut storage = Storage::open(&live).unwrap();
@@ -390,7 +390,7 @@ fn the_newest_part_of_the_log_is_missed_too() {
 }
 
 #[test]
-fn a_folder_without_a_record_of_its_log_opens_unless_the_log_is_gone() {
+fn directory_without_a_wal_record_opens_unless_the_wal_is_missing() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(folder.path()).unwrap();
     synced(&storage, |batch| batch.vote(b"vote".to_vec()));
@@ -406,7 +406,7 @@ fn a_folder_without_a_record_of_its_log_opens_unless_the_log_is_gone() {
 }
 
 #[test]
-fn a_disk_error_is_an_error() {
+fn disk_errors_are_propagated() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
@@ -418,7 +418,7 @@ fn a_disk_error_is_an_error() {
 }
 
 #[test]
-fn snapshots_are_whole_or_refused() {
+fn incomplete_snapshots_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let mut storage = Storage::open(folder.path()).unwrap();
     assert_eq!(storage.snapshots().latest().unwrap(), None);
@@ -454,7 +454,7 @@ fn snapshots_are_whole_or_refused() {
 }
 
 #[test]
-fn only_its_owner_may_enter_the_folder() {
+fn data_directory_is_accessible_only_to_its_owner() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("disk/data");

@@ -107,13 +107,13 @@ fn each_change_has_a_revision_of_its_own() {
 }
 
 #[test]
-fn masters_of_any_release_have_the_same_chain() {
+fn hash_chain_is_the_same_across_releases() {
     let chain: String = lived().chain().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(chain, "e1f3d64b4274b53b53fcb87c0cb033aa1e4f8193a5e9daf61b33ed2db0b14b0f");
 }
 
 #[test]
-fn rows_make_the_same_state() {
+fn state_reloaded_from_rows_equals_the_original() {
     let mut state = lived();
     assert_eq!(shown(&state), shown(&reloaded(&state)));
     state.apply(4, &Command::Compact { until: Revision(3) }).expect("applies");
@@ -171,7 +171,7 @@ fn preconditions_refuse_the_whole_transaction() {
 }
 
 #[test]
-fn a_repeat_gets_the_first_answer_and_is_not_done_twice() {
+fn retried_request_returns_the_first_result_and_is_applied_once() {
     let mut state = lived();
     let create = transaction(7, vec![Precondition::Absent(key("c"))], vec![put("c", "1")]);
     let first = apply(&mut state, 5, vec![create.clone()]).answers;
@@ -191,7 +191,7 @@ fn a_write_that_changes_nothing_gets_no_revision() {
 }
 
 #[test]
-fn deleting_what_is_not_there_refuses_all() {
+fn deleting_a_missing_key_rejects_the_whole_transaction() {
     let mut state = lived();
     let applied = apply(&mut state, 5, vec![transaction(8, vec![], vec![put("z", "1"), delete("z"), delete("z")])]);
     assert_eq!(applied.answers[0], Err(Refusal::NotFound(key("z"))));
@@ -199,7 +199,7 @@ fn deleting_what_is_not_there_refuses_all() {
 }
 
 #[test]
-fn an_old_tenure_is_fenced() {
+fn write_from_an_old_leader_term_is_fenced() {
     let mut state = State::default();
     let leader = |id, token| Transaction {
         origin: Origin::Leader(Token(token)),
@@ -214,7 +214,7 @@ fn an_old_tenure_is_fenced() {
 }
 
 #[test]
-fn the_past_can_be_read_until_it_is_compacted() {
+fn old_revisions_are_readable_until_compacted() {
     let mut state = lived();
     let resource = Resource::from("configmaps");
     let names = |state: &State| -> Vec<String> { state.list(&resource).map(|stored| format!("{stored:?}")).collect() };
@@ -240,7 +240,7 @@ fn history_is_bounded_by_age_bytes_and_number() {
 }
 
 #[test]
-fn the_size_is_what_a_recount_says() {
+fn tracked_size_equals_a_recount() {
     let resources = ["configmaps", "secrets"].map(Resource::from);
     let recount = |state: &State| -> u64 {
         let objects = resources.iter().flat_map(|resource| state.list(resource));
@@ -283,7 +283,7 @@ fn the_size_is_what_a_recount_says() {
 }
 
 #[test]
-fn damage_and_newer_formats_are_told_apart() {
+fn corruption_is_distinguished_from_a_newer_format() {
     assert!(matches!(Command::decode(&[]), Err(Error::Damaged { .. })));
     assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 3, .. })));
     assert!(matches!(Command::decode(&[1, 0, 255]), Err(Error::Damaged { .. })));
@@ -360,7 +360,7 @@ fn a_rewrite_keeps_the_revision_and_makes_no_event() {
 }
 
 #[test]
-fn a_level_that_is_not_known_ends_the_master() {
+fn unknown_cluster_level_stops_the_master() {
     let key = objects::records::level::record_key();
     let record =
         |level| Arc::new(objects::records::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).expect("a record"));

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_agents_count_and_not_for_every_heartbeat() {
+    async fn only_agents_are_counted_and_the_count_is_cached() {
         let (store, direct) = DirectProposer::start();
         let add = |prefix: &str, version: &str| {
             let node = |number| {

@@ -61,7 +61,7 @@ async fn a_burst_comes_in_batches_without_a_gap() {
 }
 
 #[tokio::test]
-async fn a_watch_whose_resource_is_quiet_keeps_up_with_what_is_forgotten() {
+async fn idle_watch_advances_past_compacted_revisions() {
     let (store, direct) = DirectProposer::start();
     let mut watch = store.watch("secrets", Revision(0));
     for round in 1..4 {
@@ -75,7 +75,7 @@ async fn a_watch_whose_resource_is_quiet_keeps_up_with_what_is_forgotten() {
 }
 
 #[tokio::test]
-async fn a_watch_from_forgotten_history_says_so() {
+async fn watch_from_a_compacted_revision_fails() {
     let (store, direct) = DirectProposer::start();
     for name in ["a", "b", "c"] {
         put(&store, "configmaps", name, vec![]).await.unwrap();
@@ -112,7 +112,7 @@ async fn a_refusal_names_the_object() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_counts_from_the_last_beat_of_this_incarnation() {
+async fn silence_is_measured_from_the_last_heartbeat_of_the_current_node_uid() {
     let liveness = Liveness::default();
     let silence = |uid| liveness.silence("n", uid, Instant::now()).as_secs();
     tokio::time::advance(Duration::from_secs(3)).await;
@@ -143,7 +143,7 @@ fn of(resource: &str, change: Change) -> Change {
 }
 
 #[tokio::test]
-async fn a_full_state_takes_what_keeps_the_cluster_alive_and_what_makes_it_smaller() {
+async fn full_store_accepts_essential_and_shrinking_writes() {
     let (store, direct) = DirectProposer::start();
     let event = |length| of("events", holding("event", length, false));
     direct.write(vec![holding("a", 50_000, false), holding("b", 50_000, false), holding("going", 1, true), event(1)]);

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_a_report_replaces_the_previous_one_of_its_node_only() {
+    fn a_report_replaces_the_previous_one_of_its_node_only() {
         let table = UsageTable::default();
         table.record(report("n1", vec![pod("gone", "1"), pod("moved", "2")]));
         table.record(report("n2", vec![pod("moved", "3")]));
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn w28_reports_expire_and_free_their_memory() {
+    async fn reports_expire_and_free_their_memory() {
         let table = UsageTable::default();
         table.record(report("n1", vec![pod("web", "1")]));
         tokio::time::advance(AGE_MAX).await;
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_absurd_samples_are_dropped_and_others_kept() {
+    fn absurd_samples_are_dropped_and_others_kept() {
         let faults: [fn(&mut PodUsage); 9] = [
             |pod| pod.timestamp_ms = -1,
             |pod| pod.timestamp_ms = i64::MAX,
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_takes_only_what_replaces_something() {
+    fn full_table_accepts_only_replacements() {
         let table = UsageTable::default();
         let containers = vec![pod("", "").containers[0].clone(); POD_CONTAINERS_MAX];
         for number in 0..=NODES_MAX {

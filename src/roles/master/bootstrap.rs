@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeat_asks_under_the_same_id() {
+    fn join_retry_reuses_the_same_id() {
         let folder = tempfile::tempdir().unwrap();
         let first = JoinAttempt::kept(folder.path(), None).unwrap();
         let again = JoinAttempt::kept(folder.path(), None).unwrap();

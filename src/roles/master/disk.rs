@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_left_with_some_room_only() {
+    fn disk_pressure_levels_have_hysteresis() {
         let mut now = Level::Normal;
         let seen = [250, 200, 199, 240, 250, 199, 100, 99, 124, 125, 240, 99, 300].map(|free| {
             now = level(free, 100, now);
@@ -187,17 +187,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_grows_with_the_disk() {
+    fn reserved_space_grows_with_disk_size() {
         assert_eq!([100, 512, 4_096, 100_000].map(|size| reserve_mib(size, 0)), [50, 128, 512, 1_024]);
     }
 
     #[test]
-    fn small_disks_keep_room_for_a_compaction() {
+    fn small_disks_reserve_space_for_a_compaction() {
         assert_eq!([100, 640, 2_048, 4_096].map(|size| reserve_mib(size, 300)), [50, 320, 428, 512]);
     }
 
     #[test]
-    fn the_disk_is_seen() {
+    fn disk_size_and_free_space_are_measured() {
         let folder = tempfile::tempdir().unwrap();
         let disk = Disk::of(folder.path());
         let (free, size) = disk.seen();

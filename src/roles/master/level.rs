@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_that_does_not_know_the_level_cannot_join() {
+    fn master_that_does_not_support_the_cluster_level_cannot_join() {
         check_joining(&State::default(), 0).expect("at the first level every release may");
         check_known(2, 3).expect("it knows more");
         let refused = check_known(2, 1).unwrap_err().message;

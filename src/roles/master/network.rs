@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_ranges_than_the_clusters_are_named() {
+    fn cidrs_that_differ_from_the_clusters_are_reported() {
         let network = |pods| Network::DEFAULT.with_ipv6(Some(pods), Some("fd13::/112")).unwrap().ipv6.unwrap();
         assert_eq!(difference(network("fd12::/48"), network("fd12::/48")), None);
         let text = difference(network("fd12::/48"), network("fd14::/48")).unwrap();
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_comparison_ends_with_the_clusters_record() {
+    async fn cidr_comparison_waits_for_the_cluster_record() {
         let (store, direct) = DirectProposer::start();
         let network = Network::DEFAULT.with_ipv6(Some("fd12::/48"), Some("fd13::/112")).unwrap();
         compare(Network::DEFAULT, store.clone(), Stopping::never()).await;

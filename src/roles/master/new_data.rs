@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_ahead_makes_no_state_younger() {
+    fn future_timestamps_do_not_make_a_restored_state_look_newer() {
         let at = |second: i64| Timestamp::from_second(second).unwrap();
         for (renewals, taken, expected) in
             [(&[100, 9_000, 98][..], 5_000, 100), (&[9_000, 100], 5_000, 100), (&[9_000], 101, 101), (&[], 101, 0)]

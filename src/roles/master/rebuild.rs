@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn all_others_must_be_named_as_lost() {
+    fn all_other_masters_must_be_declared_lost() {
         let check = |own: u64, lost: &[&str]| {
             let lost: Vec<String> = lost.iter().map(|name| (*name).to_owned()).collect();
             check_lost(&members(&["a", "b", "c"]), own, &lost).err().map(|error| error.to_string()).unwrap_or_default()

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_without_its_record_is_no_master() {
+    fn directory_without_a_master_record_is_not_a_master() {
         let folder = tempfile::tempdir().unwrap();
         assert!(load(folder.path()).unwrap().is_none());
         let authority = Authority::generate("c1").unwrap();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn corrupted_record_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         let Err(error) = load(folder.path()) else { panic!("half a record is no record") };

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_step_is_logged_and_not_each_change() {
+    fn size_warning_is_logged_per_threshold_and_not_per_change() {
         let mut warned = 0;
         let seen = [10, 79, 80, 82, 85, 84, 85, 100, 99, 100, 60, 79, 80, 300];
         let news: Vec<u64> = seen.into_iter().filter(|percent| is_due(*percent, &mut warned)).collect();

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_of_replaced_keys_is_told_from_one_of_missed_keys() {
+    fn token_from_a_replaced_ca_is_distinguished_from_one_from_an_unknown_ca() {
         let [joined, current, missed] = [0; 3].map(|_| identity::Authority::generate("c").unwrap().serving().unwrap());
         let record = Record {
             version: 1,

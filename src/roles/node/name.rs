@@ -86,7 +86,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn another_machine_is_one_of_another_boot_and_address_that_is_not_silent() {
+    fn name_conflict_needs_a_live_node_with_another_boot_id_and_address() {
         let node = |ready: &str, boot: &str| {
             json!({"status": {
                 "conditions": [{"type": "DiskPressure", "status": "Unknown"}, {"type": "Ready", "status": ready}],

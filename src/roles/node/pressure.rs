@@ -66,7 +66,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     #[test]
-    fn w34_thresholds_are_read_or_refused_with_a_remedy() {
+    fn thresholds_are_read_or_refused_with_a_remedy() {
         let file = json!({"hard": {"pid.available": 0}, "soft": {"nodefs.available": "15%"},
             "softDelaySeconds": {"nodefs.available": 60}, "minReclaim": {"memory.available": "1Ki"}});
         let expected = EvictionOptions {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn w39_the_low_mark_is_not_above_the_high_one() {
+    fn image_gc_low_threshold_cannot_exceed_the_high_threshold() {
         for (file, expected) in [
             (json!({}), Some((85, 80))),
             (json!({"highPercent": 70}), Some((70, 70))),

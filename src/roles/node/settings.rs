@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_external_address_is_one_that_others_reach() {
+    fn external_address_must_be_reachable_by_others() {
         let check = |text: &str| check_external(Some(text.parse().unwrap())).map_err(|error| error.to_string());
         assert!(check("203.0.113.7").is_ok() && check("2001:db8::7").is_ok() && check_external(None).is_ok());
         for text in ["0.0.0.0", "127.0.0.1", "::1", "224.0.0.1"] {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_are_not_the_nodes_to_set_are_named() {
+    fn labels_that_a_node_may_not_set_are_reported() {
         let check = |key: &str| check_labels([key.to_owned()].iter()).map_err(|error| error.to_string());
         assert_eq!(check("zone"), Ok(()));
         let refused = check("node-role.kubernetes.io/gpu").unwrap_err();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_that_no_pod_has_for_itself_cannot_be_allowed() {
+    fn non_namespaced_sysctls_cannot_be_allowed() {
         let check = |name: &str| check_sysctls(&[name.to_owned()]).map_err(|error| error.to_string());
         for good in ["net.core.somaxconn", "kernel.msg*", "net.*", "kernel.sem", "fs.mqueue.*"] {
             assert_eq!(check(good), Ok(()), "{good}");

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_people_write() {
+    fn common_address_formats_are_parsed() {
         for (text, url) in [
             ("https://10.0.0.1:6443", "https://10.0.0.1:6443"),
             ("https://m1.example.org/", "https://m1.example.org:6443"),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_master() {
+    fn invalid_master_addresses_are_rejected() {
         for text in
             ["", "https://", "http://a", "a:b", "a:0", "a:70000", "a/b", "u@a", "[::1", "[::1]7", "a b", ":6443"]
         {

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_quoted() {
+    fn non_status_error_body_is_quoted_in_the_error() {
         let error = response(503, "upstream is away").refusal();
         assert!(error.is_transient());
         let Error::Api { reason, message, retry_after, .. } = error else { panic!("{error}") };

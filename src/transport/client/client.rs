@@ -620,7 +620,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_repeated() {
+    fn calls_are_retried_only_when_safe() {
         let failed = |sent| Attempt::Failed(SendFailure { sent, reason: String::new() });
         let answered = |status: u16| {
             Attempt::Answered(Response {

@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_keeps_what_is_known() {
+    fn replacing_the_list_keeps_known_failure_state() {
         let endpoints = three();
         let mut changes = endpoints.subscribe();
         endpoints.failed(&address(3), "refused");
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_and_kept() {
+    fn endpoint_lists_are_parsed_saved_and_restored() {
         let endpoints = Endpoints::parse("https://a:1, b:2,,b:2").unwrap();
         assert_eq!(endpoints.addresses().len(), 2);
         assert!(matches!(Endpoints::parse(" , "), Err(Error::Masters(0))));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_ignored() {
+    fn results_for_unknown_addresses_are_ignored() {
         let endpoints = three();
         endpoints.failed(&address(9), "refused");
         endpoints.succeeded(&address(9));

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn kubeconfig_round_trips() {
         let sample = sample();
         let yaml = sample.to_yaml();
         assert!(yaml.contains("current-context: barque\n") && yaml.contains("- name: \"null\"\n"), "{yaml}");
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_may_lie_beside_the_file() {
+    fn certificate_paths_are_relative_to_the_kubeconfig() {
         let (sample, folder) = (sample(), tempfile::tempdir().unwrap());
         let own = sample.credential.as_ref().unwrap();
         std::fs::create_dir(folder.path().join("pki")).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn several_files_count_as_one() {
+    fn multiple_kubeconfig_files_are_merged() {
         let folder = tempfile::tempdir().unwrap();
         let place = |name: &str| folder.path().join(name);
         // Two clusters whose contexts have the same names; one of the second was renamed, as people do to tell them

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_found_however_they_arrive() {
+    fn lines_are_reassembled_from_any_chunking() {
         let mut lines = Lines::new(10);
         for chunk in ["ab", "c\n\nde", "f\n", " \n", "tail"] {
             lines.push(chunk.as_bytes());
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_a_limit() {
+    fn line_length_is_limited() {
         let mut lines = Lines::new(4);
         lines.push(b"abcd\nabcde");
         assert_eq!(lines.next().unwrap().unwrap(), "abcd");

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_form_is_a_token() {
+    fn malformed_bootstrap_tokens_are_rejected() {
         for text in [
             "",
             ".",
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_decides() {
+    fn token_is_verified_against_its_secret() {
         let token = BootstrapToken::parse("abcdef.0123456789abcdef").unwrap();
         let check = |secret: &Value| token.verify(secret, at("2026-01-01T00:00:00Z"));
         let caller =

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_at_its_place_on_every_master_and_nowhere_else() {
+    fn ciphertext_decrypts_on_every_master_and_only_at_its_own_storage_key() {
         let authority = Authority::generate("c1").unwrap();
         let (one, other) = (authority.data_keys().unwrap(), authority.data_keys().unwrap());
         let (key, object) = secret("s");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_given_up_opens_and_does_not_seal() {
+    fn retired_key_decrypts_but_does_not_encrypt() {
         let keys = Authority::generate("c1").unwrap().data_keys().unwrap();
         let (key, object) = secret("s");
         let first = keys.make(1, at(0)).unwrap();

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn each_epoch_comes_after_the_one_before_whatever_the_clock() {
+    fn epochs_increase_regardless_of_the_clock() {
         let first = Epoch::of_cluster("6f1e");
         assert!(first.is_first() && first.began().is_none());
         let second = first.next(at(1_800_000_000), 1_700_000_000);
@@ -126,14 +126,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_after_the_state_may_be_lacking() {
+    fn objects_created_after_the_restored_state_may_be_missing() {
         let epoch = Epoch::default().next(at(1_800_000_000), 1_700_000_000);
         assert_eq!([1_699_999_939, 1_699_999_940].map(|second| epoch.may_lack(at(second))), [false, true]);
         assert!(!Epoch::default().may_lack(at(1)), "nothing was lost yet");
     }
 
     #[test]
-    fn what_is_no_epoch_is_the_first_one() {
+    fn invalid_epoch_is_treated_as_the_first() {
         for text in ["", "-", "x-y-1", "0-abc-1", "-1-abc", "12", "12-a", "12-a-b"] {
             assert_eq!(text.parse(), Ok(Epoch::default()), "{text}");
         }

@@ -79,7 +79,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn files_are_private_and_replaced_whole() {
+    fn files_are_private_and_replaced_atomically() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("inner/secret.pem");
         assert_eq!(read_private(&path).unwrap(), None);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_leaves_no_draft() {
+    fn failed_write_leaves_no_temporary_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("taken");
         fs::create_dir(&path).unwrap();

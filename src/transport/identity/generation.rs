@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_is_trusted_before_it_issues_and_after_it_was_replaced() {
+    fn ca_generation_is_trusted_before_it_issues_and_after_replacement() {
         let (old, new) = (generation(), generation());
         let mut bundle = AuthorityBundle::new("c1".into(), old.clone());
         let text = serde_json::to_string(&bundle).unwrap();
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_begins_with_the_present_generation_only() {
+    fn ca_replacement_starts_only_from_the_current_generation() {
         let (first, second, third) = (generation(), generation(), generation());
         let fingerprints = [&first, &second].map(|one| one.fingerprint().unwrap());
         let mut bundle = AuthorityBundle::new("c1".into(), first.clone());

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_read_back() {
+    fn user_names_round_trip() {
         assert_eq!(node_of_user(&node_user("n-1")), Some("n-1"));
         assert_eq!(node_of_user("system:node:"), None);
         assert_eq!(master_of_user(&master_user(7)), Some(7));

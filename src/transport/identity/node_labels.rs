@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_steers_workloads_is_not_for_agents() {
+    fn agents_cannot_set_labels_that_steer_workloads() {
         for key in [
             "zone",
             "example.com/rack",

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn one_key_replaces_another_while_both_open() {
+    fn both_keys_decrypt_during_key_rotation() {
         let (old, both, new) = (seal(&["a"], "c", "p"), seal(&["b", "a"], "c", "p"), seal(&["b"], "c", "p"));
         let (before, after) = (old.seal("x", b"1").unwrap(), both.seal("x", b"2").unwrap());
         assert!(both.open("x", &before).is_ok() && both.open("x", &after).is_ok());
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_altered_or_from_elsewhere_does_not_open() {
+    fn tampered_or_foreign_ciphertext_fails_to_decrypt() {
         let seal = self::seal(&["secret"], "c1", "p");
         let sealed = seal.seal("here", b"hunter2").unwrap();
         assert_eq!(seal.open("here", &sealed).unwrap(), b"hunter2");

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_read_as_upstreams() {
+    fn claims_match_upstream_format() {
         let value = json!(claims());
         assert_eq!(
             value["kubernetes.io"],
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_hold_in_their_time_for_their_audience() {
+    fn claims_are_valid_only_for_their_lifetime_and_audience() {
         let bytes = json!(claims()).to_string().into_bytes();
         let read = |second, wanted: &[&str]| Claims::read(&bytes, wanted, at(second)).map(|(_, audiences)| audiences);
         assert_eq!(read(1000, &[ISSUER]).unwrap(), [ISSUER]);

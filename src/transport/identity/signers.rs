@@ -183,7 +183,7 @@ mod tests {
     const SERVER: [&str; 2] = ["digital signature", "server auth"];
 
     #[test]
-    fn each_signer_signs_its_own_and_nothing_else() {
+    fn each_signer_signs_only_its_own_request_type() {
         let nodes = Some(names::GROUP_NODES);
         /// Signer, user, group, alternative names, usages, and part of the refusal.
         type Row<'a> = (&'a str, &'a str, Option<&'a str>, &'a [&'a str], &'a [&'a str], &'a str);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_needs_nobody_for_its_own_names_only() {
+    fn agent_csr_is_auto_approved_only_for_its_own_names() {
         let nodes = Some(names::GROUP_NODES);
         let rows: [(&str, &str, &[&str], &str, bool); 7] = [
             (KUBELET_CLIENT, "system:node:n1", &[], "system:nodes", true),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_good_for_what_was_granted() {
+    fn certificates_are_valid_only_for_what_was_granted() {
         let (authority, now) = (Authority::generate("test").unwrap(), base::clock::now());
         let lives = [(None, 365 * 24 * 3600), (Some(7200), 7200), (Some(1), 600), (Some(u64::MAX), 365 * 24 * 3600)];
         for (seconds, life) in lives {

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_key_of_the_ring_signed_as_es256_is_believed() {
+    fn only_es256_signatures_by_a_key_in_the_ring_are_accepted() {
         let ring = ring(0);
         let token = ring.sign(&json!({"a": 1}), at(0)).unwrap();
         assert_eq!(ring.verify(&token).unwrap(), br#"{"a":1}"#);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_rotated_published_first_and_kept_for_their_tokens() {
+    fn rotated_keys_are_published_before_use_and_kept_until_tokens_expire() {
         let days = |numbers: &[i64]| -> Vec<Timestamp> { numbers.iter().map(|day| at(day * DAY)).collect() };
         let rows: [(&[i64], i64, bool, usize); 8] = [
             (&[], 0, true, 0),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_have_is_replaced_at_once_and_forgotten_later() {
+    fn compromised_key_is_replaced_at_once_and_removed_later() {
         let first = ring(0);
         let old = first.sign(&json!({}), at(1)).unwrap();
         let (both, id) = first.with_new_signer(at(2)).unwrap();
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_lie_sealed_and_are_published_without_their_secrets() {
+    fn signing_keys_are_stored_encrypted_and_only_public_parts_are_published() {
         let seal = Seal::derive([&b"secret"[..]], "c1", PURPOSE).unwrap();
         let ring = ring(0);
         let secret = ring.secret(&seal).unwrap();

@@ -61,7 +61,7 @@ fn anywhere() -> ServerName<'static> {
 }
 
 #[tokio::test]
-async fn masters_meet_on_the_peer_port_and_know_each_other() {
+async fn masters_authenticate_each_other_on_the_peer_port() {
     let authority = authority();
     let peers = authority.peers().unwrap();
     let first = reloadable(authority.master_peer(1).unwrap());
@@ -75,7 +75,7 @@ async fn masters_meet_on_the_peer_port_and_know_each_other() {
 }
 
 #[tokio::test]
-async fn nobody_else_gets_onto_the_peer_port() {
+async fn peer_port_rejects_non_masters() {
     let authority = authority();
     let peers = authority.peers().unwrap();
     let server = tls::peer_server(&peers, reloadable(authority.master_peer(1).unwrap())).unwrap();
@@ -94,7 +94,7 @@ async fn nobody_else_gets_onto_the_peer_port() {
 }
 
 #[tokio::test]
-async fn the_api_knows_its_callers() {
+async fn api_identifies_callers_by_client_certificate() {
     let authority = authority();
     let own = reloadable(authority.api_serving(1, &["10.1.2.3".to_owned()]).unwrap());
     let server = tls::api_server(&authority.clients().unwrap(), own).unwrap();
@@ -153,7 +153,7 @@ async fn api_clients_accept_masters_of_their_cluster_only() {
 }
 
 #[tokio::test]
-async fn an_unchecked_client_meets_anyone_and_shows_nothing() {
+async fn insecure_client_connects_without_verification_and_is_anonymous() {
     let authority = authority();
     let server =
         tls::api_server(&authority.clients().unwrap(), reloadable(authority.api_serving(1, &[]).unwrap())).unwrap();
@@ -207,7 +207,7 @@ async fn a_replaced_certificate_is_used_at_once() {
 }
 
 #[tokio::test]
-async fn a_silent_caller_is_dropped_in_time() {
+async fn stalled_handshake_times_out() {
     let authority = authority();
     let own = reloadable(authority.api_serving(1, &[]).unwrap());
     let server = tls::api_server(&authority.clients().unwrap(), own).unwrap();
@@ -221,7 +221,7 @@ async fn a_silent_caller_is_dropped_in_time() {
 }
 
 #[test]
-fn authorities_survive_a_restart_and_travel() {
+fn cas_survive_save_load_export_and_import() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("pki");
     assert!(Authority::load(&path).unwrap().is_none());
@@ -248,7 +248,7 @@ fn secrets_stay_out_of_debug_output() {
 }
 
 #[test]
-fn credentials_are_kept_whole() {
+fn credentials_round_trip_and_incomplete_ones_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("admin.pem");
     let authority = authority();
@@ -264,7 +264,7 @@ fn credentials_are_kept_whole() {
 }
 
 #[test]
-fn renewal_is_due_after_two_thirds() {
+fn renewal_is_due_after_two_thirds_of_the_lifetime() {
     let issued = base::clock::now();
     let credential = authority().client_at("someone", issued);
     let after = |days: i64| issued + SignedDuration::from_hours(24 * days);
@@ -275,7 +275,7 @@ fn renewal_is_due_after_two_thirds() {
 }
 
 #[test]
-fn requests_do_not_choose_their_names() {
+fn csr_cannot_choose_its_subject() {
     let authority = authority();
     let key = KeyRequest::generate("admin").unwrap();
     let mut tampered: Vec<char> = key.request_pem().chars().collect();
@@ -296,7 +296,7 @@ fn requests_do_not_choose_their_names() {
 }
 
 #[test]
-fn trust_needs_a_certificate() {
+fn ca_bundle_must_contain_a_certificate() {
     let authority = authority();
     let trust = authority.serving().unwrap();
     assert_eq!(CaBundle::from_pem(trust.pem()).unwrap().hash().unwrap().len(), 64);
@@ -307,7 +307,7 @@ fn trust_needs_a_certificate() {
 }
 
 #[tokio::test]
-async fn masters_are_front_proxies_under_an_authority_that_all_of_them_derive() {
+async fn front_proxy_ca_is_derived_identically_by_all_masters() {
     let first = authority();
     let second = Authority::import(first.export());
     let trust = first.front_proxy().unwrap();
@@ -332,7 +332,7 @@ fn self_made(name: &str) -> Credential {
 }
 
 #[tokio::test]
-async fn servers_of_others_are_known_by_name_and_by_whom_their_users_trust() {
+async fn external_servers_are_verified_by_name_and_configured_ca() {
     let (hook, other) = (names::host_server_name("hook.n.svc").unwrap(), names::host_server_name("h.n.svc").unwrap());
     let (issuer, stranger) = (authority(), authority().serving().unwrap());
     let issued = issuer.api_serving(1, &["hook.n.svc".to_owned()]).unwrap();
@@ -350,7 +350,7 @@ async fn servers_of_others_are_known_by_name_and_by_whom_their_users_trust() {
 }
 
 #[tokio::test]
-async fn a_failed_handshake_is_told_in_plain_words() {
+async fn failed_handshake_has_a_readable_error() {
     let authority = authority();
     let own = reloadable(authority.master_peer(1).unwrap());
     let server = tls::peer_server(&authority.peers().unwrap(), own).unwrap();
@@ -379,7 +379,7 @@ async fn a_failed_handshake_is_told_in_plain_words() {
 }
 
 #[test]
-fn a_request_is_kept_until_it_is_answered() {
+fn pending_csr_key_is_persisted_and_reused() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("joining.pem");
     let first = KeyRequest::load_or_generate(&path, "n").unwrap();
@@ -396,7 +396,7 @@ fn a_request_is_kept_until_it_is_answered() {
 }
 
 #[test]
-fn a_certificate_counts_for_its_time_only() {
+fn certificate_is_accepted_only_during_its_validity_period() {
     let now = base::clock::now();
     let year = SignedDuration::from_hours(24 * 365);
     let check = |issued: Timestamp| authority().client_at("jane", issued).check_dates(now);
@@ -420,7 +420,7 @@ async fn line(
 }
 
 #[tokio::test]
-async fn authorities_are_replaced_under_connections_and_old_certificates_end() {
+async fn ca_rotation_applies_to_a_running_server_and_retires_old_certificates() {
     let folder = tempfile::tempdir().unwrap();
     let authority = authority();
     let old = authority.administrator("admin").unwrap();

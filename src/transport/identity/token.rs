@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn text_reads_back_and_hides_its_secret() {
+    fn token_round_trips_and_hides_its_secret() {
         let token = JoinToken::new(JoinRole::Node, HASH);
         let text = token.expose();
         let read: JoinToken = format!(" {text}\n").parse().unwrap();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn verification_says_what_is_wrong() {
+    fn verification_errors_state_the_reason() {
         let token = JoinToken::new(JoinRole::Node, HASH);
         let record = token.record(at(100), Some(1));
         let check = |record: Option<&JoinTokenRecord>, role, second| token.verify(record, role, "me", at(second));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_keeps_a_record() {
+    fn token_record_round_trips_through_a_secret() {
         let record = JoinToken::new(JoinRole::Node, HASH).record(at(100), Some(2));
         let made = record.secret();
         let mut stored = json!({"data": {"record": STANDARD.encode(made["stringData"]["record"].as_str().unwrap())}});
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn joiners_differ_where_any_part_does() {
+    fn joiner_ids_differ_if_any_component_differs() {
         let names = [joiner(&["a", "bc"]), joiner(&["ab", "c"]), joiner(&["abc"]), joiner(&["abc", ""])];
         for (position, name) in names.iter().enumerate() {
             assert!(!names[..position].contains(name), "{names:?}");

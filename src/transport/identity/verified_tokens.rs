@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_holds_what_was_added_and_never_more_than_its_bound() {
+    fn cache_keeps_added_tokens_up_to_its_capacity() {
         let verified = VerifiedTokens::default();
         for number in 0..=TOKENS_MAX {
             let token = Fingerprint::of(&number.to_string());

@@ -30,7 +30,7 @@ fn data(stream: StreamId, fin: bool, bytes: &[u8]) -> Frame {
 }
 
 #[test]
-fn frames_without_headers_are_these_bytes() {
+fn frames_without_headers_encode_to_the_expected_bytes() {
     let setting = Setting { flags: 1, id: 4, value: 100 };
     let rows: [(Frame, &[u8]); 8] = [
         (data(1, false, b"hi"), b"\0\0\0\x01\0\0\0\x02hi"),
@@ -80,7 +80,7 @@ fn header_blocks_of_another_zlib_are_read() {
 }
 
 #[test]
-fn frames_that_lie_are_refused() {
+fn inconsistent_frames_are_rejected() {
     let lie = |frame, reason| Error::Malformed { frame, reason };
     let length = "invalid length";
     let rows: [(&[u8], Error); 17] = [
@@ -113,7 +113,7 @@ fn frames_that_lie_are_refused() {
 }
 
 #[test]
-fn types_that_nobody_knows_are_skipped_without_being_kept() {
+fn unknown_frame_types_are_skipped_without_buffering() {
     let mut decoder = decoder();
     let mut buffer = BytesMut::from(b"\x80\x03\0\x0a\0\xff\xff\xff".as_slice());
     for _ in 0..0xff_ffff / 4095 {
@@ -128,7 +128,7 @@ fn types_that_nobody_knows_are_skipped_without_being_kept() {
 }
 
 #[test]
-fn data_of_any_length_comes_in_pieces() {
+fn data_of_any_length_is_delivered_in_chunks() {
     let mut decoder = decoder();
     let mut buffer = BytesMut::from(b"\0\0\0\x03\x01\0\0\x05ab".as_slice());
     assert_eq!(decoder.decode(&mut buffer).unwrap(), Some(data(3, false, b"ab")));
@@ -141,7 +141,7 @@ fn data_of_any_length_comes_in_pieces() {
 }
 
 #[test]
-fn a_bomb_of_headers_is_refused() {
+fn header_decompression_bomb_is_rejected() {
     let mut zlib = Compress::new(Compression::best(), true);
     zlib.set_dictionary(&DICTIONARY).unwrap();
     // One header, with a value of 20 MB.
@@ -218,7 +218,7 @@ fn any_frame(random: &mut StdRng) -> Frame {
 }
 
 #[test]
-fn every_frame_comes_back() {
+fn every_frame_round_trips() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let frames: Vec<Frame> = (0..30).map(|_| any_frame(&mut random)).collect();
@@ -242,7 +242,7 @@ fn joined(frames: Vec<Frame>, pieces: &mut Vec<bool>) -> Vec<Frame> {
 }
 
 #[test]
-fn every_frame_comes_back_from_any_pieces() {
+fn every_frame_round_trips_with_any_chunking() {
     for seed in 0..100 {
         let mut random = StdRng::seed_from_u64(seed);
         let frames: Vec<Frame> = (0..20).map(|_| any_frame(&mut random)).collect();
@@ -284,7 +284,7 @@ fn survive(bytes: &[u8], random: &mut StdRng) {
 }
 
 #[test]
-fn random_bytes_neither_panic_nor_pile_up() {
+fn random_bytes_cause_no_panic_or_unbounded_buffering() {
     let mut random = StdRng::seed_from_u64(1);
     for _ in 0..3000 {
         let mut bytes = vec![0; random.random_range(0..2000)];
@@ -298,7 +298,7 @@ fn random_bytes_neither_panic_nor_pile_up() {
 }
 
 #[test]
-fn valid_frames_with_flipped_bits_neither_panic_nor_pile_up() {
+fn bit_flips_cause_no_panic_or_unbounded_buffering() {
     for seed in 0..2000 {
         let mut random = StdRng::seed_from_u64(seed);
         let frames: Vec<Frame> = (0..5).map(|_| any_frame(&mut random)).collect();

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_come_back_one_by_one() {
+    fn header_blocks_round_trip_in_sequence() {
         let (mut compressor, mut decompressor) = (Compressor::new().unwrap(), Decompressor::new(64 * 1024));
         let long: Vec<u8> =
             (0..60_000_u32).flat_map(|it| it.wrapping_mul(2_654_435_761).to_be_bytes()).take(60_000).collect();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused_at_the_limit() {
+    fn decompression_bomb_is_rejected_at_the_limit() {
         for (size, fits) in [(1000, true), (1001, false), (50_000_000, false)] {
             let (mut compressor, mut decompressor) = (Compressor::new().unwrap(), Decompressor::new(1000));
             let bomb = packed(&mut compressor, &vec![0; size]);

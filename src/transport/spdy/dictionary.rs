@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_one_that_peers_name() {
+    fn dictionary_checksum_matches_spdy3() {
         let (mut low, mut high) = (1_u32, 0_u32);
         for byte in DICTIONARY {
             low = (low + u32::from(byte)) % 65521;

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_counts_lengths_and_text() {
+    fn header_block_has_the_expected_wire_format() {
         let headers = Headers::new().with("streamType", "old").with("Port", "80").with("streamType", "data");
         let mut block = Vec::new();
         headers.encode(&mut block).unwrap();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_lie_are_refused() {
+    fn inconsistent_header_blocks_are_rejected() {
         let rows: [(&[u8], &str); 10] = [
             (b"", "truncated header count"),
             (b"\0\0\0", "truncated header count"),

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_say_what_a_stream_is_for() {
+    fn headers_identify_the_stream_type() {
         let rows: [(Headers, StreamId, Result<StreamRequest, &str>); 10] = [
             (headers("data", "80", "7"), 9, Ok(requested(StreamType::Data, 80, "7"))),
             (headers("error", "80", ""), 9, Ok(requested(StreamType::Error, 80, "9"))),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_find_their_other_half_in_any_order() {
+    fn data_and_error_streams_pair_in_any_order() {
         let now = Instant::now();
         let mut pairs = StreamPairs::new(Duration::from_secs(30));
         assert_eq!(pairs.add(requested(StreamType::Error, 80, "a"), 1, now), Added::Waiting);
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_stream_waits_so_long_and_no_longer() {
+    fn unpaired_stream_times_out() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
         let mut pairs = StreamPairs::new(second * 30);
         let _ = pairs.add(requested(StreamType::Error, 80, "a"), 1, start);

@@ -308,7 +308,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_streams_follow_from_the_wishes() {
+    fn expected_streams_follow_from_the_options() {
         use StreamType::{Error, Resize, Stderr, Stdin, Stdout};
         let all = StreamOptions { stdin: true, stdout: true, stderr: true, tty: false };
         let rows = [
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_upstreams() {
+    fn protocol_names_match_upstream() {
         for protocol in PROTOCOLS {
             assert!(Version::of(protocol).is_some());
         }
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gathering_wants_each_stream_once() {
+    fn stream_set_accepts_each_stream_once() {
         let mut set = StreamSet::new(StreamOptions { stdout: true, ..StreamOptions::default() }, Version::V4);
         assert_eq!(set.missing(Some(StreamType::Stdin)), None);
         assert_eq!(set.missing(None), None);
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn how_it_ended_is_said_in_the_versions_words() {
+    fn exit_status_is_encoded_per_protocol_version() {
         let success = json!({"metadata": {}, "status": "Success"});
         let failure = json!({"metadata": {}, "status": "Failure", "message": "exit status 3"});
         assert_eq!(Version::V4.encode_status(&success), success.to_string().as_bytes());
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_come_in_any_pieces() {
+    fn terminal_sizes_are_parsed_from_any_chunking() {
         let size = |width, height| Some(TerminalSize { width, height });
         let mut sizes = SizeDecoder::default();
         let rows: [(&[u8], Option<TerminalSize>); 6] = [
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_ends_the_reading() {
+    fn invalid_terminal_size_stops_reading() {
         let valid = b"{\"Width\":1,\"Height\":2}";
         for bytes in [
             b"hello".as_slice(),

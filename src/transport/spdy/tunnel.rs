@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn borders_of_messages_mean_nothing() {
+    async fn message_boundaries_are_ignored() {
         let message = |text: &'static str| Ok(Bytes::from_static(text.as_bytes()));
         let (socket, _sent) = socket(vec![message("a"), message(""), message("bcd"), message("e")]);
         let mut tunnel = Tunnel::new(socket);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_of_the_messages_is_one_of_reading() {
+    async fn message_error_becomes_a_read_error() {
         let (socket, _sent) = socket(vec![Err(io::Error::other("a text message"))]);
         assert_eq!(Tunnel::new(socket).read_u8().await.unwrap_err().to_string(), "a text message");
     }

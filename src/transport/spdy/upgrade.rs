@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_says_what_it_wants_to_become() {
+    fn requested_upgrade_is_parsed_from_headers() {
         let spdy = |list: &[&str]| RequestedUpgrade::Spdy(list.iter().map(|it| (*it).to_owned()).collect());
         let rows = [
             (headers(&[]), RequestedUpgrade::Nothing),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_a_connection_ends_with_it() {
+    fn hop_by_hop_headers_are_removed() {
         let mut given = headers(&[
             ("connection", "keep-alive, X-Private"),
             ("connection", "upgrade"),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clients_order_decides() {
+    fn protocol_choice_follows_client_preference() {
         let offered = ["x", "b", "a"].map(str::to_owned);
         assert_eq!(choose(&offered, &["a", "b"]), Some("b"));
         assert_eq!(choose(&offered, &["c"]), None);

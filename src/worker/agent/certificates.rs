@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_of_a_token_is_known_after_any_number_of_replacements() {
+    fn tokens_cluster_is_recognized_after_any_number_of_ca_replacements() {
         let generations: Vec<CaBundle> =
             (0..4).map(|_| identity::Authority::generate("c1").unwrap().serving().unwrap()).collect();
         let mut known = Authorities::default();

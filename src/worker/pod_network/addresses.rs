@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_unique_and_come_back_as_late_as_possible() {
+    fn addresses_are_unique_and_reused_as_late_as_possible() {
         let (range, none) = ("10.1.2.0/29".parse().unwrap(), BTreeSet::new());
         let mut addresses = Addresses::default();
         let last = |address: Option<Ipv4Addr>| address.map(|address| address.octets()[3]);

@@ -299,7 +299,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_node_announces_only_what_a_record_gives_it() {
+    fn node_announces_only_addresses_assigned_to_it() {
         for (status, term, is_last_resort) in [
             (json!({"holder": "a", "epoch": 7}), Some(7), false),
             (json!({"holder": "a", "epoch": 7, "reason": floating::NO_ELIGIBLE_NODE}), Some(7), true),

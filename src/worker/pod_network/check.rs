@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_leads_to_its_ready_endpoints_and_the_api_to_the_router() {
+    fn check_resolves_services_to_ready_endpoints_and_the_api_to_the_router() {
         let ranges = json!({"network": {"pods": "10.1.0.0/16", "services": "10.2.0.0/16"}});
         let ranges = ClusterRanges::read(&ranges).unwrap();
         let own = Settings::new(ranges, "10.1.2.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 1), None).unwrap();

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lies_in_a_range_is_refused_and_what_contains_it_is_told() {
+    fn overlaps_inside_a_cluster_cidr_are_errors_and_wider_routes_are_warnings() {
         let ranges = ClusterRanges {
             pods: "10.244.0.0/15".parse().unwrap(),
             services: "10.96.0.0/16".parse().unwrap(),

@@ -118,7 +118,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_nodes_that_may_be_dead_are_asked() {
+    fn only_suspect_nodes_are_probed() {
         let node = |name: &str, range: &str, ready: &str| {
             let node = Node::read(&json!({
                 "metadata": {"name": name},

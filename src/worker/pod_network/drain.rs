@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_leader_leaves_proxies_their_whole_time() {
+    async fn slow_leader_does_not_shorten_the_proxy_drain_timeout() {
         let after = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
         for (leader, proxies, expected) in
             [(4, 4, Ok(())), (6, 0, Err("the leader")), (0, 6, Err("a node or a direct client"))]
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ready_nodes_are_asked() {
+    fn drain_queries_only_ready_nodes() {
         let node = |name: &str, range: &str, ready: &str| {
             let node = Node::read(&json!({
                 "metadata": {"name": name}, "spec": {"podCIDR": range},

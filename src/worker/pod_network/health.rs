@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_ready_endpoints_takes_a_services_traffic() {
+    fn service_health_check_passes_on_nodes_with_ready_endpoints() {
         let (view, now) = (view(), Timestamp::UNIX_EPOCH);
         for (node, network, status, endpoints) in [("a", true, 200, 2), ("a", false, 503, 2), ("b", true, 503, 0)] {
             let health = Health::new(&view, node, network, now);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_takes_traffic_while_it_has_a_network_and_stays() {
+    fn healthz_passes_only_for_a_serving_node_with_a_network() {
         let (view, now) = (view(), Timestamp::UNIX_EPOCH);
         for (node, network, healthz, livez) in [
             ("a", true, 200, 200),

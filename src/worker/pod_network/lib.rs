@@ -422,7 +422,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn containers_wait_for_a_router_and_not_for_a_range() {
+    async fn containers_wait_for_router_setup_but_fail_fast_without_a_pod_cidr() {
         let network = PodNetwork::new(true);
         assert!(network.settled().now_or_never().is_none());
         network.mode.send_replace(Mode::NoRange("none is left".to_owned()));

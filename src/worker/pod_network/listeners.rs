@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_sockets_for_everybody_count() {
+    fn only_wildcard_or_matching_address_listeners_count() {
         let table = "  sl  local_address rem_address   st\n\
             0: 00000000:0016 00000000:0000 0A 0\n\
             1: 0100007F:1F90 00000000:0000 0A 0\n\

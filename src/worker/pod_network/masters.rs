@@ -51,7 +51,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn only_pods_and_the_api_are_at_masters_addresses() {
+    fn endpoints_at_master_addresses_are_dropped_except_for_pods_and_the_api() {
         let slice = |service: &str, endpoints: Value| {
             let (namespace, name) = service.split_once('/').unwrap();
             let labels = json!({"kubernetes.io/service-name": name});

@@ -117,7 +117,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[tokio::test(start_paused = true)]
-    async fn rules_are_late_after_a_minute_of_failures() {
+    async fn rules_are_reported_stale_after_a_minute_of_sync_failures() {
         let numbers = Numbers::default();
         let mut late = Vec::new();
         for good in [true, false, false, true] {

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_and_packets_pass_both_ways_until_the_port_is_taken_away() {
+    async fn tcp_and_udp_are_relayed_both_ways_until_the_port_is_removed() {
         let (tcp, udp) =
             (TcpListener::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
         let [port] = base::ports::for_process().unwrap();

@@ -170,7 +170,7 @@ mod tests {
         assert!(Settings::new(cluster, "10.130.7.0/30".parse().unwrap(), Ipv4Addr::LOCALHOST, None).is_err());
     }
     #[test]
-    fn ipv6_comes_later_and_leaves_the_rest_as_it_is() {
+    fn adding_ipv6_later_keeps_the_ipv4_settings() {
         let network = json!({"pods": "10.130.0.0/16", "services": "10.70.0.0/16"});
         let mut answer = json!({"network": network});
         let old = ClusterRanges::read(&answer).unwrap();

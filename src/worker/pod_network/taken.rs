@@ -106,7 +106,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn ports_of_services_are_found_where_the_node_would_serve_them() {
+    fn service_port_conflicts_are_detected_on_the_addresses_the_node_serves() {
         let service = |name: &str, balancer: &str, ports| {
             let service = Service::read(&json!({
                 "metadata": {"namespace": "d", "name": name},

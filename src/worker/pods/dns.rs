@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_finds_itself_by_its_full_name_first() {
+    fn hosts_file_lists_the_pods_fqdn_first() {
         for (spec, _, own) in names() {
             let pod = fixtures::pod(spec.clone());
             let file = hosts(&pod, &[[10, 1, 0, 7].into()], "of the node\n");
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_come_last_also_beside_the_hosts_of_the_node() {
+    fn host_aliases_come_last_also_with_the_nodes_hosts_file() {
         let aliases = json!([{"ip": "1.2.3.4", "hostnames": ["x", "y"]}, {"ip": "::5", "hostnames": ["z"]}]);
         let pod = fixtures::pod(json!({"hostNetwork": true, "hostAliases": aliases}));
         let file = hosts(&pod, &[], "127.0.0.1\tlocalhost\n");
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_says_who_is_asked() {
+    fn dns_policy_selects_the_name_servers() {
         const NODE: &str = "# by hand\nnameserver 127.0.0.1\nnameserver 192.0.2.9\nsearch old\n\
             search lan.example. cluster.local .\noptions edns0 ndots:1\noptions ndots:2\n";
         let config = json!({"nameservers": ["192.0.2.1", "192.0.2.9"], "searches": ["a.example", "lan.example"],
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_no_longer_than_resolvers_read() {
+    fn resolv_conf_stays_within_resolver_limits() {
         let config = |searches: Vec<String>| {
             let servers = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"];
             json!({"dnsPolicy": "None", "dnsConfig": {"nameservers": servers, "searches": searches}})
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_name_server_of_the_cluster_only_the_policy_none_makes_a_file() {
+    fn without_cluster_dns_only_policy_none_generates_resolv_conf() {
         let config = json!({"nameservers": ["192.0.2.1", "192.0.2.2"], "searches": ["a.example", "b.example"],
             "options": [{"name": "ndots", "value": "2"}, {"name": "edns0"}]});
         let own = |policy: &str| {

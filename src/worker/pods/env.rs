@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_from_everywhere() {
+    fn env_values_resolve_from_every_source() {
         let field = |path: &str| json!({"env": [{"name": "X", "valueFrom": {"fieldRef": {"fieldPath": path}}}]});
         let resource = |name: &str, divisor: &str| {
             json!({
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn order_prefixes_and_later_entries() {
+    fn env_from_prefixes_apply_and_later_entries_override() {
         let got = env(json!({
             "envFrom": [{"prefix": "P_", "configMapRef": {"name": "cm"}}, {"secretRef": {"name": "none", "optional": true}}],
             "env": [{"name": "A", "value": "$(P_k)-$(Z)"}, {"name": "P_l", "value": "mine"}, {"name": "Z", "value": "$(A)"}],
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_and_optional_is_left_out() {
+    fn missing_references_are_errors_unless_optional() {
         let key = |kind: &str, name: &str, key: &str, optional: bool| {
             json!({"env": [
                 {"name": "X", "valueFrom": {kind: {"name": name, "key": key, "optional": optional}}},

@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn security_is_never_weaker_than_asked() {
+    fn security_settings_are_never_weaker_than_requested() {
         let root = Image::default();
         let named = Image { user: Some(ImageUser::Name("web".into())), ..Image::default() };
         let numeric = Image { user: Some(ImageUser::Uid(7)), ..Image::default() };

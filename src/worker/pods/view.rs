@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_of_containers() {
+    fn restart_policy_is_derived_for_init_and_sidecar_containers() {
         let init = Container { name: "i".into(), ..Default::default() };
         let sidecar = Container { restart_policy: Some("Always".into()), ..init.clone() };
         assert_eq!(RestartPolicy::Always.for_init(&init), RestartPolicy::OnFailure);

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_the_same_number_in_both_ranges() {
+    fn ipv6_address_reuses_the_ipv4_host_number() {
         let ipv6 = "fd12:3456:789a:3::/64".parse().unwrap();
         for (range, address, expected) in [
             ("10.244.3.0/24", [10, 244, 3, 7], "fd12:3456:789a:3::7"),

@@ -354,7 +354,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn services_are_read_with_what_upstream_leaves_out() {
+    fn services_are_parsed_with_omitted_upstream_defaults() {
         let read = |spec: Value| Service::read(&json!({"metadata": {"namespace": "n", "name": "s"}, "spec": spec}));
         let plain = read(json!({"clusterIP": "10.0.0.1", "ports": [{"port": 80, "nodePort": 30080}]}));
         assert_eq!((plain.addresses.len(), plain.headless, plain.ports[0].protocol), (1, false, Protocol::Tcp));

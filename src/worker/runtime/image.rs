@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_an_archive_name_each_other() {
+    fn image_archive_parts_reference_each_other() {
         let bytes = tar(&archive()).unwrap();
         assert_eq!(bytes, tar(&archive()).unwrap(), "the same input must give the same image");
         let outer = contents(&bytes);
@@ -229,13 +229,13 @@ mod tests {
     }
 
     #[test]
-    fn climbing_paths_are_refused() {
+    fn path_traversal_is_rejected() {
         let entries = vec![Entry::File { path: "../up".into(), mode: 0o644, bytes: vec![] }];
         assert!(matches!(tar(&Archive { entries, ..archive() }), Err(Error::Invalid { .. })));
     }
 
     #[test]
-    fn references_are_split_where_registries_do() {
+    fn image_references_are_split_like_registries_do() {
         let split = |reference| split_reference(reference).unwrap();
         assert_eq!(split("busybox"), ("busybox", "latest"));
         assert_eq!(split("busybox:1"), ("busybox", "1"));

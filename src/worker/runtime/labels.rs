@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_survives_its_labels() {
+    fn identity_round_trips_through_labels() {
         let scope = Scope::new("c1", "n1").unwrap();
         let labels = identity().write(&scope, &BTreeMap::from([("team".into(), "blue".into())])).unwrap();
         assert_eq!(Identity::read(&labels), Some(identity()));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_labels_are_nobody() {
+    fn incomplete_labels_yield_no_identity() {
         let scope = Scope::new("c1", "n1").unwrap();
         let whole = identity().write(&scope, &BTreeMap::new()).unwrap();
         for key in [ROLE, POD_NAMESPACE, POD_NAME, POD_UID, ATTEMPT, CONTAINER_NAME] {

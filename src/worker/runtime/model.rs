@@ -597,14 +597,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_do_not_show() {
+    fn secrets_are_redacted() {
         let spec = ContainerSpec { env: vec![EnvVar::new("TOKEN", "hunter2")], ..Default::default() };
         let login = Credentials { password: "hunter2".into(), ..Default::default() };
         assert!(!format!("{spec:?} {login:?}").contains("hunter2"));
     }
 
     #[test]
-    fn only_what_would_change_differs() {
+    fn resources_differ_only_if_an_update_would_change_them() {
         let of = |cpu_limit_nanos, cpu_shares, memory_limit_bytes| Resources {
             cpu_limit_nanos,
             cpu_shares,
@@ -625,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn users_and_signals_are_read_off() {
+    fn image_users_and_exit_signals_are_parsed() {
         assert_eq!(ImageUser::parse(""), None);
         assert_eq!(ImageUser::parse(":5"), None);
         assert_eq!(ImageUser::parse("0"), Some(ImageUser::Uid(0)));

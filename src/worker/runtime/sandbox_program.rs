@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn data_follows_the_code_where_the_code_looks_for_it() {
+    fn code_references_point_at_the_embedded_data() {
         // x86-64: the third instruction pair is `mov edi`, then `lea rsi`: rip-relative from its end.
         let x86 = code("amd64");
         let lea = x86.windows(3).position(|bytes| bytes == [0x48, 0x8d, 0x35]).unwrap();
@@ -214,7 +214,7 @@ mod tests {
     /// Runs the program for this machine's own architecture as an ordinary process.
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     #[tokio::test]
-    async fn it_waits_and_ends_on_a_signal() {
+    async fn sandbox_program_waits_and_exits_on_a_signal() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("sandbox");

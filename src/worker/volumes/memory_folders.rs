@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_does_not_mount_says_where_its_volumes_are() {
+    fn agent_without_its_own_tmpfs_logs_the_fallback_location() {
         let dir = tempfile::tempdir().unwrap();
         let folders = MemoryFolders { own: dir.path().join("own"), shared: dir.path().join("no-tmpfs") };
         let fallback = dir.path().join("fallback");

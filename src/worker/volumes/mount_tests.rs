@@ -175,7 +175,7 @@ fn files_and_folders_get_their_owner_group_and_mode() {
 }
 
 #[test]
-fn variables_come_from_regular_files_within_an_empty_dir() {
+fn env_files_must_be_regular_files_within_an_empty_dir() {
     let value = |path: &str, key: &str, optional: bool| {
         let selector = json!({"volumeName": "v", "path": path, "key": key, "optional": optional});
         let mounted = Mounted::of(json!({"volumes": [{"name": "v", "emptyDir": {}}],

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn w22_mount_gets_the_server_and_the_options_of_the_volume() {
+    fn mount_gets_the_server_and_the_options_of_the_volume() {
         for (server, options, read_only, expected) in [
             ("nas", &[][..], false, ["nas:/export", "rw"]),
             ("10.0.0.9", &["hard", "nfsvers=4.1"], false, ["10.0.0.9:/export", "rw,hard,nfsvers=4.1"]),

@@ -53,7 +53,7 @@ fn source(folder: &PodFolders, pod: &Pod) -> Result<(std::path::PathBuf, bool), 
 }
 
 #[test]
-fn configuration_appears_changes_at_once_and_disappears() {
+fn config_volume_is_created_updated_atomically_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let folder = data_folder(dir.path());
     let pod = pod_with(json!({"secret": {"secretName": "s", "defaultMode": 0o400}}), json!({}));
@@ -126,7 +126,7 @@ fn payloads_follow_items_modes_and_optional() {
 }
 
 #[test]
-fn tokens_are_kept_from_others_where_their_reader_is_known() {
+fn token_file_is_private_when_the_container_user_is_known() {
     let token = json!({"projected": {"defaultMode": 0o644, "sources": [{"serviceAccountToken": {"path": "t"}}]}});
     // (security of the pod, of the first container, of the second) → (mode, owner)
     for (of_pod, first, second, expected) in [
@@ -150,7 +150,7 @@ fn tokens_are_kept_from_others_where_their_reader_is_known() {
 }
 
 #[test]
-fn sub_paths_stay_inside() {
+fn sub_paths_cannot_escape_the_volume() {
     let dir = tempfile::tempdir().unwrap();
     let folder = data_folder(&dir.path().join("agent"));
     let outside = dir.path().join("outside");
@@ -187,7 +187,7 @@ fn sub_paths_stay_inside() {
 }
 
 #[test]
-fn what_was_checked_is_what_is_mounted() {
+fn symlink_swap_after_the_check_does_not_change_the_sub_path_mount() {
     testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     let folder = data_folder(&dir.path().join("agent"));
@@ -225,7 +225,7 @@ fn what_was_checked_is_what_is_mounted() {
 }
 
 #[test]
-fn a_pod_that_fills_its_volume_in_memory_leaves_others_their_room() {
+fn full_memory_volume_does_not_take_space_from_other_pods() {
     testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     let folders = crate::MemoryFolders { own: dir.path().join("own"), shared: dir.path().join("shared") };
@@ -249,7 +249,7 @@ fn a_pod_that_fills_its_volume_in_memory_leaves_others_their_room() {
 }
 
 #[test]
-fn host_paths_are_what_they_say() {
+fn host_path_types_are_checked() {
     let dir = tempfile::tempdir().unwrap();
     let folder = data_folder(&dir.path().join("agent"));
     fs::write(dir.path().join("file"), "x").unwrap();
@@ -276,7 +276,7 @@ fn host_paths_are_what_they_say() {
 }
 
 #[test]
-fn names_that_leave_are_recognized() {
+fn paths_that_escape_the_volume_are_detected() {
     for (path, inside) in [
         ("a", true),
         ("a/b", true),
@@ -297,9 +297,9 @@ fn names_that_leave_are_recognized() {
 
 /// The umask belongs to the whole process, so the test runs in a process of its own.
 #[test]
-fn configuration_in_deep_folders_is_for_every_user_under_any_mask() {
+fn nested_config_directories_are_world_readable_under_any_umask() {
     const MASKED: &str = "BARQUE_TEST_MASKED";
-    const NAME: &str = "tests::configuration_in_deep_folders_is_for_every_user_under_any_mask";
+    const NAME: &str = "tests::nested_config_directories_are_world_readable_under_any_umask";
     if std::env::var_os(MASKED).is_none() {
         let own = std::env::current_exe().unwrap();
         let mut command = std::process::Command::new("sh");

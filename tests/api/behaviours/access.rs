@@ -10,7 +10,7 @@ use crate::behaviours::masters::{Door, Masters, Shared, config_map, secret, unti
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
-pub async fn b57_reviews_are_answered_and_not_kept() {
+pub async fn reviews_are_answered_and_not_stored() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let reads = json!({"verb": "list", "resource": "pods", "namespace": at.namespace});
@@ -66,7 +66,7 @@ async fn grant(at: &Door, user: &str, name: &str, rule: Value) {
     at.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.expect(201);
 }
 
-pub async fn b58_others_are_impersonated_by_who_may() {
+pub async fn impersonation_works_for_authorized_users() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let headers = [
@@ -115,7 +115,7 @@ pub async fn b58_others_are_impersonated_by_who_may() {
     }
 }
 
-pub async fn b59_strangers_are_told_from_those_who_may_not() {
+pub async fn unauthenticated_gets_401_and_unauthorized_gets_403() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         for token in [None, Some("a.b.c"), Some("nonsense")] {
@@ -159,7 +159,7 @@ pub async fn b59_strangers_are_told_from_those_who_may_not() {
     }
 }
 
-pub async fn b61_a_cluster_begins_with_upstreams_objects() {
+pub async fn new_cluster_has_upstream_default_objects() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         for name in ["default", "kube-system", "kube-public", "kube-node-lease"] {
@@ -217,7 +217,7 @@ const WRITES: usize = 200;
 /// So many more are tried, for those that come too early or too late.
 const SPARE: usize = 20;
 
-pub async fn b62_who_cannot_answer_says_so_in_a_status() {
+pub async fn overload_leader_loss_and_oversized_bodies_return_a_status() {
     let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let path = at.of("v1", "configmaps");

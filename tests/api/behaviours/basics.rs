@@ -13,7 +13,7 @@ const AGGREGATED_OLD: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;a
 const TABLE: &str =
     "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
 
-pub async fn b01_aggregated_discovery_says_what_it_is() {
+pub async fn aggregated_discovery_has_its_own_media_type() {
     let masters = Masters::shared(Shared::Steady).await;
     let mut tags = Vec::new();
     for at in masters.doors() {
@@ -47,7 +47,7 @@ pub async fn b01_aggregated_discovery_says_what_it_is() {
     assert_eq!(leaders, followers, "all masters have the same tags");
 }
 
-pub async fn b02_plain_discovery_is_the_lists_of_old() {
+pub async fn plain_accept_header_gets_legacy_discovery() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         for (path, kind) in [
@@ -81,7 +81,7 @@ pub async fn b02_plain_discovery_is_the_lists_of_old() {
     }
 }
 
-pub async fn b03_openapi_v2_comes_in_protobuf_or_json() {
+pub async fn openapi_v2_is_served_as_protobuf_or_json() {
     let masters = Masters::shared(Shared::Steady).await;
     let mut tags = Vec::new();
     for at in masters.doors() {
@@ -107,7 +107,7 @@ pub async fn b03_openapi_v2_comes_in_protobuf_or_json() {
     assert!(!tags[0].is_empty() && tags[0] == tags[1], "all masters have the same tag: {tags:?}");
 }
 
-pub async fn b04_openapi_v3_says_how_each_kind_is_patched() {
+pub async fn openapi_v3_describes_how_each_kind_is_patched() {
     let masters = Masters::shared(Shared::Steady).await;
     let mut indexes = Vec::new();
     for at in masters.doors() {
@@ -156,7 +156,7 @@ pub async fn b04_openapi_v3_says_how_each_kind_is_patched() {
     assert_eq!(indexes[0], indexes[1], "all masters have the same hashes");
 }
 
-pub async fn b05_tables_have_the_servers_columns() {
+pub async fn tables_have_upstream_columns() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         at.post(&at.of("v1", "pods"), &pod("p", "sleep infinity")).await.expect(201);
@@ -208,7 +208,7 @@ pub async fn b05_tables_have_the_servers_columns() {
     }
 }
 
-pub async fn b06_errors_are_whole_statuses() {
+pub async fn errors_are_complete_status_objects() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let (maps, deployments) = (at.of("v1", "configmaps"), at.of("apps/v1", "deployments"));
@@ -242,7 +242,7 @@ pub async fn b06_errors_are_whole_statuses() {
     }
 }
 
-pub async fn b07_lists_are_never_null() {
+pub async fn empty_lists_are_never_null() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         // Sent as Go clients send what they never filled in.
@@ -283,7 +283,7 @@ fn nulls_in(value: &Value, place: String, found: &mut Vec<String>) {
     }
 }
 
-pub async fn b08_a_watch_misses_nothing_and_repeats_nothing() {
+pub async fn watch_delivers_every_change_once_and_in_order() {
     let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -350,7 +350,7 @@ pub async fn write_surely(at: &Door, path: &str, name: &str) {
     .await;
 }
 
-pub async fn b09_versions_grow_and_are_the_same_everywhere() {
+pub async fn resource_versions_increase_and_match_on_every_master() {
     let masters = Masters::for_failover().await;
     let mut last = 0;
     let mut paths = Vec::new();
@@ -382,7 +382,7 @@ pub async fn b09_versions_grow_and_are_the_same_everywhere() {
     assert!(revision(&made) > newest && newest >= last);
 }
 
-pub async fn b10_events_are_lines_sent_at_once() {
+pub async fn watch_events_are_json_lines_flushed_immediately() {
     let masters = Masters::for_failover().await;
     let mut open = Vec::new();
     for at in masters.doors() {
@@ -414,7 +414,7 @@ async fn told_at_once(lines: &mut Lines, at: &Door, name: &str) {
     assert!(line.contains(&format!("\"name\":\"{name}\"")), "{line}");
 }
 
-pub async fn b11_a_version_that_is_forgotten_is_gone() {
+pub async fn compacted_resource_version_gets_410() {
     let masters = Masters::for_failover().await;
     let at = masters.leader();
     let old = revision(&at.post(&at.of("v1", "secrets"), &secret("a")).await.expect(201));
@@ -451,7 +451,7 @@ pub async fn forget(at: &Door, old: u64) {
     until("the past to be forgotten", async || (at.get(&past).await.code == 410).then_some(())).await;
 }
 
-pub async fn b12_a_version_from_the_future_is_waited_for() {
+pub async fn future_resource_version_waits_and_then_gets_504() {
     let masters = Masters::for_failover().await;
     for at in masters.doors() {
         ahead(at).await;
@@ -480,7 +480,7 @@ async fn ahead(at: &Door) {
     }
 }
 
-pub async fn b13_the_version_can_be_parsed() {
+pub async fn version_endpoint_is_parsable() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let version = at.get("/version").await.expect(200);
@@ -498,7 +498,7 @@ pub async fn b13_the_version_can_be_parsed() {
     }
 }
 
-pub async fn b14_a_stale_version_is_a_conflict() {
+pub async fn stale_resource_version_is_a_conflict() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "configmaps/a");
@@ -539,7 +539,7 @@ pub async fn b14_a_stale_version_is_a_conflict() {
     }
 }
 
-pub async fn b15_a_write_that_changes_nothing_leaves_no_trace() {
+pub async fn no_op_write_keeps_resource_version_and_sends_no_event() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let service = json!({"ports": [{"port": 80}], "selector": {"app": "a"}});

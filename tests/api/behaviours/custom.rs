@@ -6,7 +6,7 @@ use crate::behaviours::masters::{Door, Masters, Shared, definition};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-pub async fn b29_a_definition_lives_and_ends_on_every_master() {
+pub async fn crd_is_served_and_removed_on_every_master() {
     let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let group = format!("{}.example.com", at.namespace);
@@ -69,7 +69,7 @@ async fn ended(at: &Door, group: &str, collection: &str) {
     assert!(!at.get("/openapi/v3").await.text().contains(&format!("apis/{group}/")));
 }
 
-pub async fn b30_schemas_prune_default_and_judge() {
+pub async fn custom_resources_are_pruned_defaulted_and_validated() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let group = format!("{}.example.com", at.namespace);
@@ -133,7 +133,7 @@ pub async fn b30_schemas_prune_default_and_judge() {
     }
 }
 
-pub async fn b31_a_dead_group_takes_no_other_along() {
+pub async fn unavailable_aggregated_group_does_not_affect_others() {
     let masters = Masters::start().await;
     for at in masters.doors() {
         let group = format!("{}.dead.example.com", at.namespace);

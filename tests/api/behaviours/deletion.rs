@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::behaviours::masters::{Door, Masters, Shared, config_map, define, definition, pod, revision, secret};
 
-pub async fn b45_a_deletion_says_what_became_of_it() {
+pub async fn delete_returns_the_object_or_a_status() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let lease = json!({"metadata": {"name": "a"}, "spec": {}});
@@ -44,7 +44,7 @@ pub async fn b45_a_deletion_says_what_became_of_it() {
     }
 }
 
-pub async fn b46_finalizers_hold_and_let_go() {
+pub async fn finalizers_block_deletion_until_removed() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let (all, path) = (at.of("v1", "secrets"), at.of("v1", "secrets/a"));
@@ -89,7 +89,7 @@ async fn owner(at: &Door, name: &str) -> (Value, String) {
     )
 }
 
-pub async fn b47_dependents_go_as_the_deletion_says() {
+pub async fn dependents_follow_the_propagation_policy() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         for by_query in [false, true] {
@@ -144,7 +144,7 @@ pub async fn b47_dependents_go_as_the_deletion_says() {
     }
 }
 
-pub async fn b48_nothing_outlives_its_last_owner() {
+pub async fn object_is_garbage_collected_after_its_last_owner() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         // An owner of the same name is not the owner.
@@ -202,7 +202,7 @@ pub async fn b48_nothing_outlives_its_last_owner() {
     }
 }
 
-pub async fn b49_pods_have_time_to_end() {
+pub async fn pods_terminate_gracefully() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let all = at.of("v1", "pods");
@@ -234,7 +234,7 @@ pub async fn b49_pods_have_time_to_end() {
     }
 }
 
-pub async fn b50_collections_and_namespaces_are_emptied() {
+pub async fn collection_and_namespace_deletion_remove_their_contents() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let all = at.of("v1", "secrets");

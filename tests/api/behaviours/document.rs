@@ -66,7 +66,7 @@ fn works(missing: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_document_says_what_is_found() {
+async fn the_document_on_compatibility_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for one in CLIENTS {
         assert!(root.join("tests").join(one.test).is_file(), "{}: there is no tests/{}", one.name, one.test);

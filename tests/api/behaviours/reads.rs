@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::behaviours::basics::{forget, write_surely};
 use crate::behaviours::masters::{Door, Masters, Shared, config_map, pod, revision, secret, short};
 
-pub async fn b37_initial_events_end_with_a_bookmark() {
+pub async fn initial_events_end_with_a_bookmark() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -36,7 +36,7 @@ pub async fn b37_initial_events_end_with_a_bookmark() {
     }
 }
 
-pub async fn b38_bookmarks_come_only_where_they_are_allowed() {
+pub async fn bookmarks_are_sent_only_when_allowed() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -56,7 +56,7 @@ pub async fn b38_bookmarks_come_only_where_they_are_allowed() {
     }
 }
 
-pub async fn b39_objects_enter_and_leave_a_selection() {
+pub async fn selector_changes_produce_added_and_deleted_events() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -83,7 +83,7 @@ pub async fn b39_objects_enter_and_leave_a_selection() {
     }
 }
 
-pub async fn b40_streams_end_in_order_and_are_taken_up_elsewhere() {
+pub async fn watches_close_cleanly_and_resume_on_another_master() {
     let masters = Masters::for_failover().await;
     for at in masters.doors() {
         let mut lines = at.watch(&format!("{}?timeoutSeconds=1", at.of("v1", "secrets"))).await;
@@ -109,7 +109,7 @@ pub async fn b40_streams_end_in_order_and_are_taken_up_elsewhere() {
     }
 }
 
-pub async fn b41_pages_are_of_one_moment() {
+pub async fn list_pages_come_from_one_snapshot() {
     let masters = Masters::start().await;
     let mut tokens = Vec::new();
     for at in masters.doors() {
@@ -159,7 +159,7 @@ fn names_of(list: &Value) -> Vec<String> {
     items.iter().map(|item| item["metadata"]["name"].as_str().expect("a name").to_owned()).collect()
 }
 
-pub async fn b42_lists_show_what_was_written_through_any_master() {
+pub async fn lists_reflect_writes_through_any_master() {
     let masters = Masters::for_failover().await;
     let at = masters.leader();
     let path = at.of("v1", "secrets");
@@ -215,7 +215,7 @@ pub async fn b42_lists_show_what_was_written_through_any_master() {
     }
 }
 
-pub async fn b43_field_selectors_are_upstreams() {
+pub async fn field_selectors_match_upstream() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let mut bound = pod("bound", "true");
@@ -257,7 +257,7 @@ pub async fn b43_field_selectors_are_upstreams() {
     }
 }
 
-pub async fn b44_label_selectors_have_the_whole_grammar() {
+pub async fn label_selectors_support_the_full_grammar() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");

@@ -26,7 +26,7 @@ async fn heard(socket: &mut Socket) -> [String; 4] {
     heard
 }
 
-pub async fn b51_programs_run_over_websockets_and_spdy() {
+pub async fn exec_and_attach_work_over_websocket_and_spdy() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let mut copier = pod("p", "cat");
@@ -100,7 +100,7 @@ impl Drop for Forward {
     }
 }
 
-pub async fn b52_ports_are_forwarded_in_both_ways() {
+pub async fn port_forward_works_over_spdy_and_websocket() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         running(at, &pod("p", "listen 7000")).await;
@@ -129,7 +129,7 @@ pub async fn b52_ports_are_forwarded_in_both_ways() {
     }
 }
 
-pub async fn b53_logs_come_as_they_are_asked_for() {
+pub async fn logs_honor_their_options() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let mut two = pod("p", "echo one; echo two; echo three; sleep infinity");
@@ -192,7 +192,7 @@ pub async fn b53_logs_come_as_they_are_asked_for() {
     }
 }
 
-pub async fn b54_scales_have_one_form() {
+pub async fn scale_subresource_has_the_same_form_for_all_kinds() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let group = format!("{}.example.com", at.namespace);
@@ -243,7 +243,7 @@ pub async fn b54_scales_have_one_form() {
     }
 }
 
-pub async fn b55_evictions_ask_the_budget() {
+pub async fn evictions_respect_disruption_budgets() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let core = at.get("/api/v1").await.expect(200);
@@ -275,7 +275,7 @@ pub async fn b55_evictions_ask_the_budget() {
     }
 }
 
-pub async fn b56_debug_containers_are_added_and_pods_bound_once() {
+pub async fn ephemeral_containers_are_added_and_pods_are_bound_once() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let mut burstable = pod("p", "sleep infinity");
@@ -305,7 +305,7 @@ pub async fn b56_debug_containers_are_added_and_pods_bound_once() {
     }
 }
 
-pub async fn b60_requests_are_passed_on_to_pods_and_services() {
+pub async fn proxy_forwards_requests_to_pods_and_services() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let mut web = pod("web", "web 8080");

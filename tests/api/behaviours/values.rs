@@ -13,7 +13,7 @@ use crate::behaviours::protobuf;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-pub async fn b28_validation_names_each_field() {
+pub async fn validation_errors_name_each_field() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let mut web = deployment("web", 0);
@@ -115,7 +115,7 @@ pub async fn b28_validation_names_each_field() {
     }
 }
 
-pub async fn b32_releases_of_helm_fit_and_are_found() {
+pub async fn helm_releases_fit_in_secrets_and_are_found_by_label() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "secrets");
@@ -155,7 +155,7 @@ pub async fn b32_releases_of_helm_fit_and_are_found() {
     }
 }
 
-pub async fn b33_values_come_back_as_they_were() {
+pub async fn values_round_trip_unchanged() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let secret =
@@ -199,7 +199,7 @@ pub async fn b33_values_come_back_as_they_were() {
     }
 }
 
-pub async fn b34_times_have_the_digits_that_parsers_want() {
+pub async fn timestamps_have_the_precision_strict_parsers_expect() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let made = at.post(&at.of("v1", "configmaps"), &config_map("a")).await.expect(201);
@@ -235,7 +235,7 @@ pub async fn b34_times_have_the_digits_that_parsers_want() {
 /// How often each candidate takes the lease over.
 const TERMS: usize = 6;
 
-pub async fn b35_a_lease_has_one_holder_at_a_time() {
+pub async fn a_lease_has_one_holder_at_a_time() {
     let masters = Masters::for_failover().await;
     let at = masters.follower();
     let all = at.of("coordination.k8s.io/v1", "leases");
@@ -311,7 +311,7 @@ async fn run_for_office(mut doors: Vec<Door>, path: String, name: String) -> (BT
     (won, conflicts)
 }
 
-pub async fn b36_protobuf_is_read_and_json_answers_it() {
+pub async fn protobuf_requests_get_json_responses() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let maps = at.of("v1", "configmaps");

@@ -6,7 +6,7 @@ use crate::behaviours::masters::{
     Answer, Door, Masters, Shared, config_map, define, definition, deployment, pod, revision,
 };
 
-pub async fn b16_strategic_patches_merge_by_key() {
+pub async fn strategic_patches_merge_by_key() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         // A list that merges keeps what the patch does not name; one that does not is replaced.
@@ -92,7 +92,7 @@ pub async fn b16_strategic_patches_merge_by_key() {
     }
 }
 
-pub async fn b17_merge_and_json_patches_follow_their_rfcs() {
+pub async fn merge_and_json_patches_follow_their_rfcs() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "configmaps/a");
@@ -122,7 +122,7 @@ async fn apply(at: &Door, name: &str, query: &str, data: Value) -> Answer {
     at.patch("apply", &at.of("v1", &format!("configmaps/{name}?{query}")), &config).await
 }
 
-pub async fn b18_apply_creates_guards_and_takes_over() {
+pub async fn server_side_apply_creates_detects_conflicts_and_forces_ownership() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let nobody = apply(at, "a", "", json!({"a": "1"})).await;
@@ -146,7 +146,7 @@ pub async fn b18_apply_creates_guards_and_takes_over() {
     }
 }
 
-pub async fn b19_every_writer_is_remembered() {
+pub async fn managed_fields_track_every_writer() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let (all, path) = (at.of("apps/v1", "deployments"), at.of("apps/v1", "deployments/a"));
@@ -193,7 +193,7 @@ pub async fn b19_every_writer_is_remembered() {
     }
 }
 
-pub async fn b20_unknown_and_repeated_fields_are_told() {
+pub async fn unknown_and_duplicate_fields_follow_field_validation() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("apps/v1", "deployments");
@@ -231,7 +231,7 @@ pub async fn b20_unknown_and_repeated_fields_are_told() {
     }
 }
 
-pub async fn b21_a_dry_run_leaves_nothing_behind() {
+pub async fn dry_run_persists_nothing() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let (services, maps) = (at.of("v1", "services"), at.of("v1", "configmaps"));
@@ -301,7 +301,7 @@ pub async fn b21_a_dry_run_leaves_nothing_behind() {
     }
 }
 
-pub async fn b22_defaults_are_upstreams() {
+pub async fn defaults_match_upstream() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let made = at
@@ -423,7 +423,7 @@ metadata: {name: m}
 rules: [{apiGroups: [""], resources: [pods], verbs: [get]}]
 "#;
 
-pub async fn b23_controllers_say_what_they_have_seen() {
+pub async fn controllers_set_observed_generation() {
     let masters = Masters::shared(Shared::Running).await;
     for at in masters.doors() {
         let path = at.of("apps/v1", "deployments/a");
@@ -455,7 +455,7 @@ pub async fn b23_controllers_say_what_they_have_seen() {
     }
 }
 
-pub async fn b24_status_has_a_door_of_its_own() {
+pub async fn status_is_written_only_through_its_subresource() {
     let masters = Masters::shared(Shared::Defining).await;
     for at in masters.doors() {
         let group = format!("{}.example.com", at.namespace);
@@ -500,7 +500,7 @@ pub async fn b24_status_has_a_door_of_its_own() {
     }
 }
 
-pub async fn b25_names_are_taken_once() {
+pub async fn duplicate_name_is_already_exists() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let path = at.of("v1", "configmaps");
@@ -527,7 +527,7 @@ pub async fn b25_names_are_taken_once() {
     }
 }
 
-pub async fn b26_objects_need_a_living_namespace() {
+pub async fn objects_need_an_active_namespace() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         let missing = at.post("/api/v1/namespaces/none/configmaps", &config_map("a")).await;
@@ -552,7 +552,7 @@ pub async fn b26_objects_need_a_living_namespace() {
     }
 }
 
-pub async fn b27_a_body_must_be_what_the_path_says() {
+pub async fn body_that_mismatches_the_path_is_rejected() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {
         // `kubectl create --raw` sends a file as it is, and says nothing of what it is.

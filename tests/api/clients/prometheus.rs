@@ -18,7 +18,7 @@ const ROLES: [(&str, &str); 5] = [
 ];
 
 #[test]
-fn prometheus_finds_what_runs_through_the_leaders_death() {
+fn prometheus_discovers_targets_across_a_leader_failure() {
     require!(let Some(prometheus) = harness::fetched_client("prometheus/usr/bin/prometheus"), "prometheus, which `make test` fetches");
     let harbour = Harbour::open();
     for way in &harbour.ways {

@@ -19,7 +19,7 @@ fn assert_has(text: &str, wanted: &[&str]) {
 }
 
 #[test]
-fn the_journal_says_who_changed_what_and_brings_a_namespace_back() {
+fn journal_attributes_changes_and_restores_a_namespace() {
     let site = Site::start(3, 1, "sim");
     let password = |value: &str| object("Secret", "shop/database", &json!({"stringData": {"password": value}}));
     site.apply(&[
@@ -116,7 +116,7 @@ fn the_journal_says_who_changed_what_and_brings_a_namespace_back() {
 }
 
 #[test]
-fn a_much_changed_object_keeps_its_creation_but_not_that_of_an_earlier_one() {
+fn busy_object_keeps_its_creation_entry_but_not_a_predecessors() {
     let site = Site::start(1, 0, "sim");
     let flood = || {
         site.kubectl("create configmap busy");
@@ -168,7 +168,7 @@ fn all_masters_have_one_journal_after_a_restart(site: &Site) {
 }
 
 #[test]
-fn on_docker_a_namespace_comes_back_with_the_data_of_its_volumes() {
+fn on_docker_a_namespace_is_restored_with_its_volume_data() {
     let is_possible = testkit::precondition::is_root() && harness::engine_answers();
     require!(is_possible, "root and a Docker engine");
     harness::ensure_image().expect("the test image");

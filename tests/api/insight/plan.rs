@@ -229,7 +229,7 @@ data:
 ";
 
 #[test]
-fn files_are_read_as_people_save_them_and_applied_as_kubectl_does() {
+fn plan_parses_hand_edited_files_and_applies_them_like_kubectl() {
     require!(let Some(helm) = harness::fetched_client("helm-of-1.37"), "Helm");
     let site = Site::start(1, 2, "sim");
     let utf16 =
@@ -342,7 +342,7 @@ fn only_present_webhooks_are_called_and_as_dry_runs(site: &Site) {
 }
 
 #[test]
-fn a_plan_tells_a_fix_from_a_change_that_still_hangs() {
+fn plan_distinguishes_a_fix_from_a_change_that_stays_blocked() {
     let site = Site::start(1, 1, "sim");
     let needy = |image: &str| {
         let container = json!({"image": image, "envFrom": [{"secretRef": {"name": "key"}}]});
@@ -424,7 +424,7 @@ fn a_tenant_sees_the_pods_that_it_would_preempt_only_as_a_count() {
 }
 
 #[test]
-fn a_plan_that_reaches_its_time_limit_says_so() {
+fn plan_reports_reaching_its_time_limit() {
     let site = Site::start(1, 1, "sim");
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let mut configuration = Webhook::start().configuration("slow");
@@ -438,7 +438,7 @@ fn a_plan_that_reaches_its_time_limit_says_so() {
 }
 
 #[test]
-fn a_loss_counts_the_masters_that_are_left() {
+fn planned_node_loss_accounts_for_the_remaining_masters() {
     let site = Site::start(3, 0, "sim");
     let masters = site.cluster.masters().expect("masters");
     site.apply(&masters.iter().map(|master| object("Node", &master.name, &json!({}))).collect::<Vec<_>>());

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::insight::site::{Site, object, script, why, with, workload};
 
 #[test]
-fn rollouts_are_no_faults_names_are_corrected_and_tenants_see_only_their_own() {
+fn why_ignores_rollouts_suggests_names_and_respects_tenant_access() {
     let site = Site::start(1, 2, "sim");
     site.apply(&[object("Namespace", "shop", &json!({})), object("Namespace", "bank", &json!({}))]);
     let plain = |name| workload("Deployment", name, &json!({}), &json!({}));

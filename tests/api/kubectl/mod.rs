@@ -58,14 +58,14 @@ macro_rules! with_each_client {
 }
 
 with_each_client! {
-    Shared reading::what_is_there_is_shown
-    Shared writing::objects_are_made_and_changed
+    Shared reading::read_commands_show_existing_objects
+    Shared writing::objects_are_created_and_modified
     Shared writing::manifests_are_applied_compared_and_edited
-    Own running::programs_and_nodes_are_looked_after
-    Shared ruling::roles_decide_and_say_what_they_allow
-    Shared ruling::custom_resources_are_like_any_other
+    Own running::workload_and_node_operations_work
+    Shared ruling::rbac_is_enforced_and_permissions_can_be_queried
+    Shared ruling::custom_resources_work_like_built_in_kinds
     Shared ruling::only_administrators_write_address_pools
-    Shared ruling::quotas_hold_and_what_nothing_acts_upon_is_said
+    Shared ruling::quotas_are_enforced_and_kinds_without_a_controller_warn
 }
 
 /// kubectl with one way to the cluster and one namespace.

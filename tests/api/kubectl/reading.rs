@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use super::{PATIENCE, Shell, WEB};
 
-pub fn what_is_there_is_shown(shell: &Shell) {
+pub fn read_commands_show_existing_objects(shell: &Shell) {
     shell.reads("apply -f -", WEB, "deployment.apps/web created|service/web created|configmap/settings created");
     shell.does(&[
         ("rollout status deployment/web --timeout=60s", "successfully rolled out"),

@@ -2,7 +2,7 @@
 
 use super::{Shell, WEB};
 
-pub fn roles_decide_and_say_what_they_allow(shell: &Shell) {
+pub fn rbac_is_enforced_and_permissions_can_be_queried(shell: &Shell) {
     shell.does(&[
         ("create role reader --verb=get,list --resource=pods", "created"),
         ("create rolebinding readers --role=reader --user=ann", "created"),
@@ -59,7 +59,7 @@ spec:
           status: {type: object, properties: {replicas: {type: integer}}}
 "#;
 
-pub fn custom_resources_are_like_any_other(shell: &Shell) {
+pub fn custom_resources_work_like_built_in_kinds(shell: &Shell) {
     let group = format!("{}.example.com", shell.namespace);
     let ship = |name: &str, spec: &str| {
         format!("apiVersion: {group}/v1\nkind: Ship\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
@@ -82,7 +82,7 @@ pub fn custom_resources_are_like_any_other(shell: &Shell) {
     shell.refuses("get --raw /apis/NS.example.com/v1/ships", "", "NotFound");
 }
 
-pub fn quotas_hold_and_what_nothing_acts_upon_is_said(shell: &Shell) {
+pub fn quotas_are_enforced_and_kinds_without_a_controller_warn(shell: &Shell) {
     shell.does(&[("create quota small --hard=pods=1", "created")]);
     shell.settle();
     shell.reads("apply -f -", WEB, "deployment.apps/web created");

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use super::{PATIENCE, Shell, WEB};
 
-pub fn programs_and_nodes_are_looked_after(shell: &Shell) {
+pub fn workload_and_node_operations_work(shell: &Shell) {
     shell.reads("apply -f -", WEB, "deployment.apps/web created");
     shell.does(&[
         ("rollout status deployment/web --timeout=60s", "successfully rolled out"),

@@ -8,7 +8,7 @@ use identity::KeyRequest;
 
 use super::{Shell, WEB};
 
-pub fn objects_are_made_and_changed(shell: &Shell) {
+pub fn objects_are_created_and_modified(shell: &Shell) {
     let dir = shell.folder;
     let file = client::Kubeconfig::load(&shell.cluster.kubeconfig()).expect("a kubeconfig");
     let credential = file.credential.expect("a credential");

@@ -56,7 +56,7 @@ fn expire_certificate(cluster: &Cluster) {
 }
 
 #[test]
-fn a_node_joins_again_after_its_certificate_has_expired_or_keys_were_replaced() {
+fn node_rejoins_after_certificate_expiry_or_key_replacement() {
     let shape = Shape { masters: 1, nodes: 1, runtime: "sim" };
     let cluster = Cluster::for_failover(Path::new(BARQUE), shape).expect("a cluster");
     let first = runs(&cluster, "first");

@@ -14,7 +14,7 @@ use crate::operations::{barque, done};
 const STATUS: &str = "/barque/v1/status";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_come_by_themselves_and_bad_disks_stop_no_write() {
+async fn backups_run_automatically_and_bad_backup_disks_block_no_write() {
     let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 1, nodes: 0, runtime: "sim" }).unwrap();
     let aside = tempfile::tempdir().unwrap();
     let (point, hook, uploads) = (aside.path().join("share"), aside.path().join("hook"), aside.path().join("uploads"));

@@ -46,7 +46,7 @@ fn assert_level_is_kept(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_cluster_outlives_stolen_keys_its_quorum_and_all_its_disks() {
+async fn cluster_recovers_from_stolen_keys_quorum_loss_and_loss_of_all_disks() {
     let cluster =
         Cluster::for_failover(Path::new(BARQUE), Shape { masters: 3, nodes: 2, runtime: "sim" }).expect("a cluster");
     for command in ["check", "finish"] {

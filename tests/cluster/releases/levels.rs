@@ -21,7 +21,7 @@ fn later(folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_level_begins_when_all_masters_know_it_and_ends_the_way_back() {
+fn cluster_level_rises_once_all_masters_support_it_and_blocks_downgrade() {
     let folder = tempfile::tempdir().expect("a folder");
     let later = later(folder.path());
     let cluster = Cluster::for_failover(Path::new(BARQUE), Shape { nodes: 1, ..SHAPE }).expect("a cluster of today");

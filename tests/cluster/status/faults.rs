@@ -172,7 +172,7 @@ fn libfaketime() -> Option<PathBuf> {
 }
 
 #[test]
-fn status_names_a_wrong_clock_and_the_authority_that_it_leaves_behind() {
+fn status_reports_a_wrong_clock_and_the_invalid_ca_it_created() {
     require!(let Some(library) = libfaketime(), "libfaketime, which `make test` installs");
     let folder = tempfile::tempdir().unwrap();
     let (place, kubeconfig) = (Place::make(folder.path(), "m", "127.0.0.1", None), folder.path().join("kubeconfig"));

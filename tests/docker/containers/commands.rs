@@ -66,7 +66,7 @@ fn files_and_connections_pass(cluster: &Cluster, context: &str, websockets: &str
 }
 
 #[test]
-fn files_ports_and_a_programs_own_terminal_pass_through() {
+fn cp_port_forward_and_tty_attach_work() {
     require!(let Some(mut cluster) = cluster(), "a Docker engine");
     // `kubectl cp` runs tar, which this image has under its other name only.
     let script = "busybox ln -s busybox /bin/tar; echo served > /tmp/page; exec httpd -f -p 8080 -h /tmp";

@@ -247,7 +247,7 @@ fn pods_are_real_containers() {
 }
 
 #[test]
-fn the_leader_may_die_and_nothing_is_lost() {
+fn leader_failure_loses_nothing() {
     require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
@@ -285,7 +285,7 @@ fn the_leader_may_die_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_dead_node_is_replaced_and_taken_back() {
+fn pods_of_a_dead_node_are_replaced_and_the_node_can_rejoin() {
     require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);

@@ -11,7 +11,7 @@ fn seat(spec: &mut Value) {
 }
 
 #[test]
-fn an_important_pod_takes_the_place_of_a_running_one() {
+fn high_priority_pod_preempts_a_running_one() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let seats = json!({"example.com/seat": "1"});
     let patch = json!({"status": {"capacity": seats, "allocatable": seats}}).to_string();

@@ -94,7 +94,7 @@ fn limited(node: &SmallNode) -> [(&'static str, Value, &'static str); 3] {
 }
 
 #[test]
-fn the_hog_goes_and_not_its_neighbor() {
+fn pod_that_causes_pressure_is_evicted_and_its_neighbor_is_not() {
     require!(harness::engine_answers(), "a Docker engine");
     require!(precondition::is_root(), "root");
     require!(Path::new("/dev/loop-control").exists(), "loop devices");

@@ -87,7 +87,7 @@ fn reserve_nearly_all_memory(cluster: &Cluster, node: &str) {
 }
 
 #[test]
-fn w40_a_shutdown_loses_no_request_and_a_reservation_holds() {
+fn a_shutdown_loses_no_request_and_a_reservation_holds() {
     require!(is_root(), "root");
     require!(harness::engine_answers(), "a Docker engine");
     harness::ensure_image().expect("the test image");

@@ -15,7 +15,7 @@ const MILLICORES: u64 = 100;
 const MEBIBYTES: u64 = 48;
 
 #[test]
-fn top_answers_everywhere() {
+fn kubectl_top_works_through_every_master() {
     require!(harness::engine_answers(), "a Docker engine");
     harness::ensure_image().expect("the test image");
     let shape = Shape { masters: 3, nodes: 1, runtime: "docker" };

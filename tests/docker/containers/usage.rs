@@ -86,7 +86,7 @@ fn assert_positive(text: &str, label: &str, names: &[&str]) {
 }
 
 #[test]
-fn w29_a_node_serves_the_usage_of_its_pods() {
+fn a_node_serves_the_usage_of_its_pods() {
     require!(harness::engine_answers(), "a Docker engine");
     require!(testkit::precondition::is_root(), "root");
     harness::ensure_image().unwrap();

@@ -91,7 +91,7 @@ fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
 }
 
 #[test]
-fn committed_rows_survive() {
+fn database_keeps_committed_rows_under_faults() {
     require!(harness::engine_answers(), "a Docker engine");
     let program = harness::program_beside("chaos").unwrap_or_else(|error| panic!("{error}"));
     let output = std::process::Command::new(program).args(["database", "--runs", "1"]).output().expect("it starts");
@@ -100,7 +100,7 @@ fn committed_rows_survive() {
 }
 
 #[test]
-fn a_claim_that_cannot_be_had_says_why() {
+fn unprovisionable_claim_reports_the_reason() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let using = |name: &str| {
         let main = json!({"name": "main", "image": IMAGE, "command": ["sleep", "1000"]});

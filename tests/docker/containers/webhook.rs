@@ -29,7 +29,7 @@ printf '"status": {"message": "no black ships"}}}'
 "#;
 
 #[test]
-fn a_webhook_in_a_pod_is_asked_by_every_master() {
+fn webhook_in_a_pod_is_called_by_every_master() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     harness::ensure_nginx_image().expect("nginx's image");
     let authority = Authority::generate("elsewhere").expect("an authority");

@@ -116,7 +116,7 @@ fn assert_dropped(from: &Pod, to: SocketAddr) {
 }
 
 #[test]
-fn e15_chart_policies_admit_labeled_clients_and_net_why_explains_the_rest() {
+fn chart_policies_admit_labeled_clients_and_net_why_explains_the_rest() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [first, second, third] = [0, 1, 2].map(|index| site.web[index].node.as_str());
     let admitted = json!({"app": "shop", "shop-postgresql-client": "true", "shop-redis-client": "true"});

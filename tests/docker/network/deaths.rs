@@ -90,7 +90,7 @@ fn signal_all(cluster: &Cluster, masters: &[Master], signal: Signal) {
 }
 
 #[test]
-fn pods_do_without_masters_and_open_connections_without_agents() {
+fn traffic_survives_master_loss_and_open_connections_survive_agent_loss() {
     require!(let Some(site) = Site::own(), "root and a Docker engine");
     let cluster = &site.cluster;
     let traffic = Traffic::start(&site);

@@ -28,7 +28,7 @@ fn port(value: &Value) -> u16 {
 }
 
 #[test]
-fn load_balancers_hear_which_nodes_have_endpoints() {
+fn load_balancer_health_checks_show_which_nodes_have_endpoints() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [with, others @ ..] = &site.web[..] else { panic!("{:?}", site.web) };
     site.kubectl(&format!("label pod {} weighed=yes", with.name));
@@ -54,7 +54,7 @@ fn load_balancers_hear_which_nodes_have_endpoints() {
 }
 
 #[test]
-fn a_node_port_that_a_program_has_is_reported() {
+fn node_port_in_use_by_another_process_is_reported() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let node = &site.web[0].node;
     let address = site.address(node);

@@ -13,7 +13,7 @@ fn planted_faults_of_the_network_are_found() {
 }
 
 #[test]
-fn e14_random_policies_match_the_model_and_differ_with_a_planted_fault() {
+fn random_policies_match_the_model_and_differ_with_a_planted_fault() {
     require!(is_possible(), "root and a Docker engine");
     let plan = chaos::network::PolicyPlan { seed: 1, rounds: 2, outages: 0 };
     assert!(chaos::network::policies(Path::new(BARQUE), plan).expect("a cluster"));

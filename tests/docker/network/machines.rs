@@ -70,7 +70,7 @@ impl Drop for Site {
 }
 
 #[test]
-fn pods_services_and_names_join_three_machines() {
+fn pods_services_and_dns_work_across_three_machines() {
     require!(let Some(site) = Site::start(Timers::CALM), "root and a Docker engine");
     let web = site.service("web", 80);
     for pod in &site.web {

@@ -45,7 +45,7 @@ fn pods_of_a_stateful_set_find_each_other_by_host_name() {
 }
 
 #[test]
-fn an_external_name_leads_to_its_target() {
+fn external_name_resolves_to_its_target() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for pod in &site.web {
         site.eventually(&format!("an answer for {}", pod.node), || pod.asks("alias"));

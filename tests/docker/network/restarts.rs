@@ -127,7 +127,7 @@ fn pods_keep_serving_without_their_agent_and_move_when_the_machine_dies() {
 }
 
 #[test]
-fn an_only_agent_announces_its_restart_and_clients_wait_for_it() {
+fn sole_agent_announces_its_restart_and_clients_wait_for_it() {
     require!(let Some((site, node)) = Site::with_single_pod(1), "root and a Docker engine");
     let pod = site.pods("app=bare").remove(0);
     let (name_server, name) = (pod.name_server(), "single.net.svc.cluster.local");

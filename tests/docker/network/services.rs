@@ -112,7 +112,7 @@ fn refuses(pod: &Pod, address: SocketAddr) -> Result<Option<()>, Error> {
 }
 
 #[test]
-fn a_service_without_endpoints_and_a_port_that_a_service_lacks_refuse() {
+fn connections_to_a_service_without_endpoints_or_an_unknown_port_are_refused() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for address in [site.service("empty", 80), site.service("web", 81)] {
         for pod in &site.web {
@@ -122,7 +122,7 @@ fn a_service_without_endpoints_and_a_port_that_a_service_lacks_refuse() {
 }
 
 #[test]
-fn the_address_of_a_deleted_service_leads_nowhere() {
+fn deleted_service_address_is_unreachable() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     site.apply(&service("brief", json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]})));
     let (brief, pod) = (site.service("brief", 80), &site.web[0]);

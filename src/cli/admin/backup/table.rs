@@ -36,7 +36,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn each_master_is_told_of() {
+    fn table_shows_backups_or_an_error_for_each_master() {
         let made = "2026-01-02T03:04:05Z";
         let shown = render(&[
             json!({"master": "m1", "backups": [{"name": "b1", "bytes": 2049, "made": made}]}),

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_stands_for_the_named_port_or_all_that_it_declares() {
+    fn pod_target_resolves_to_the_named_port_or_all_declared_ports() {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": {"namespace": "d", "name": "db"},
             "spec": {"nodeName": "n1", "containers": [{"name": "c", "ports": [
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn n34_addresses_of_services_stand_for_the_service() {
+    fn service_ip_resolves_to_its_service() {
         let services: [Service; 1] = [serde_json::from_value(json!({
             "metadata": {"namespace": "d", "name": "web"},
             "spec": {"clusterIPs": ["10.2.0.7", "fd00::7"], "ports": [{"name": "http", "port": 80, "nodePort": 30080}]},

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn e17_a_blocked_port_is_named_with_its_pair() {
+    fn blocked_port_is_reported_with_its_node_pair() {
         let blocked = Report { checking: true, unreached: vec!["c".into()], ..report(Phase::Prepared) };
         let status = status(Phase::Prepared, &[report(Phase::Prepared), blocked]);
         for text in [render(&status), progress(&status)] {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn e17_the_refusal_waits_for_all_nodes_and_names_each_cause_once() {
+    fn enable_error_waits_for_all_nodes_and_lists_each_cause_once() {
         let lacking = Report { missing: Some("install wireguard-tools".into()), ..report(Phase::Off) };
         let mut reports = [lacking.clone(), Report::default(), lacking];
         assert_eq!(refusal(&status(Phase::Off, &reports)), None);

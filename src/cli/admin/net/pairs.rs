@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_nobody_reaches_is_one_fault() {
+    fn node_unreachable_from_all_peers_is_reported_as_one_fault() {
         let all = Pairs::from([("a", "b"), ("a", "c"), ("a", "d"), ("b", "c"), ("b", "d"), ("c", "d")]);
         for (pairs, count, expected) in [
             (Pairs::new(), 3, vec![]),

@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_network_has_no_faults() {
+    fn healthy_network_reports_no_faults() {
         let nodes = [
             node("a", [192, 0, 2, 1], &[("b", true, true)]),
             node("b", [192, 0, 2, 2], &[("a", true, true), ("gone", false, false)]),
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_no_faults_and_stand_once() {
+    fn warnings_are_deduplicated_and_do_not_count_as_faults() {
         let mut nodes =
             [node("a", [192, 0, 2, 1], &[("b", true, true)]), node("b", [192, 0, 2, 2], &[("a", true, true)])];
         for one in &mut nodes {
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn on_one_machine_the_firewall_is_named_and_no_port() {
+    fn fix_for_nodes_on_one_machine_names_the_firewall_instead_of_a_port() {
         let apart =
             [node("a", [127, 0, 0, 11], &[("b", false, false)]), node("b", [127, 0, 0, 12], &[("a", false, false)])];
         let faults = Report::new(&apart).faults;

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_are_named_as_programs_name_them() {
+    fn service_targets_are_parsed_like_dns_names() {
         let read = |text: &str| {
             let Target { namespace, name, port } = Target::read(text, "here")?;
             Some(format!("{namespace}/{name} {}", port.unwrap_or_default()))
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_names_the_service_that_was_meant() {
+    fn misspelled_service_gets_a_suggestion() {
         let all = [("a", "web"), ("b", "backend"), ("a", "backends"), ("b", "database")];
         for (name, expected) in [
             ("web", Some(("a", "web"))),

@@ -81,7 +81,7 @@ mod tests {
     use crate::admin::status::samples::observed;
 
     #[test]
-    fn an_unreachable_master_is_undecided_until_the_others_hear_from_it_or_lose_contact() {
+    fn unreachable_master_has_unknown_state_until_peers_confirm_or_lose_contact() {
         assert!(!has_undecided(&observed(|_| {}), Duration::ZERO));
         for (contact_ms, window_ms, is_undecided, dead) in
             [(0, 0, true, 0), (900, 800, true, 0), (20, 200, false, 0), (1_999, 2_000, false, 0), (2_000, 0, false, 1)]

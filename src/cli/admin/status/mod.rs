@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_check_fails_from_its_level_on() {
+    fn check_fails_at_or_above_the_given_severity() {
         let fails = |severity: Severity| {
             let findings = [severity.finding("code", "", "")];
             [CheckLevel::Warning, CheckLevel::Critical].map(|level| check(&findings, level).is_err())

@@ -144,7 +144,7 @@ mod tests {
     use crate::admin::status::samples::{fail, observed};
 
     #[test]
-    fn a_healthy_cluster_tolerates_one() {
+    fn healthy_cluster_tolerates_one_master_failure() {
         let report = Report::new(&observed(|views| views[1]["last_applied"] = json!(8_999)), |_| None);
         assert_eq!((report.leader.as_deref(), report.term, report.tolerates), (Some("m1"), 4, 1));
         assert_eq!(report.masters.iter().map(|master| master.lag).collect::<Vec<_>>(), [0, 1, 0]);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_is_cut_off_does_not_speak_for_the_cluster() {
+    fn partitioned_master_does_not_determine_the_cluster_status() {
         let seen = observed(|views| {
             (views[2]["term"], views[2]["quorum"]) = (json!(7), json!(false));
             views[0]["members"][2]["last_contact_ms"] = json!(9_000);

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_in_a_masters_place_hides_no_master_and_repeats_none() {
+    fn gateway_endpoint_neither_hides_nor_duplicates_a_master() {
         // The first address leads to the second master, which is named as well; the third is dead.
         let views = [at(7443, Ok(view(2, "leader"))), at(2, Ok(view(2, "leader"))), at(3, Err("refused"))];
         assert_eq!(ports(&by_member(&views)), [(1, false), (2, true), (3, false)]);

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_away_comes_last() {
+    fn not_ready_node_is_upgraded_last() {
         let next = |level, nodes| {
             let mut cluster = Cluster { level, ..cluster(["2", "2", "2"], nodes) };
             cluster.nodes[0].ready = false;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn no_master_is_restarted_while_another_one_is_away_or_behind() {
+    fn no_master_is_restarted_while_another_is_down_or_lagging() {
         let two = release("2", 2);
         let with = |change: fn(&mut Cluster)| {
             let mut cluster = cluster(["1", "1", "1"], ["1", "1"]);

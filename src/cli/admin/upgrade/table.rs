@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_names_the_next_step_or_what_is_in_the_way() {
+    fn upgrade_table_shows_the_next_step_or_its_blocker() {
         let release = |version: &str, level| Release { version: Some(version.into()), level };
         let master = |name: &str, version, role: &str| Master {
             name: name.into(),

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_newest_link_works_once_and_in_time() {
+    fn only_the_newest_login_link_works_once_before_it_expires() {
         let (gate, now) = (Gate::new(), Instant::now());
         assert_eq!(gate.log_in(b"", now), None);
         let (old, link) = (gate.new_link(now), gate.new_link(now));
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hosts_and_origins_are_foreign() {
+    fn non_local_host_or_origin_headers_are_rejected() {
         for (host, origin, expected) in [
             (Some("127.0.0.1:8000"), None, true),
             (Some("localhost:9000"), Some("http://localhost:9000"), true),

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_else_is_kept() {
+    fn enabling_live_restore_preserves_other_settings() {
         let new = "{\n  \"live-restore\": true\n}\n";
         for (before, after) in [
             ("", new),
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn what_docker_would_not_read_is_refused() {
+    fn invalid_daemon_json_is_rejected() {
         for content in [&b"{\"a\": 1,}"[..], b"// comment\n{}", b"[]", b"{} {}", b"{\"a\":"] {
             assert!(with_live_restore(content).unwrap_err().contains("line 1"));
         }

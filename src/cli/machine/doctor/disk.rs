@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn free_space_has_two_limits() {
+    fn free_space_has_a_warning_and_a_failure_threshold() {
         for (mib, status, words) in [(127, Failure, "127 MiB"), (128, Warning, "/d"), (20 << 10, Status::Ok, "20 GiB")]
         {
             judge_space("disk", Path::new("/d"), mib << 20).assert(status, words);

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controllers_are_read_for_both_versions() {
+    fn cgroup_v1_and_v2_controllers_are_detected() {
         let legacy = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t1\t1\nmemory\t0\t1\t0\npids\t0\t1\t1\n";
         assert_eq!(controllers(None, legacy), ["cpu"]);
         assert_eq!(controllers(Some("cpu io pids\n"), legacy), ["cpu", "io", "pids"]);

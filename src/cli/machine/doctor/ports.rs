@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_behind_a_port_is_found() {
+    fn process_listening_on_a_port_is_identified() {
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let found =

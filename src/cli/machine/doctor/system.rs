@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_init_needs_fails_before_installation_and_warns_afterwards() {
+    fn missing_root_or_systemd_fails_preflight_and_only_warns_afterwards() {
         root(false, true).assert(Failure, "sudo");
         root(false, false).assert(Warning, "skipped");
         root(true, true).assert(Status::Ok, "root");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn address_memory_and_clock_are_judged() {
+    fn address_memory_and_clock_are_checked() {
         address([10, 0, 0, 1].into(), Some(ErrorKind::AddrNotAvailable)).assert(Failure, "10.0.0.1");
         address([10, 0, 0, 1].into(), None).assert(Status::Ok, "10.0.0.1");
         memory("MemTotal: 1048576 kB\nMemAvailable:  102400 kB\n").assert(Warning, "100 MiB of 1024 MiB");

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_barque_never_used_is_not_its_own() {
+    fn directory_that_barque_never_used_is_not_treated_as_its_data() {
         for (entry, expected) in [("backups", false), ("pki", false), ("master.json", true), ("left-1", true)] {
             let dir = tempfile::tempdir().unwrap();
             for entry in ["data", entry] {

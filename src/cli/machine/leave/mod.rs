@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn force_overrules_everything_but_a_working_clusters_quorum() {
+    fn force_overrides_every_check_except_quorum_loss_in_a_working_cluster() {
         for (obstacle, refused, forced) in [
             (Obstacle::LastMaster, "until there are three", Some("last master")),
             (Obstacle::Unreachable("refused".into()), "add --force", Some("was not told")),

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn init_continues_only_its_own_work() {
+    fn init_resumes_only_an_installation_that_init_started() {
         for (master, node, was_initialized, refusal) in [
             ("", "", false, ""),
             ("", "", true, ""),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_data_is_reused_only_for_its_cluster() {
+    fn config_without_data_is_reused_only_for_the_same_cluster() {
         for (state, cluster, accepted) in [("g", "c", true), ("g", "x", false), ("h", "c", false), ("hd", "c", true)] {
             assert_eq!(role(state).check_config(Some(cluster)).is_ok(), accepted, "{state} {cluster}");
         }

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn chosen_ranges_avoid_what_the_machine_uses() {
+    fn chosen_cidrs_avoid_networks_in_use_on_the_host() {
         for (used, expected) in [
             ("192.168.1.0/24 172.17.0.0/16 fd00::/8", "10.244.0.0/15 10.96.0.0/16, 0 warnings"),
             ("10.245.3.0/24", "10.192.0.0/15 10.96.0.0/16, 0 warnings"),

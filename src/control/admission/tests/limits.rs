@@ -7,7 +7,7 @@ fn limit_range(items: Value) -> Value {
 }
 
 #[test]
-fn what_is_out_of_bounds_is_refused_in_every_sort_of_container() {
+fn limit_range_violations_are_rejected_in_every_container_type() {
     let containers =
         limit_range(json!([{"type": "Container", "min": {"cpu": "100m"}, "max": {"cpu": "1", "memory": "1Gi"},
         "maxLimitRequestRatio": {"cpu": "4"}}]));
@@ -70,7 +70,7 @@ fn what_is_out_of_bounds_is_refused_in_every_sort_of_container() {
 }
 
 #[test]
-fn what_a_pod_does_not_say_a_limit_range_says() {
+fn limit_range_supplies_defaults_for_unset_resources() {
     let range = limit_range(
         json!([{"type": "Container", "default": {"cpu": "1", "memory": "1Gi"}, "defaultRequest": {"cpu": "100m"}}]),
     );
@@ -139,7 +139,7 @@ fn priority_comes_from_classes_only() {
 }
 
 #[test]
-fn classes_are_given_and_kept() {
+fn default_storage_class_is_assigned_and_claim_resize_is_checked() {
     let storage = |name: &str, at: &str, grows: bool| {
         let mut class = object(
             "storage.k8s.io/v1",

@@ -57,7 +57,7 @@ fn once(mutation: Value, more: Value) -> Result<Value, Status> {
 }
 
 #[test]
-fn expressions_that_do_not_compile_are_refused_where_they_are_written() {
+fn policy_with_uncompilable_expression_is_rejected_on_write() {
     let bad = policy(
         "p",
         json!([
@@ -102,7 +102,7 @@ fn expressions_that_do_not_compile_are_refused_where_they_are_written() {
 }
 
 #[test]
-fn patches_are_made_as_upstream_makes_them() {
+fn mutations_patch_objects_like_upstream() {
     let head = "policy 'm' with binding 'm-b' denied request: ";
     let containers = "Object{spec: Object.spec{template: Object.spec.template{spec: Object.spec.template.spec{containers: [\
                       Object.spec.template.spec.containers{name: 's', image: 'side'}]}}}}";
@@ -199,7 +199,7 @@ fn patches_are_made_as_upstream_makes_them() {
 }
 
 #[test]
-fn policies_see_what_those_before_them_did() {
+fn later_policies_see_the_mutations_of_earlier_ones() {
     let label =
         |key: &str, value: &str| apply(&format!("Object{{metadata: Object.metadata{{labels: {{'{key}': {value}}}}}}}"));
     let seen = "object.?metadata.labels.?a.orValue('none')";
@@ -229,7 +229,7 @@ fn policies_see_what_those_before_them_did() {
 }
 
 #[test]
-fn parameters_conditions_and_variables_count() {
+fn mutations_honor_params_match_conditions_and_variables() {
     let add = "Object{spec: Object.spec{replicas: variables.more + int(params.data.more)}}";
     let spec = json!({"paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}, "variables": [{"name": "more", "expression": "object.spec.replicas + 1"}]});
     let more = |name: &str| {
@@ -254,7 +254,7 @@ fn parameters_conditions_and_variables_count() {
 }
 
 #[test]
-fn no_object_grows_without_end() {
+fn object_growth_through_mutations_is_bounded() {
     let (state, value) = (State::default(), web());
     let mut grown = web();
     grown["metadata"]["annotations"] = json!({"a": "x".repeat(GROWN_BYTES_MAX)});
@@ -271,7 +271,7 @@ fn no_object_grows_without_end() {
 }
 
 #[test]
-fn a_scale_is_changed_as_a_scale() {
+fn scale_subresource_is_mutated_as_a_scale_object() {
     let more = apply("Object{spec: Object.spec{replicas: object.spec.replicas * 2}}");
     let state = state(&[policy("m", json!([more]), json!({})), binding("m", json!({}))]);
     let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {"name": "web", "namespace": "d"}, "spec": {"replicas": 3}});

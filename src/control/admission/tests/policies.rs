@@ -29,7 +29,7 @@ fn web(replicas: i64) -> Value {
 }
 
 #[test]
-fn expressions_that_do_not_compile_are_refused_where_they_are_written() {
+fn policy_with_uncompilable_expression_is_rejected_on_write() {
     let bad = policy(
         "p",
         json!({"validations": [{"expression": "object.spec.replicas <"}, {"expression": "'text'"},
@@ -65,7 +65,7 @@ fn expressions_that_do_not_compile_are_refused_where_they_are_written() {
 }
 
 #[test]
-fn policies_decide_as_they_are_bound() {
+fn policies_are_enforced_according_to_their_bindings() {
     let few = |spec: Value| {
         let mut all = json!({"validations": [{"expression": "object.spec.replicas <= 5"}]});
         for (key, value) in spec.as_object().unwrap() {
@@ -169,7 +169,7 @@ fn policies_decide_as_they_are_bound() {
 }
 
 #[test]
-fn notes_are_made_for_the_audit_log() {
+fn audit_annotations_are_evaluated() {
     let annotated = |expression: &str, more: Value| {
         let mut spec = json!({"auditAnnotations": [{"key": "k", "valueExpression": expression}, {"key": "none", "valueExpression": "null"}]});
         for (key, value) in more.as_object().unwrap() {
@@ -208,7 +208,7 @@ fn notes_are_made_for_the_audit_log() {
 }
 
 #[test]
-fn expressions_ask_what_users_may_do() {
+fn expressions_can_query_the_authorizer() {
     let role = object(
         "rbac.authorization.k8s.io/v1",
         "ClusterRole",
@@ -288,7 +288,7 @@ fn an_access_check_reads_no_bindings_of_other_namespaces_and_no_unbound_roles() 
 }
 
 #[test]
-fn policies_cannot_cost_more_than_a_request_may() {
+fn policy_evaluation_is_limited_by_the_request_cost_budget() {
     let state = |validations: Vec<Value>| {
         state(&[policy("dear", json!({ "validations": validations })), binding("dear", json!({}))])
     };
@@ -305,7 +305,7 @@ fn policies_cannot_cost_more_than_a_request_may() {
 }
 
 #[test]
-fn expressions_are_held_against_the_schema_of_what_they_are_about() {
+fn expressions_are_type_checked_against_the_matched_schema() {
     let about = |group: &str, version: &str, resources: &[&str]| json!({"resourceRules": [{"apiGroups": [group], "apiVersions": [version], "operations": ["*"], "resources": resources}]});
     let definition = object(
         "apiextensions.k8s.io/v1",
@@ -374,7 +374,7 @@ fn expressions_are_held_against_the_schema_of_what_they_are_about() {
 }
 
 #[test]
-fn reasons_have_their_codes_and_deletions_are_asked_about() {
+fn denial_reason_sets_the_status_code_and_deletes_are_validated() {
     let spec = json!({"validations": [{"expression": "oldObject.spec.replicas == 0", "reason": "Forbidden"}],
         "matchConstraints": {"resourceRules": [{"apiGroups": ["apps"], "apiVersions": ["*"], "operations": ["DELETE"], "resources": ["*/*"]}]}});
     let state = state(&[policy("keep", spec), binding("keep", json!({}))]);

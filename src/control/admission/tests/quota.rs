@@ -12,7 +12,7 @@ fn worker(cpu: &str) -> Value {
 }
 
 #[test]
-fn what_a_quota_does_not_allow_is_refused() {
+fn request_exceeding_quota_is_rejected() {
     let full = quota(
         "q",
         json!({"hard": {"pods": "2", "requests.cpu": "1", "limits.memory": "1Gi"}}),
@@ -53,7 +53,7 @@ fn what_a_quota_does_not_allow_is_refused() {
 }
 
 #[test]
-fn scopes_choose_what_a_quota_is_about() {
+fn quota_scopes_select_the_counted_objects() {
     let none = |spec: Value| state(&[quota("q", spec, json!({"pods": "0"}))]);
     let mut ending = worker("1");
     ending["spec"]["activeDeadlineSeconds"] = json!(5);
@@ -87,7 +87,7 @@ fn scopes_choose_what_a_quota_is_about() {
 }
 
 #[test]
-fn a_charge_holds_only_where_nobody_charged_meanwhile() {
+fn quota_charge_conflicts_with_a_concurrent_charge() {
     let mut now = state(&[quota("q", json!({"hard": {"pods": "2"}}), json!({"pods": "1"}))]);
     let before = now.clone();
     let value = worker("1");
@@ -113,7 +113,7 @@ fn a_charge_holds_only_where_nobody_charged_meanwhile() {
 }
 
 #[test]
-fn what_is_used_is_counted_anew() {
+fn quota_usage_is_recomputed() {
     let named = |name: &str, phase: &str, spec: Value| {
         let mut value = pod(spec);
         value["metadata"]["name"] = json!(name);

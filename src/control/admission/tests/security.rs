@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn no_container_is_a_way_around_a_standard() {
+fn pod_security_applies_to_every_container_type() {
     let bad = json!({"name": "bad", "image": "i", "securityContext": {"privileged": true}});
     let good = json!({"name": "good", "image": "i"});
     let state = state(&[namespace(json!({"enforce": "baseline"}))]);
@@ -28,7 +28,7 @@ fn no_container_is_a_way_around_a_standard() {
 }
 
 #[test]
-fn every_check_has_upstreams_words() {
+fn pod_security_messages_match_upstream() {
     let security = |context: Value| json!({"containers": [{"name": "a", "image": "i", "securityContext": context}]});
     let with = |spec: Value| {
         let mut spec = spec;
@@ -86,7 +86,7 @@ fn every_check_has_upstreams_words() {
 }
 
 #[test]
-fn the_restricted_level_wants_everything_said() {
+fn restricted_level_requires_explicit_security_settings() {
     let strict = state(&[namespace(json!({"enforce": "restricted"}))]);
     let found = verdict(
         &strict,
@@ -128,7 +128,7 @@ fn the_restricted_level_wants_everything_said() {
 }
 
 #[test]
-fn labels_of_namespaces_mean_something() {
+fn invalid_pod_security_labels_are_rejected_or_treated_as_restricted() {
     let none = State::default();
     let bad = verdict(&none, &namespace(json!({"enforce": "strict", "warn-version": "1.2"})), None);
     let wanted = "Namespace \"d\" is invalid: [metadata.labels[pod-security.kubernetes.io/enforce]: Invalid value: \"strict\": must \

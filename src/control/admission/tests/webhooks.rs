@@ -35,7 +35,7 @@ fn forms(api_version: &str, kind: &str) -> Vec<Arc<Kind>> {
 }
 
 #[test]
-fn a_webhook_is_asked_about_what_its_rules_and_selectors_take() {
+fn webhook_is_called_only_for_matching_rules_and_selectors() {
     let mut home = namespace(json!({}));
     home["metadata"]["labels"] = json!({"tier": "gold"});
     let state = state(&[home]);
@@ -69,7 +69,7 @@ fn a_webhook_is_asked_about_what_its_rules_and_selectors_take() {
 }
 
 #[test]
-fn the_same_objects_by_another_version_are_the_same_request() {
+fn equivalent_api_versions_match_the_same_webhook() {
     let state = State::default();
     let scaler = object("autoscaling/v2", HPA, "h", json!({}));
     let request = request(&state, &scaler, None);
@@ -92,7 +92,7 @@ fn the_same_objects_by_another_version_are_the_same_request() {
 }
 
 #[test]
-fn reviews_say_what_upstreams_say() {
+fn admission_review_matches_upstream() {
     let state = State::default();
     let user = User { name: "eve".into(), groups: vec!["g".into()], ..User::default() };
     let pod = pod(json!({}));
@@ -112,7 +112,7 @@ fn reviews_say_what_upstreams_say() {
 }
 
 #[test]
-fn answers_that_are_none_are_not_believed() {
+fn invalid_webhook_responses_are_rejected() {
     let patched = json!({"uid": "u", "allowed": true, "patch": "W10=", "patchType": "JSONPatch"});
     for (kind, response, words) in [
         ("Validating", json!(null), "webhook response was absent"),
@@ -151,7 +151,7 @@ fn answers_that_are_none_are_not_believed() {
 }
 
 #[test]
-fn refusals_carry_the_webhooks_words_and_never_a_code_of_success() {
+fn denial_carries_the_webhook_message_and_never_a_success_code() {
     let hook = one("ValidatingWebhookConfiguration", json!({}));
     for (status, code, message) in [
         (json!(null), 400, "admission webhook \"a.b.c\" denied the request without explanation"),
@@ -175,7 +175,7 @@ fn refusals_carry_the_webhooks_words_and_never_a_code_of_success() {
 }
 
 #[test]
-fn conditions_decide_and_failing_ones_fail_closed() {
+fn match_conditions_select_webhooks_and_errors_fail_closed() {
     let state = State::default();
     let pod = pod(json!({}));
     let request = request(&state, &pod, None);
@@ -199,7 +199,7 @@ fn conditions_decide_and_failing_ones_fail_closed() {
 }
 
 #[test]
-fn conditions_that_do_not_compile_are_refused_where_they_are_written() {
+fn uncompilable_match_conditions_are_rejected_on_write() {
     for kind in ["ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"] {
         let good = json!({"name": "x", "expression": "true"});
         let bad = hook(json!({"matchConditions": [good, {"name": "n", "expression": "... [] bad expression"}]}));
@@ -214,7 +214,7 @@ fn conditions_that_do_not_compile_are_refused_where_they_are_written() {
 }
 
 #[test]
-fn they_come_in_the_order_of_their_names_and_never_judge_their_own_kind() {
+fn webhooks_run_in_name_order_and_skip_webhook_configurations() {
     let validating = |name: &str| configuration("ValidatingWebhookConfiguration", name, json!([hook(json!({}))]));
     let mutating =
         configuration("MutatingWebhookConfiguration", "m", json!([hook(json!({"reinvocationPolicy": "IfNeeded"}))]));

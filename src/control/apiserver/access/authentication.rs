@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_among_websocket_protocols_is_taken_out() {
+    fn bearer_token_is_extracted_from_websocket_subprotocols() {
         let carried = format!("{PROTOCOL_PREFIX}{}", URL_SAFE_NO_PAD.encode("a.b.c"));
         // (offered) → (the token, or nothing where it is refused; what is left)
         let rows: [(&[&str], Option<&str>, &str); 8] = [
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_taken_out_of_one_header_of_its_scheme() {
+    fn bearer_token_is_extracted_from_a_single_authorization_header() {
         let rows: [(&[&str], Option<&str>); 13] = [
             (&[], None),
             (&["Bearer a.b.c"], Some("a.b.c")),

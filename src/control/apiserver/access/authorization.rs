@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_sees_the_network_and_touches_only_its_own() {
+    fn node_reads_network_objects_and_writes_only_its_own() {
         let rows = [
             ("get", "nodes", "", "n1", "allow"),
             ("patch", "nodes/status", "", "n1", "allow"),
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_upstreams() {
+    fn forbidden_messages_match_upstream() {
         let user = Caller::authenticated("u", Vec::new());
         for (wanted, why, message) in [
             (

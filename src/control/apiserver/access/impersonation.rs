@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_and_forged_headers_are_refused_and_taken_out() {
+    fn incomplete_or_forged_impersonation_headers_are_rejected_and_stripped() {
         for list in [
             vec![(GROUP, "g")],
             vec![(UID, "1")],
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_takes_a_permission_of_its_own() {
+    fn each_impersonated_attribute_needs_its_own_permission() {
         let mut given = headers(&[
             (USER, "system:serviceaccount:n:a"),
             (GROUP, "g"),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_impersonated_are_in_the_groups_that_authentication_gives() {
+    fn impersonated_users_get_the_implicit_authentication_groups() {
         for (list, groups) in [
             (vec![(USER, "u")], vec!["system:authenticated"]),
             (vec![(USER, "u"), (GROUP, "system:authenticated")], vec!["system:authenticated"]),

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn no_holder_gets_more_than_is_left() {
+    fn each_holder_gets_at_most_half_of_the_remaining_permits() {
         let limiter = Limiter::new(100);
         let greedy = fill(&limiter, "a");
         let others = ["b", "c", "d"].map(|holder| fill(&limiter, holder));
@@ -206,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn one_node_gets_only_its_part() {
+    fn one_node_is_limited_to_its_share_of_permits() {
         assert_eq!(fill(&Limiter::new(100).for_nodes(10), "a").len(), 10);
     }
 
     #[test]
-    fn few_permits_admit_one_holder() {
+    fn small_limiter_still_admits_one_holder() {
         assert_eq!([0, 1, 2, 5].map(|permits| fill(&Limiter::new(permits), "a").len()), [0, 1, 1, 3]);
     }
 }

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_counts_for_its_own_kind_only() {
+    fn pod_reference_matches_only_its_own_resource_type() {
         let spec = json!({
             "serviceAccountName": "robot", "imagePullSecrets": [{"name": "pull"}],
             "volumes": [{"configMap": {"name": "map"}}],

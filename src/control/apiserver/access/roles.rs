@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_is_read_anew_when_history_is_forgotten() {
+    fn index_is_rebuilt_after_history_compaction() {
         let (store, direct) = DirectProposer::start();
         let roles = Roles::default();
         let binding =
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_gives_nothing() {
+    fn unparsable_role_grants_nothing() {
         let (store, direct) = DirectProposer::start();
         let roles = Roles::default();
         let binding =

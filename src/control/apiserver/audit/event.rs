@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_as_much_as_its_level() {
+    fn event_detail_follows_the_audit_level() {
         let mut record = Record {
             id: "i".into(),
             uri: "/a\n?b".into(),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn no_line_grows_without_end() {
+    fn event_size_is_bounded() {
         let long = "x".repeat(2 * LINE_BYTES_MAX);
         let mut record = Record { uri: long.clone(), user_agent: long.clone(), ..Record::default() };
         for at in 0..1000 {

@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_are_in_the_file_once_they_are_said_to_be() {
+    async fn acknowledged_lines_are_in_the_audit_file() {
         let folder = tempfile::tempdir().unwrap();
         let options = Options::in_folder(folder.path());
         let path = options.path.clone();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_written_is_said_and_counted() {
+    async fn write_failures_are_reported_and_counted() {
         // Writes to this device fail as on a full disk.
         let full = Options { path: "/dev/full".into(), ..Options::in_folder(Path::new("/")) };
         let log = Log::open(full).unwrap();

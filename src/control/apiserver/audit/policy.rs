@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_counts() {
+    fn first_matching_rule_applies() {
         let groups = ["dev".to_owned(), "all".to_owned()];
         let user = User { name: "u", groups: &groups };
         let path = |path: &'static str| Attributes { verb: "get", target: Target::Path(path) };
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_never_written_down() {
+    fn secret_bodies_are_never_audited() {
         let all = policy(json!([{"level": "RequestResponse", "omitManagedFields": true, "omitStages": ["Panic"]}]));
         let user = User { name: "u", groups: &[] };
         for (full, level) in [
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_that_make_no_sense_are_refused() {
+    fn invalid_audit_policies_are_rejected() {
         let read = |value: Value| match serde_json::from_value::<Policy>(value) {
             Ok(policy) => policy.check().map(drop).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn by_default_people_are_written_down_and_signs_of_life_are_not() {
+    fn default_policy_audits_users_and_skips_heartbeats() {
         let policy = Policy::default().check().unwrap();
         let nodes = ["system:nodes".to_owned()];
         let (node, person) = (User { name: "system:node:n1", groups: &nodes }, User { name: "u", groups: &[] });

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_is_renamed_and_so_many_are_kept() {
+    fn full_file_is_rotated_and_old_files_are_limited() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("new/audit.log");
         let read = |end: &str| fs::read_to_string(format!("{}{end}", path.display())).ok();

@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn the_form_follows_what_the_client_accepts() {
+    fn discovery_format_follows_the_accept_header() {
         let v2 = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
         let old = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
         let rows = [
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_in_upstreams_order() {
+    fn discovery_field_order_matches_upstream() {
         let (_, body) = text("/api/v1", None);
         let wanted = concat!(
             r#"{"name":"configmaps","singularName":"configmap","namespaced":true,"kind":"ConfigMap","verbs":["create","#,
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_name_the_same_resources() {
+    fn legacy_and_aggregated_discovery_list_the_same_resources() {
         let accept = Some(AGGREGATED_V2);
         for (path, list) in [("/api", "/api/v1"), ("/apis", "/apis/apps/v1")] {
             let aggregated: Value = serde_json::from_str(&text(path, accept).1).expect("JSON");
@@ -559,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_is_not_answered() {
+    fn unserved_groups_and_versions_have_no_discovery_document() {
         for path in ["/", "/api/v2", "/apis/nope", "/apis/apps/v2", "/apis//v1", "/api/v1/pods"] {
             assert!(answer(path, None, &[], &[]).is_none(), "{path}");
         }

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn indented_json_is_as_serde_has_it_however_it_is_cut() {
+    fn indented_json_matches_serde_for_any_chunking() {
         let (compact, wanted) = (object().to_string(), serde_json::to_string_pretty(&object()).unwrap());
         for at in 0..=compact.len() {
             let mut indenter = Indenter::default();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn people_get_lines_and_programs_do_not() {
+    fn indentation_follows_user_agent_and_gzip_follows_accept_encoding() {
         let rows = [
             ("curl/8.5", "/", true),
             ("Wget/1.21", "/", true),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_our_own_passes_as_it_is() {
+    async fn proxied_responses_are_not_compressed() {
         let wanted = ResponseEncoding { indented: true, gzip: true };
         let mut response = reply::json(200, r#"{"a":1}"#);
         response.extensions_mut().remove::<Formattable>();

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_are_what_clients_ask_for() {
+    fn response_format_follows_the_accept_header() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         let rows = [
             ("", Some(Form::Object)),

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_gos() {
+    fn durations_use_go_syntax() {
         for (text, millis) in
             [("30s", 30_000), ("1m30s", 90_000), ("500ms", 500), ("7", 7_000), ("0", 0), ("1.5h", 5_400_000)]
         {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_undone_or_refused() {
+    fn query_escapes_are_decoded_or_rejected() {
         let query = Query::parse(Some("a=b%3Dc+d&e&f=%e4%bd%a0")).unwrap();
         assert_eq!((query.get("a"), query.get("e"), query.get("f")), (Some("b=c d"), None, Some("你")));
         assert_eq!(query.flag("e"), Ok(Some(true)));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_counted() {
+    fn too_many_query_parameters_are_rejected() {
         let most = "a&&".repeat(PARAMETERS_MAX);
         assert_eq!(Query::parse(Some(&most)).unwrap().all("a").count(), PARAMETERS_MAX);
         assert_eq!(Query::parse(Some(&format!("{most}b"))).unwrap_err().code, 400);

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_whole_however_their_bytes_come() {
+    fn events_are_reassembled_from_any_chunking() {
         let mut unread = BytesMut::new();
         let mut found = Vec::new();
         for bytes in ["{\"a\":", "1}\n{\"b\"", ":2}\n{\"c\":3}\n", "{"] {

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_the_clusters_own_is_dialed() {
+    fn master_and_reserved_addresses_are_not_dialed() {
         let masters = ["https://10.0.0.1:6443", "https://[fd00::1]:6443", "https://m3:6443"].map(str::to_owned);
         let may = |text: &str| may_be_dialed(text.parse().unwrap(), &masters);
         for refused in [

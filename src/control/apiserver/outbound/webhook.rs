@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_configuration_names_a_place_and_a_path() {
+    fn client_config_resolves_to_a_target_and_path() {
         let service =
             |port: Value, path: Value| json!({"service": {"namespace": "n", "name": "s", "port": port, "path": path}});
         let behind = |port: u16| Backend::Service { namespace: "n".into(), name: "s".into(), port };

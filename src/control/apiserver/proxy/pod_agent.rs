@@ -108,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_container_must_be_clear() {
+    fn container_name_is_required_when_ambiguous() {
         let one = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}]}});
         let two = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
         let helped = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}],

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_upgrade_without_a_body_is_one() {
+    fn upgrade_request_must_have_no_body() {
         let upgrade = [("connection", "keep-alive, Upgrade")];
         type Row = (&'static [(&'static str, &'static str)], Result<&'static str, &'static str>);
         let rows: [Row; 8] = [

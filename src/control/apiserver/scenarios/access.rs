@@ -9,7 +9,7 @@ use super::*;
 const PODS: &str = "/api/v1/namespaces/d/pods";
 
 #[tokio::test]
-async fn strangers_learn_nothing() {
+async fn unauthenticated_requests_reveal_nothing() {
     let world = World::new().await;
     for path in ["/livez", "/readyz", "/healthz", "/version", "/livez?verbose"] {
         assert_eq!(world.send(Caller::anonymous(), "GET", path, &[], b"").await.code, 200, "{path}");
@@ -35,7 +35,7 @@ async fn strangers_learn_nothing() {
 }
 
 #[tokio::test]
-async fn others_may_only_ask_about_themselves() {
+async fn users_without_roles_may_only_review_themselves() {
     let world = World::governed().await;
     let user = || Caller::authenticated("u", vec!["g".to_owned()]);
     let refused = world.send(user(), "GET", PODS, &[], b"").await.expect(403);
@@ -70,7 +70,7 @@ async fn others_may_only_ask_about_themselves() {
 }
 
 #[tokio::test]
-async fn a_node_sees_and_changes_only_its_own() {
+async fn node_reads_and_writes_only_its_own_objects() {
     let world = World::new().await;
     let register =
         |name: &str| json!({"metadata": {"name": name}, "status": {"capacity": {"cpu": "1", "memory": "1Gi"}}});
@@ -125,7 +125,7 @@ async fn a_node_sees_and_changes_only_its_own() {
 }
 
 #[tokio::test]
-async fn heartbeats_and_joining() {
+async fn heartbeat_and_join_endpoints_check_their_callers() {
     let world = World::new().await;
     let beat = |caller, body: &'static [u8]| world.send(caller, "POST", "/barque/v1/heartbeat", &[], body);
     let own = br#"{"node":"n1","uid":"u"}"#;
@@ -161,7 +161,7 @@ async fn heartbeats_and_joining() {
 }
 
 #[tokio::test]
-async fn documents_have_tags_that_save_sending_them_again() {
+async fn documents_support_etag_revalidation() {
     let world = World::new().await;
     for path in ["/api", "/apis", "/api/v1", "/apis/apps/v1", "/openapi/v3"] {
         let first = world.get(path).await;
@@ -178,7 +178,7 @@ async fn documents_have_tags_that_save_sending_them_again() {
 }
 
 #[tokio::test]
-async fn pods_that_cannot_be_reached_say_why() {
+async fn requests_to_unreachable_pods_return_the_reason() {
     let world = World::new().await;
     world.post(PODS, &pod("free")).await.expect(201);
     let mut two = pod("two");
@@ -238,7 +238,7 @@ async fn only_administrators_change_the_cluster() {
 }
 
 #[tokio::test]
-async fn e17_only_administrators_turn_encryption_and_agents_hear_of_it() {
+async fn only_administrators_toggle_encryption_and_agents_are_notified() {
     let (world, path) = (World::governed().await, pod_encryption::PATH);
     let turn = |caller, body: &'static str| world.send(caller, "POST", path, &[], body.as_bytes());
     let heard = async || {
@@ -274,7 +274,7 @@ async fn e17_only_administrators_turn_encryption_and_agents_hear_of_it() {
 }
 
 #[tokio::test]
-async fn a_removed_master_is_a_stranger() {
+async fn removed_master_is_no_longer_authenticated() {
     let world = World::governed().await;
     let master = || Caller::authenticated(names::master_user(7), vec![names::GROUP_MASTERS.to_owned()]);
     world.send(master(), "GET", "/api/v1/pods", &[], b"").await.expect(200);

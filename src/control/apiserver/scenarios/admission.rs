@@ -44,7 +44,7 @@ fn privileged(name: &str, list: &str) -> Value {
 }
 
 #[tokio::test]
-async fn every_way_to_a_privileged_pod_is_shut() {
+async fn privileged_pods_are_rejected_through_every_write_path() {
     let world = World::new().await;
     world.label(json!({"pod-security.kubernetes.io/enforce": "baseline"})).await;
     let before = world.api.store.current().revision();
@@ -70,7 +70,7 @@ async fn every_way_to_a_privileged_pod_is_shut() {
 }
 
 #[tokio::test]
-async fn labels_that_mean_nothing_are_refused_however_they_come() {
+async fn invalid_pod_security_labels_are_rejected_for_every_verb() {
     let world = World::new().await;
     let bad = json!({"pod-security.kubernetes.io/enforce": "strict"});
     world.post("/api/v1/namespaces", &json!({"metadata": {"name": "n", "labels": bad}})).await.expect(422);
@@ -106,7 +106,7 @@ async fn templates_warn_and_pods_are_refused() {
 }
 
 #[tokio::test]
-async fn limits_are_given_and_held_in_every_verb() {
+async fn limit_ranges_are_defaulted_and_enforced_for_every_verb() {
     let world = World::new().await;
     let range = json!({"metadata": {"name": "l"}, "spec": {"limits": [{"type": "Container", "default": {"cpu": "500m"},
         "max": {"cpu": "1"}}]}});
@@ -190,7 +190,7 @@ async fn a_quota_is_charged_with_what_is_created() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn creates_on_two_servers_never_go_beyond_a_quota() {
+async fn concurrent_creates_on_two_servers_never_exceed_a_quota() {
     let world = World::new().await;
     world.counted_quota("q", &json!({"pods": "5"}), &json!({"pods": "0"}));
     let (left, right) = (Arc::new(world.beside(Options::default())), Arc::new(world.beside(Options::default())));
@@ -213,7 +213,7 @@ async fn creates_on_two_servers_never_go_beyond_a_quota() {
 }
 
 #[tokio::test]
-async fn a_charge_that_came_between_is_seen() {
+async fn concurrent_quota_charge_is_detected() {
     let world = World::new().await;
     world.counted_quota("q", &json!({"pods": "1"}), &json!({"pods": "0"}));
     // Another master takes the last place after this one has read, and before it has written.
@@ -236,7 +236,7 @@ async fn a_charge_that_came_between_is_seen() {
 }
 
 #[tokio::test]
-async fn a_claim_that_grows_is_charged_the_difference() {
+async fn expanded_claim_is_charged_the_size_difference() {
     let world = World::new().await;
     let class = json!({"metadata": {"name": "fast", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
         "provisioner": "p", "allowVolumeExpansion": true});
@@ -261,7 +261,7 @@ async fn a_claim_that_grows_is_charged_the_difference() {
 }
 
 #[tokio::test]
-async fn kinds_that_nothing_acts_upon_say_so() {
+async fn kinds_without_a_controller_return_a_warning() {
     let world = World::new().await;
     let classes = "/apis/resource.k8s.io/v1/deviceclasses";
     let class = json!({"metadata": {"name": "n"}, "spec": {}});
@@ -337,7 +337,7 @@ async fn bind(world: &World, policy: Value, action: &str) {
 }
 
 #[tokio::test]
-async fn policies_are_asked_by_every_verb() {
+async fn validating_policies_apply_to_every_verb() {
     let world = World::new().await;
     world.post(&format!("{POLICIES}?dryRun=All"), &policy("bad", "object.", "", "pods", "*")).await.expect(422);
     world.post(DEPLOYMENTS, &deployment("web", 9)).await.expect(201);
@@ -367,7 +367,7 @@ async fn policies_are_asked_by_every_verb() {
 }
 
 #[tokio::test]
-async fn policies_are_asked_about_subresources() {
+async fn validating_policies_apply_to_subresources() {
     let world = World::new().await;
     world.post(PODS, &pod("p")).await.expect(201);
     bind(
@@ -414,7 +414,7 @@ fn applied(expression: &str) -> Value {
 }
 
 #[tokio::test]
-async fn policies_change_what_every_verb_writes() {
+async fn mutating_policies_apply_to_every_write_verb() {
     let world = World::new().await;
     let side = "Object{spec: Object.spec{initContainers: [Object.spec.initContainers{name: 'mesh', image: 'mesh', restartPolicy: 'Always'}]}}";
     change(&world, "mesh", "", &["pods"], &applied(side)).await;
@@ -447,7 +447,7 @@ async fn policies_change_what_every_verb_writes() {
 }
 
 #[tokio::test]
-async fn no_policy_gives_more_than_its_writer_may() {
+async fn mutating_policy_cannot_escalate_rbac_privileges() {
     let world = World::governed().await;
     let rules = json!([{"verbs": ["create"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles"]}]);
     world.grant("ann", "d", "makes-roles", rules).await;
@@ -463,7 +463,7 @@ async fn no_policy_gives_more_than_its_writer_may() {
 }
 
 #[tokio::test]
-async fn nobody_reads_through_a_policy_what_is_not_theirs_to_read() {
+async fn policy_params_require_read_access_by_the_policy_author() {
     let world = World::governed().await;
     let rules = json!([{"verbs": ["*"], "apiGroups": ["admissionregistration.k8s.io"], "resources": ["*"]}]);
     world.grant("ann", "", "makes-policies", rules).await;

@@ -110,7 +110,7 @@ async fn autoscalers_get_and_put_whole_objects() {
 }
 
 #[tokio::test]
-async fn requests_are_passed_on_in_the_name_of_the_caller_alone() {
+async fn requests_are_proxied_with_only_the_callers_identity() {
     let (served, wardle) = with_wardle().await;
     let below = "/apis/wardle.example.com/v1/namespaces/d/flunders";
     let mut request = ask("PUT", &format!("{below}/a?fieldManager=x%20y"));
@@ -160,7 +160,7 @@ async fn requests_are_passed_on_in_the_name_of_the_caller_alone() {
 }
 
 #[tokio::test]
-async fn watches_and_upgrades_flow_through() {
+async fn watches_and_upgrades_are_proxied() {
     let (served, _wardle) = with_wardle().await;
     let below = "/apis/wardle.example.com/v1/namespaces/d/flunders";
     let response = served.over_http1(true, ask("GET", &format!("{below}?watch=1"))).await;
@@ -186,7 +186,7 @@ async fn discovered(world: &World, group: &str) -> Value {
 }
 
 #[tokio::test]
-async fn others_groups_are_discovered_beside_ours() {
+async fn aggregated_groups_appear_in_discovery_beside_built_in_ones() {
     let (served, _wardle) = with_wardle().await;
     let world = &served.world;
     let version = discovered(world, "wardle.example.com").await["versions"][0].clone();
@@ -208,7 +208,7 @@ async fn others_groups_are_discovered_beside_ours() {
 }
 
 #[tokio::test]
-async fn a_dead_group_is_marked_and_harms_no_other() {
+async fn unavailable_group_is_marked_and_does_not_affect_others() {
     let (served, _wardle) = with_wardle().await;
     let world = &served.world;
     discovered(world, "wardle.example.com").await;
@@ -229,7 +229,7 @@ async fn a_dead_group_is_marked_and_harms_no_other() {
 }
 
 #[tokio::test]
-async fn a_group_that_hangs_is_waited_for_once() {
+async fn hanging_group_delays_discovery_only_once() {
     let (served, wardle) = with_wardle().await;
     let world = &served.world;
     // Its server takes every request with this in its path, and never answers.
@@ -251,7 +251,7 @@ async fn a_group_that_hangs_is_waited_for_once() {
 }
 
 #[tokio::test]
-async fn the_leader_says_why_a_server_is_not_available() {
+async fn leader_reports_why_an_aggregated_server_is_unavailable() {
     let world = with_pod().await;
     world.post(SERVICES, &registered("v1.wardle.example.com", "nobody")).await.expect(201);
     let missing = settle(&world, "v1.wardle.example.com").await;
@@ -279,7 +279,7 @@ async fn the_leader_says_why_a_server_is_not_available() {
 }
 
 #[tokio::test]
-async fn the_leader_asks_and_deletes_in_the_masters_own_name() {
+async fn leader_calls_aggregated_servers_with_the_master_identity() {
     let (served, wardle) = with_wardle().await;
     let world = &served.world;
     let servers = &world.api.registry.extensions;
@@ -306,7 +306,7 @@ async fn the_leader_asks_and_deletes_in_the_masters_own_name() {
 }
 
 #[tokio::test]
-async fn what_masters_serve_nobody_takes_over() {
+async fn api_service_cannot_take_over_a_built_in_group() {
     let (served, wardle) = with_wardle().await;
     for name in ["v1.apps", "v1.authorization.k8s.io"] {
         served.world.post(SERVICES, &registered(name, &wardle.ca_bundle)).await.expect(201);

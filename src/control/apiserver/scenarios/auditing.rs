@@ -58,7 +58,7 @@ impl Audited {
 }
 
 #[tokio::test]
-async fn every_answer_is_written_down_once() {
+async fn every_response_is_audited_once() {
     let world = World::governed().await;
     let audited = Audited::beside(&world, "Metadata", Options::default());
     let (ann, nobody) = (Caller::authenticated("ann", []), Caller::anonymous());
@@ -104,7 +104,7 @@ async fn every_answer_is_written_down_once() {
 }
 
 #[tokio::test]
-async fn who_asks_as_somebody_else_is_written_down_as_both() {
+async fn impersonation_is_audited_with_both_users() {
     let audited = Audited::beside(&World::governed().await, "Metadata", Options::default());
     let headers =
         [("impersonate-user", "bob"), ("impersonate-group", "dev"), ("x-forwarded-for", "10.1.1.1, 10.2.2.2")];
@@ -115,7 +115,7 @@ async fn who_asks_as_somebody_else_is_written_down_as_both() {
 }
 
 #[tokio::test]
-async fn bodies_are_written_down_where_the_policy_says_so() {
+async fn bodies_are_audited_when_the_policy_requires_it() {
     let world = World::new().await;
     for (level, sent, answered) in
         [("Metadata", false, false), ("Request", true, false), ("RequestResponse", true, true)]
@@ -130,7 +130,7 @@ async fn bodies_are_written_down_where_the_policy_says_so() {
 }
 
 #[tokio::test]
-async fn what_a_policy_refused_is_written_down() {
+async fn admission_policy_denials_are_audited() {
     let world = World::new().await;
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
     let validation = json!({"expression": "false", "reason": "RequestEntityTooLarge"});
@@ -141,7 +141,7 @@ async fn what_a_policy_refused_is_written_down() {
 }
 
 #[tokio::test]
-async fn long_answers_and_broken_ones_have_an_end() {
+async fn watches_and_aborted_requests_get_a_final_audit_event() {
     let world = World::new().await;
     let audited = Audited::beside(&world, "Metadata", Options::default());
     let stages = async || -> Vec<String> {
@@ -168,7 +168,7 @@ async fn long_answers_and_broken_ones_have_an_end() {
 }
 
 #[tokio::test]
-async fn nothing_is_written_that_could_not_be_written_down() {
+async fn strict_audit_mode_rejects_writes_when_the_log_fails() {
     let world = World::new().await;
     let full = |mode: Mode| {
         // Writes to this device fail as on a full disk.
@@ -188,7 +188,7 @@ async fn nothing_is_written_that_could_not_be_written_down() {
 }
 
 #[tokio::test]
-async fn no_secret_is_ever_written_down() {
+async fn secret_data_is_never_audited() {
     let (world, _) = tokens::keyed().await;
     let audited = Audited::beside(&world, "RequestResponse", Options::default());
     let logged = tokens::Log::default();

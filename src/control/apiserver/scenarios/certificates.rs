@@ -22,7 +22,7 @@ fn approval(kind: &str) -> Value {
 }
 
 #[tokio::test]
-async fn who_asks_is_written_by_the_server() {
+async fn csr_requestor_is_set_by_the_server() {
     let world = World::new().await;
     let body = request("a", signers::API_CLIENT, "jane", "dev");
     let made = world.post(REQUESTS, &body).await.expect(201);
@@ -48,7 +48,7 @@ async fn who_asks_is_written_by_the_server() {
 }
 
 #[tokio::test]
-async fn requests_out_of_bounds_are_refused() {
+async fn invalid_csrs_are_rejected() {
     let world = World::new().await;
     let masters = request("m", signers::API_CLIENT, "eve", "system:masters").to_string();
     let ours = request("m", signers::LEGACY_UNKNOWN, "master:1", "barque:masters").to_string();
@@ -87,7 +87,7 @@ async fn requests_out_of_bounds_are_refused() {
 }
 
 #[tokio::test]
-async fn deciding_takes_a_permission_for_the_signer() {
+async fn csr_approval_needs_permission_for_the_signer() {
     let world = World::new().await;
     let resources = json!([{"verbs": ["get", "update", "patch"], "apiGroups": ["certificates.k8s.io"],
         "resources": ["certificatesigningrequests", "certificatesigningrequests/approval", "certificatesigningrequests/status"]}]);
@@ -135,7 +135,7 @@ async fn deciding_takes_a_permission_for_the_signer() {
 }
 
 #[tokio::test]
-async fn a_bundle_of_a_signer_takes_its_permission() {
+async fn trust_bundle_needs_permission_for_its_signer() {
     let world = World::new().await;
     let write =
         json!([{"verbs": ["create"], "apiGroups": ["certificates.k8s.io"], "resources": ["clustertrustbundles"]}]);

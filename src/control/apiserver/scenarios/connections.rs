@@ -67,7 +67,7 @@ async fn farewell(stream: &mut TlsStream<TcpStream>) -> Option<u32> {
 }
 
 #[tokio::test]
-async fn a_master_that_stops_says_so_on_every_connection() {
+async fn stopping_master_sends_goaway() {
     let served = served_with(Options::default()).await;
     let mut stream = served.dial(true, true).await;
     stream.write_all(&[hello(), watch(1)].concat()).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_master_that_stops_says_so_on_every_connection() {
 }
 
 #[tokio::test]
-async fn resets_without_end_cost_their_sender_the_connection() {
+async fn stream_reset_flood_closes_the_connection() {
     let served = served_with(Options::default()).await;
     let mut stream = served.dial(true, true).await;
     let mut flood = hello();
@@ -94,7 +94,7 @@ async fn resets_without_end_cost_their_sender_the_connection() {
 }
 
 #[tokio::test]
-async fn who_asks_nothing_is_not_waited_for() {
+async fn connection_without_a_request_times_out() {
     let options = Options { head_deadline: Duration::from_millis(500), ..Options::default() };
     let served = served_with(options).await;
     let mut watching = served.dial(true, true).await;
@@ -124,7 +124,7 @@ async fn who_asks_nothing_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_body_that_never_ends_has_the_time_of_its_request() {
+async fn unfinished_body_is_bounded_by_the_request_timeout() {
     let served = served_with(Options { request_deadline: Duration::from_millis(500), ..Options::default() }).await;
     let mut stream = served.dial(true, false).await;
     let head = format!("POST {CM} HTTP/1.1\r\nhost: a\r\ncontent-length: 99\r\n\r\n{{");
@@ -135,7 +135,7 @@ async fn a_body_that_never_ends_has_the_time_of_its_request() {
 }
 
 #[tokio::test]
-async fn one_address_does_not_get_every_connection() {
+async fn connections_per_client_address_are_limited() {
     const QUESTION: &[u8] = b"GET /livez HTTP/1.1\r\nhost: a\r\n\r\n";
     let served = served_with(Options { connections_max: 4, ..Options::default() }).await;
     let ask = async |mut stream: TlsStream<TcpStream>| {

@@ -148,7 +148,7 @@ async fn a_watch_shows_each_change_in_order_in_its_version() {
 }
 
 #[tokio::test]
-async fn what_is_not_converted_is_not_shown() {
+async fn objects_that_fail_conversion_are_not_returned() {
     let world = World::new().await;
     let good = converting().await;
     world.define(&sites(&good.client)).await;
@@ -195,7 +195,7 @@ async fn what_is_not_converted_is_not_shown() {
 }
 
 #[tokio::test]
-async fn admission_webhooks_are_shown_the_version_that_they_know() {
+async fn admission_webhooks_receive_the_version_they_registered_for() {
     let world = World::new().await;
     let hook = converting().await;
     world.define(&sites(&hook.client)).await;

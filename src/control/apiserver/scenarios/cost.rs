@@ -86,7 +86,7 @@ async fn a_pod_change_costs_the_same_with_ten_times_as_many_watching_nodes() {
 }
 
 #[tokio::test]
-async fn later_pages_neither_count_the_rest_nor_undo_the_history() {
+async fn later_pages_neither_count_remaining_items_nor_replay_history() {
     let world = cluster(300).await;
     let mut page = world.get(&format!("{PODS}?limit=10")).await.expect(200);
     world.direct.write((0..300).map(|at| Change::Delete { key: Key::new("pods", "d", &format!("p{at}")) }).collect());

@@ -76,7 +76,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_definition_serves_its_kind_once_it_is_established_and_until_it_is_gone() {
+async fn crd_is_served_from_established_until_deleted() {
     let world = World::new().await;
     let (tag, index) = (world.get("/apis").await, world.get("/openapi/v3").await);
     let made = world.post(CRDS, &crontabs()).await.expect(201);
@@ -134,7 +134,7 @@ async fn a_definition_serves_its_kind_once_it_is_established_and_until_it_is_gon
 }
 
 #[tokio::test]
-async fn objects_are_pruned_defaulted_checked_and_shown() {
+async fn objects_are_pruned_defaulted_validated_and_printed() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     let body = json!({"metadata": {"name": "a"}, "spec": {"cron": "* *", "odd": 1}, "status": {"replicas": 9}});
@@ -197,7 +197,7 @@ async fn objects_are_pruned_defaulted_checked_and_shown() {
 }
 
 #[tokio::test]
-async fn status_and_scale_have_doors_of_their_own() {
+async fn status_and_scale_are_separate_subresources() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     world.post(V1, &crontab("a", json!({"cron": "x"}))).await.expect(201);
@@ -231,7 +231,7 @@ async fn status_and_scale_have_doors_of_their_own() {
 }
 
 #[tokio::test]
-async fn fields_are_owned_as_the_schema_says() {
+async fn field_ownership_follows_the_schema() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     let apply = async |manager: &str, spec: Value, force: bool| {
@@ -255,7 +255,7 @@ async fn fields_are_owned_as_the_schema_says() {
 }
 
 #[tokio::test]
-async fn versions_differ_in_name_and_in_what_they_know() {
+async fn each_version_has_its_own_api_version_and_schema() {
     let world = World::new().await;
     let mut definition = crontabs();
     definition["spec"]["versions"][1]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["extra"] =
@@ -305,7 +305,7 @@ async fn refuse_never(world: &World, name: &str, matching: &str, version: &str) 
 }
 
 #[tokio::test]
-async fn where_a_webhook_converts_a_policy_is_about_the_versions_that_it_names() {
+async fn with_webhook_conversion_a_policy_matches_only_its_listed_versions() {
     let world = World::new().await;
     let mut definition = crontabs();
     // Nobody asks it: all that is written here is of the stored version.
@@ -319,7 +319,7 @@ async fn where_a_webhook_converts_a_policy_is_about_the_versions_that_it_names()
 }
 
 #[tokio::test]
-async fn no_version_leads_around_a_policy() {
+async fn policy_cannot_be_bypassed_through_another_version() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     // Both are about the first version; what the second one may do is for the way of matching to say.
@@ -335,7 +335,7 @@ async fn no_version_leads_around_a_policy() {
 
 /// CVE-2019-11247: objects of the whole cluster were reached by way of any namespace, with the rights that one has there.
 #[tokio::test]
-async fn a_kind_of_the_whole_cluster_lies_in_no_namespace() {
+async fn cluster_scoped_custom_resource_has_no_namespace() {
     let world = World::new().await;
     let mut definition = crontabs();
     definition["spec"]["scope"] = json!("Cluster");
@@ -385,7 +385,7 @@ async fn watches_show_the_version_and_end_when_the_definition_changes() {
 }
 
 #[tokio::test]
-async fn rules_see_what_was_and_cost_what_they_may() {
+async fn cel_rules_see_old_self_and_respect_cost_limits() {
     let world = World::new().await;
     let mut definition = crontabs();
     let rules = &mut definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
@@ -433,7 +433,7 @@ fn ruled(rule: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_rule_that_costs_too_much_on_an_object_refuses_it() {
+async fn object_is_rejected_when_a_rule_exceeds_its_cost_limit() {
     let world = World::new().await;
     // The definition may have it: estimated are six million of ten. One evaluation may cost a million.
     let list = json!({"type": "array", "maxItems": 900, "items": {"type": "integer"},
@@ -446,7 +446,7 @@ async fn a_rule_that_costs_too_much_on_an_object_refuses_it() {
 }
 
 #[tokio::test]
-async fn definitions_made_to_hurt_are_refused_and_change_nothing() {
+async fn malicious_crds_are_rejected_without_side_effects() {
     let world = World::new().await;
     let nested = |levels: usize| {
         let open = r#"{"type":"object","properties":{"a":"#.repeat(levels);
@@ -526,7 +526,7 @@ async fn definitions_made_to_hurt_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn bodies_and_places_that_are_none_are_refused() {
+async fn malformed_bodies_and_unknown_paths_are_rejected() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     let deep =
@@ -555,7 +555,7 @@ async fn bodies_and_places_that_are_none_are_refused() {
 }
 
 #[tokio::test]
-async fn kinds_of_the_server_keep_their_names() {
+async fn crd_does_not_shadow_a_built_in_kind_of_the_same_name() {
     let world = World::new().await;
     let mut pods = crontabs();
     pods["spec"]["names"] = json!({"plural": "pods", "singular": "pod", "kind": "Pod", "shortNames": ["po"]});
@@ -568,7 +568,7 @@ async fn kinds_of_the_server_keep_their_names() {
 }
 
 #[tokio::test]
-async fn fields_that_do_not_exist_are_named_wherever_they_are() {
+async fn unknown_fields_are_reported_at_any_depth() {
     let world = World::new().await;
     world
         .define(&with_schema(json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {

@@ -93,7 +93,7 @@ async fn a_service_follows_its_policy_while_the_cluster_gains_ipv6() {
 }
 
 #[tokio::test]
-async fn the_default_service_cidr_says_which_families_there_are() {
+async fn default_service_cidr_lists_the_clusters_ip_families() {
     let world = World::new().await;
     let range = |name: &str, cidrs: &[&str]| json!({"metadata": {"name": name}, "spec": {"cidrs": cidrs}});
     world.post(CIDRS, &range("kubernetes", &["10.40.0.0/24"])).await.expect(201);

@@ -31,7 +31,7 @@ fn role(name: &str, rules: Value) -> Value {
 }
 
 #[tokio::test]
-async fn nobody_gives_what_they_do_not_hold() {
+async fn users_cannot_grant_permissions_they_lack() {
     let world = world().await;
     let (roles, bindings) = (format!("{}/roles", rbac_in("d")), format!("{}/rolebindings", rbac_in("d")));
     let (cluster_roles, cluster_bindings) = (format!("{RBAC}/clusterroles"), format!("{RBAC}/clusterrolebindings"));
@@ -145,7 +145,7 @@ async fn nobody_gives_what_they_do_not_hold() {
 }
 
 #[tokio::test]
-async fn a_binding_keeps_its_role() {
+async fn role_ref_of_a_binding_is_immutable() {
     let world = world().await;
     let bindings = format!("{}/rolebindings", rbac_in("d"));
     world.post(&bindings, &binding("b", "ClusterRole", "view", "bob")).await.expect(201);
@@ -156,7 +156,7 @@ async fn a_binding_keeps_its_role() {
 }
 
 #[tokio::test]
-async fn explicit_verbs_let_one_give_more_than_one_holds() {
+async fn escalate_and_bind_verbs_allow_granting_more_permissions() {
     let world = world().await;
     let (roles, bindings) = (format!("{}/roles", rbac_in("d")), format!("{}/rolebindings", rbac_in("d")));
     let group = "rbac.authorization.k8s.io";

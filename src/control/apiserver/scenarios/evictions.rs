@@ -35,7 +35,7 @@ async fn allowed(world: &World) -> Value {
 }
 
 #[tokio::test]
-async fn a_budget_that_is_used_up_refuses() {
+async fn exhausted_disruption_budget_rejects_eviction() {
     let world = World::new().await;
     running(&world, "p1", json!({"app": "x"})).await;
     running(&world, "p2", json!({"app": "x"})).await;

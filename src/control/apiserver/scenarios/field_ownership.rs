@@ -33,7 +33,7 @@ fn handed_over(object: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn what_the_server_adds_to_a_new_object_is_nobodys() {
+async fn server_populated_fields_have_no_field_manager() {
     let world = World::new().await;
     let mut alone = pod("alone");
     alone["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "1"}});

@@ -23,7 +23,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_full_cluster_is_read_and_emptied_and_takes_writes_again() {
+async fn full_store_allows_reads_and_deletes_and_then_accepts_writes_again() {
     let world = World::new().await;
     let mut held = config_map("held");
     held["metadata"]["finalizers"] = json!(["example.com/mine"]);
@@ -62,7 +62,7 @@ async fn a_full_cluster_is_read_and_emptied_and_takes_writes_again() {
 }
 
 #[tokio::test]
-async fn a_full_cluster_lives_on() {
+async fn full_store_still_accepts_heartbeats_leases_and_scale_downs() {
     let world = World::new().await;
     world.post(CM, &holding("large", 200_000)).await.expect(201);
     world.post(DEPLOYMENTS, &deployment("web", 9)).await.expect(201);

@@ -42,7 +42,7 @@ fn user(name: &str) -> Caller {
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_what_they_lack() {
+async fn forbidden_impersonation_names_the_missing_permission() {
     let world = world().await;
     let (as_user, as_group, as_uid) = ("Impersonate-User", "Impersonate-Group", "Impersonate-Uid");
     let scopes = "Impersonate-Extra-Scopes";
@@ -114,7 +114,7 @@ async fn incomplete_and_forged_headers_are_refused() {
 }
 
 #[tokio::test]
-async fn the_impersonated_may_what_they_may() {
+async fn impersonated_request_has_the_permissions_of_the_target_user() {
     let world = world().await;
     let headers = [
         ("Impersonate-User", "bob"),
@@ -179,7 +179,7 @@ impl tracing::Subscriber for Log {
 }
 
 #[tokio::test]
-async fn the_log_names_both() {
+async fn log_names_both_real_and_impersonated_user() {
     let world = world().await;
     let lines = Arc::new(Mutex::new(Vec::new()));
     // While there is only one subscriber, threads that have none may switch log lines off for it too; so there are two.

@@ -39,7 +39,7 @@ async fn world() -> World {
 }
 
 #[tokio::test]
-async fn ten_thousand_levels_are_refused_everywhere() {
+async fn deeply_nested_bodies_are_rejected_everywhere() {
     let world = world().await;
     let lists = format!("{}1{}", "[".repeat(LEVELS), "]".repeat(LEVELS));
     let maps = format!("{}1{}", "{\"a\":".repeat(LEVELS), "}".repeat(LEVELS));
@@ -105,7 +105,7 @@ async fn ten_thousand_levels_are_refused_everywhere() {
 }
 
 #[tokio::test]
-async fn protobuf_may_not_nest_or_lie() {
+async fn deeply_nested_or_malformed_protobuf_is_rejected() {
     let world = world().await;
     let there = format!("{CM}/there");
     // Lists of lists of lists, each in an envelope of its own: prefixes only, so that it is built from the inside in one go.
@@ -210,7 +210,7 @@ async fn protobuf_may_not_nest_or_lie() {
 }
 
 #[tokio::test]
-async fn encodings_are_held_to_the_same_rules() {
+async fn all_body_encodings_have_the_same_limits() {
     let world = world().await;
     let there = format!("{CM}/there");
     let strict = format!("{CM}?fieldValidation=Strict");
@@ -322,7 +322,7 @@ async fn encodings_are_held_to_the_same_rules() {
 }
 
 #[tokio::test]
-async fn objects_and_requests_have_a_size() {
+async fn object_and_request_sizes_are_limited() {
     let world = world().await;
     let (there, web) = (format!("{CM}/there"), format!("{DEPLOYMENTS}/web"));
     let text = |kib: usize| "x".repeat(kib << 10);

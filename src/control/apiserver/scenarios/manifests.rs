@@ -11,7 +11,7 @@ const PODS: &str = "/api/v1/namespaces/d/pods";
 const ENDPOINTS: &str = "/api/v1/namespaces/d/endpoints";
 
 #[tokio::test]
-async fn line_ends_in_base64_are_not_stored() {
+async fn newlines_in_base64_are_not_stored() {
     let world = World::new().await;
     let wrapped = "YWJjZGVm\nZ2hp\r\n";
     let secret = json!({"metadata": {"name": "a"}, "data": {"k": wrapped}});
@@ -35,7 +35,7 @@ async fn line_ends_in_base64_are_not_stored() {
 }
 
 #[tokio::test]
-async fn a_request_for_a_certificate_can_be_written_again() {
+async fn csr_manifest_can_be_applied_again() {
     let world = World::new().await;
     let requests = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
     let key = KeyRequest::named("jane", None, Vec::new()).unwrap();
@@ -56,7 +56,7 @@ async fn a_request_for_a_certificate_can_be_written_again() {
 }
 
 #[tokio::test]
-async fn a_pod_is_applied_again_without_what_admission_wrote() {
+async fn pod_can_be_reapplied_without_fields_added_by_admission() {
     let world = World::new().await;
     let path = format!("{PODS}/p?fieldManager=m");
     let manifest = |tolerations: Value| {
@@ -79,7 +79,7 @@ async fn a_pod_is_applied_again_without_what_admission_wrote() {
 }
 
 #[tokio::test]
-async fn less_than_no_grace_is_taken_and_told() {
+async fn negative_grace_period_is_accepted_with_warning() {
     let world = World::new().await;
     let mut hasty = pod("p");
     hasty["spec"]["terminationGracePeriodSeconds"] = json!(-1);
@@ -95,7 +95,7 @@ async fn less_than_no_grace_is_taken_and_told() {
 }
 
 #[tokio::test]
-async fn who_asks_for_endpoints_hears_that_they_are_to_go() {
+async fn endpoints_api_returns_a_deprecation_warning() {
     let world = World::new().await;
     let told = ["299 - \"v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice\""];
     let answer = world.post(ENDPOINTS, &json!({"metadata": {"name": "a"}})).await;
@@ -106,7 +106,7 @@ async fn who_asks_for_endpoints_hears_that_they_are_to_go() {
 }
 
 #[tokio::test]
-async fn oddities_are_told_in_the_order_of_the_body() {
+async fn unknown_and_duplicate_fields_are_reported_in_body_order() {
     let world = World::new().await;
     let body = br#"{"zoo":1,"metadata":{"name":"a","zoo":1,"name":"a"},"data":{"b":"1","b":"2"},"ant":1}"#;
     let path = "/api/v1/namespaces/d/configmaps";

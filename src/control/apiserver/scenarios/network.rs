@@ -94,7 +94,7 @@ pub(super) async fn text(response: http::Response<Incoming>) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn certificates_say_who_calls() {
+async fn client_certificate_identifies_the_caller() {
     let served = served().await;
     let (code, _) = text(served.over_http1(true, request("GET", "/api/v1/namespaces", &Value::Null)).await).await;
     assert_eq!(code, 200);
@@ -105,7 +105,7 @@ async fn certificates_say_who_calls() {
 }
 
 #[tokio::test]
-async fn a_token_says_who_calls_where_no_certificate_does() {
+async fn token_identifies_the_caller_without_a_client_certificate() {
     let served = served().await;
     served.world.govern();
     let ring = super::tokens::new_ring();
@@ -130,7 +130,7 @@ async fn a_token_says_who_calls_where_no_certificate_does() {
 }
 
 #[tokio::test]
-async fn a_watch_flows_over_both_versions_and_ends_when_the_server_stops() {
+async fn watch_works_over_http1_and_http2_and_ends_on_shutdown() {
     let served = served().await;
     let path = "/api/v1/namespaces/d/configmaps?watch=1";
     let first = served.over_http1(true, request("GET", path, &Value::Null)).await;
@@ -157,7 +157,7 @@ async fn a_watch_flows_over_both_versions_and_ends_when_the_server_stops() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_too_large_is_told_so_over_both_versions() {
+async fn oversized_request_is_rejected_over_http1_and_http2() {
     let served = served().await;
     let path = "/api/v1/namespaces/d/configmaps";
     let body = json!({"metadata": {"name": "x"}, "data": {"a": "x".repeat(4 << 20)}});

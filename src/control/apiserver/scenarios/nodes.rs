@@ -17,7 +17,7 @@ impl World {
 
 /// CVE-2025-5187 (a node rids itself of what administrators have set by letting itself be collected) and its kin.
 #[tokio::test]
-async fn a_node_does_not_draw_workloads_to_itself() {
+async fn node_cannot_set_restricted_labels_or_owners_on_itself() {
     let world = World::new().await;
     let owners = json!([{"apiVersion": "v1", "kind": "Node", "name": "none", "uid": "u"}]);
     let with = |metadata: Value| {
@@ -62,7 +62,7 @@ async fn a_node_does_not_draw_workloads_to_itself() {
 
 /// A pending deletion would later take an administrator's taints with it.
 #[tokio::test]
-async fn a_node_deletes_its_node_at_once_or_not_at_all() {
+async fn node_cannot_leave_its_node_object_pending_deletion() {
     let world = World::new().await;
     let held = json!({"metadata": {"name": "n1", "finalizers": ["example.com/hold"]}});
     world.agent("POST", NODES, &held).await.expect(403);
@@ -81,7 +81,7 @@ async fn a_node_deletes_its_node_at_once_or_not_at_all() {
 
 /// A cloned disk brings the certificate along; its agent, of whichever release, does not get the Node of a machine that is alive.
 #[tokio::test]
-async fn a_second_machine_of_one_name_does_not_get_the_node() {
+async fn second_machine_with_the_same_name_cannot_take_over_the_node() {
     let world = World::new().await;
     let said = |boot: &str, address: &str, ready: &str| {
         json!({"status": {
@@ -118,7 +118,7 @@ async fn a_second_machine_of_one_name_does_not_get_the_node() {
 
 /// By labels pods are found for traffic, network policies and budgets; by claims (CVE-2025-4563) they get devices.
 #[tokio::test]
-async fn a_node_says_how_its_pods_fare_and_not_what_they_are() {
+async fn node_may_update_pod_status_but_not_labels_or_claims() {
     let world = World::new().await;
     let mut body = pod("p");
     body["spec"]["nodeName"] = json!("n1");
@@ -148,7 +148,7 @@ async fn a_node_says_how_its_pods_fare_and_not_what_they_are() {
 
 /// CVE-2021-25735: webhooks compared the new Node with an old one that had been altered already.
 #[tokio::test]
-async fn a_webhook_sees_a_node_as_it_was() {
+async fn webhook_receives_the_unmodified_old_node() {
     let world = World::new().await;
     let made = json!({"metadata": {"name": "n1", "labels": {"fixed": "a"}}, "status": {"capacity": {"cpu": "1"}}});
     world.agent("POST", NODES, &made).await.expect(201);
@@ -180,7 +180,7 @@ async fn a_webhook_sees_a_node_as_it_was() {
 
 /// CVE-2023-2728 and CVE-2024-3177: each had left out some of the places in which a pod can name a Secret.
 #[tokio::test]
-async fn an_account_may_say_which_secrets_its_pods_name() {
+async fn service_account_can_restrict_the_secrets_of_its_pods() {
     let world = World::new().await;
     let accounts = "/api/v1/namespaces/d/serviceaccounts";
     let enforced = json!({"kubernetes.io/enforce-mountable-secrets": "true"});
@@ -237,7 +237,7 @@ async fn an_account_may_say_which_secrets_its_pods_name() {
 }
 
 #[tokio::test]
-async fn a_node_evicts_only_its_pods_and_deletes_its_node_only_without_gain() {
+async fn node_evicts_only_its_own_pods_and_cannot_shed_restrictions_by_deletion() {
     let world = World::new().await;
     for (name, node, code) in [("own", "n1", 201), ("other", "n2", 403)] {
         world.post(NODES, &json!({"metadata": {"name": node}})).await.expect(201);

@@ -7,7 +7,7 @@ const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protob
 const ASKED_BY_KUBECTL: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 #[tokio::test]
-async fn version_2_comes_in_each_form_and_only_once() {
+async fn openapi_v2_is_served_in_each_format_with_etag_revalidation() {
     let world = World::new().await;
     let plain = world.accepting(V2, "application/json, */*").await;
     assert_eq!(plain.headers["content-type"], "application/json");
@@ -32,7 +32,7 @@ async fn version_2_comes_in_each_form_and_only_once() {
 }
 
 #[tokio::test]
-async fn custom_resources_are_described_in_version_2_as_kubectl_can_read_them() {
+async fn custom_resources_in_openapi_v2_are_readable_by_kubectl() {
     let world = World::new().await;
     let definition = |plural: &str, kind: &str, schema: Value| {
         json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",

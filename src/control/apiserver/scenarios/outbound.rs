@@ -196,7 +196,7 @@ async fn ask(
 }
 
 #[tokio::test]
-async fn a_services_server_is_called_through_its_pods_agent_and_believed_within_bounds() {
+async fn service_backend_is_called_through_its_agent_with_response_limits() {
     let world = with_pod().await;
     let server = outside("s.d.svc", None, answer).await;
     service(&world, "s", server.address.port(), in_pod()).await;
@@ -231,7 +231,7 @@ async fn a_services_server_is_called_through_its_pods_agent_and_believed_within_
 }
 
 #[tokio::test]
-async fn nobody_is_called_whom_nobody_vouches_for_or_who_is_the_clusters_own() {
+async fn untrusted_servers_and_internal_addresses_are_not_called() {
     let world = with_pod().await;
     let (server, stranger) = (outside("s.d.svc", None, answer).await, Authority::generate("other").unwrap());
     let port = server.address.port();

@@ -108,7 +108,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn no_door_list_or_form_leads_around_a_rule() {
+async fn pod_policies_cannot_be_bypassed_by_any_subresource_list_or_encoding() {
     let world = World::new().await;
     for (namespace, _) in RULES {
         let body = json!({"metadata": {"name": namespace, "labels": {"rule": namespace}}});

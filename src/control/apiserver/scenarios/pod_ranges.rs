@@ -33,7 +33,7 @@ fn named(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_node_has_its_range_for_as_long_as_it_exists() {
+async fn node_keeps_its_pod_cidr_until_it_is_deleted() {
     let world = World::new().await;
     let early = world.post(NODES, &named("early")).await.expect(201);
     assert_eq!(early["spec"].get("podCIDR"), None, "there are no ranges yet");

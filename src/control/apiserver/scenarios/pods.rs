@@ -10,7 +10,7 @@ fn adding(list: Value) -> Value {
 }
 
 #[tokio::test]
-async fn debug_containers_are_added_and_nothing_else_changes() {
+async fn ephemeral_containers_update_changes_nothing_else() {
     let world = World::new().await;
     world.post(PODS, &pod("p")).await.expect(201);
     // As `kubectl debug` sends it, and more than the door lets through.
@@ -44,7 +44,7 @@ async fn debug_containers_are_added_and_nothing_else_changes() {
 }
 
 #[tokio::test]
-async fn what_no_debug_container_may_be_is_refused() {
+async fn invalid_ephemeral_containers_are_rejected() {
     let world = World::new().await;
     world.post(PODS, &pod("p")).await.expect(201);
     let first = json!({"name": "sh", "image": "busybox"});
@@ -88,7 +88,7 @@ async fn what_no_debug_container_may_be_is_refused() {
 }
 
 #[tokio::test]
-async fn no_debug_container_slips_past_admission() {
+async fn ephemeral_containers_go_through_admission() {
     let world = World::new().await;
     world.post(PODS, &pod("p")).await.expect(201);
     let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}});

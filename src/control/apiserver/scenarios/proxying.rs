@@ -46,7 +46,7 @@ fn ask(method: &str, path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn every_method_and_path_reaches_pods_and_services_and_no_more_of_the_caller() {
+async fn proxy_forwards_all_methods_and_paths_without_caller_credentials() {
     let (served, port, heads) = with_servers().await;
     let pod = format!("namespaces/d/pods/p:{port}/proxy");
     for (place, host) in [
@@ -142,7 +142,7 @@ async fn redirects_are_left_to_the_client_and_upgrades_happen_only_when_asked() 
 }
 
 #[tokio::test]
-async fn what_is_no_honest_request_reaches_nobody() {
+async fn invalid_proxy_requests_reach_no_backend() {
     let (served, port, heads) = with_servers().await;
     let by_hand = json!({"addresses": ["10.9.8.7"]});
     service(&served.world, "by-hand", port, by_hand).await;
@@ -181,7 +181,7 @@ async fn what_is_no_honest_request_reaches_nobody() {
 }
 
 #[tokio::test]
-async fn lengths_that_disagree_hide_no_request() {
+async fn conflicting_content_lengths_cannot_smuggle_a_request() {
     let (served, port, heads) = with_servers().await;
     for (lengths, code) in [
         ("content-length: 5", 200),
@@ -218,7 +218,7 @@ async fn lengths_that_disagree_hide_no_request() {
 }
 
 #[tokio::test]
-async fn proxying_takes_the_right_to_the_subresource_and_the_verb_of_the_method() {
+async fn proxy_needs_subresource_permission_for_the_verb_of_the_method() {
     let world = World::new().await;
     for (place, resource) in [
         ("namespaces/d/pods/p", "pods/proxy"),
@@ -242,7 +242,7 @@ async fn proxying_takes_the_right_to_the_subresource_and_the_verb_of_the_method(
 }
 
 #[tokio::test]
-async fn policies_are_asked_about_what_is_proxied() {
+async fn admission_policies_apply_to_proxy_requests() {
     let world = World::new().await;
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CONNECT"],
         "resources": ["pods/proxy", "services/proxy", "nodes/proxy"]});
@@ -276,7 +276,7 @@ async fn cluster_services_are_found_by_their_label() {
 }
 
 #[tokio::test]
-async fn links_in_html_pages_lead_through_the_proxy() {
+async fn links_in_proxied_html_are_rewritten() {
     let (served, port, heads) = with_servers().await;
     for place in [format!("namespaces/d/pods/p:{port}/proxy"), "namespaces/d/services/plain:https/proxy".into()] {
         let page = text(served.over_http1(true, ask("GET", &format!("{place}/page"))).await).await;

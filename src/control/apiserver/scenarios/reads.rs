@@ -20,7 +20,7 @@ async fn filled() -> World {
 }
 
 #[tokio::test]
-async fn lists_are_selected() {
+async fn lists_are_filtered_by_selectors() {
     let world = filled().await;
     let rows = [
         ("", vec!["a", "b", "c", "e", "f"]),
@@ -67,7 +67,7 @@ async fn pages_are_of_one_revision() {
 }
 
 #[tokio::test]
-async fn an_expired_page_brings_a_token_that_goes_on() {
+async fn expired_continue_token_returns_a_new_token() {
     let world = filled().await;
     let first = world.get(&format!("{CM}?limit=2")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().unwrap();
@@ -83,7 +83,7 @@ async fn an_expired_page_brings_a_token_that_goes_on() {
 }
 
 #[tokio::test]
-async fn old_and_future_revisions() {
+async fn reads_handle_old_and_future_resource_versions() {
     let world =
         World::with(Options { future_wait: Duration::from_millis(20), ..Options::default() }, Stopping::never()).await;
     let first = world.post(CM, &config_map("a")).await.expect(201);
@@ -105,7 +105,7 @@ async fn old_and_future_revisions() {
 }
 
 #[tokio::test]
-async fn tables_and_metadata_are_made_on_the_server() {
+async fn table_and_metadata_responses_are_rendered_by_the_server() {
     let world = filled().await;
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
     let list = world.accepting(CM, table).await.expect(200);

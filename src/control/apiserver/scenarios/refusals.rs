@@ -6,7 +6,7 @@ use super::refusal_table::*;
 use super::*;
 
 #[tokio::test]
-async fn bad_requests_are_refused_in_upstreams_words() {
+async fn bad_requests_are_rejected_with_upstream_messages() {
     let world = World::new().await;
     world.post(CM, &config_map("there")).await.expect(201);
     let there = format!("{CM}/there");
@@ -250,7 +250,7 @@ async fn bad_requests_are_refused_in_upstreams_words() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_not_acceptable() {
+async fn unsupported_accept_header_gets_406() {
     let world = World::new().await;
     for accept in ["text/html", "application/vnd.kubernetes.protobuf", "application/json;as=Table;g=meta.k8s.io;v=v7"] {
         let status = world.accepting(CM, accept).await.expect(406);
@@ -262,7 +262,7 @@ async fn what_cannot_be_made_is_not_acceptable() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_a_leader_says_so() {
+async fn cluster_without_a_leader_reports_unavailability() {
     let world = World::new().await;
     world.post(CM, &config_map("a")).await.expect(201);
     world.direct.fail(Some(Error::Unavailable("no leader".into())));
@@ -289,7 +289,7 @@ async fn a_cluster_without_a_leader_says_so() {
 }
 
 #[tokio::test]
-async fn overload_is_refused_with_a_time_to_come_back() {
+async fn overload_is_rejected_with_retry_after() {
     let world =
         World::with(Options { reads_max: 0, longrunning_max: 0, ..Options::default() }, Stopping::never()).await;
     for path in [CM.to_owned(), format!("{CM}?watch=1"), "/api/v1/namespaces/d".to_owned()] {
@@ -305,7 +305,7 @@ async fn overload_is_refused_with_a_time_to_come_back() {
 }
 
 #[tokio::test]
-async fn nobody_takes_the_room_of_others_or_of_agents() {
+async fn one_user_cannot_exhaust_the_watch_slots_of_others_or_agents() {
     let world = World::with(Options { longrunning_max: 4, ..Options::default() }, Stopping::never()).await;
     let watch = async |caller: Caller| {
         let path = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName%3Dn1";

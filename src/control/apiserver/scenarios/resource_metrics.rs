@@ -54,7 +54,7 @@ async fn names(world: &World, path: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn w28_both_versions_have_timestamp_window_and_usage() {
+async fn both_versions_have_timestamp_window_and_usage() {
     let world = measured().await;
     for version in ["metrics.k8s.io/v1", "metrics.k8s.io/v1beta1"] {
         let mut pod = world.get(&format!("/apis/{version}/namespaces/d/pods/web")).await.expect(200);
@@ -75,7 +75,7 @@ async fn w28_both_versions_have_timestamp_window_and_usage() {
 }
 
 #[tokio::test]
-async fn w28_only_selected_objects_with_a_sample_are_listed() {
+async fn only_selected_objects_with_a_sample_are_listed() {
     let world = measured().await;
     for (path, expected) in [
         ("nodes", &["n1"][..]),
@@ -99,7 +99,7 @@ async fn w28_only_selected_objects_with_a_sample_are_listed() {
 }
 
 #[tokio::test]
-async fn w28_memory_that_a_node_cannot_measure_is_left_out() {
+async fn memory_that_a_node_cannot_measure_is_left_out() {
     let (world, mut web) = (measured().await, sample("web"));
     web["containers"][0]["memoryBytes"] = json!(0);
     send(&world, node("n1"), &report("n1", vec![web])).await.expect(200);
@@ -108,7 +108,7 @@ async fn w28_memory_that_a_node_cannot_measure_is_left_out() {
 }
 
 #[tokio::test]
-async fn errors_say_what_is_missing() {
+async fn errors_name_what_is_missing() {
     let world = measured().await;
     for (path, code, words) in [
         ("nodes/n2", 404, "nodemetrics.metrics.k8s.io \"n2\" not found: its agent has reported no usage"),

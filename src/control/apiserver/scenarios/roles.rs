@@ -7,7 +7,7 @@ const CM: &str = "/api/v1/namespaces/d/configmaps";
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1";
 
 #[tokio::test]
-async fn a_role_opens_what_it_names_and_nothing_else() {
+async fn role_grants_only_what_it_lists() {
     let world = World::governed().await;
     for name in ["a", "b"] {
         world.post(CM, &config_map(name)).await.expect(201);
@@ -106,7 +106,7 @@ async fn a_role_opens_what_it_names_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_role_holds_from_the_next_request_on() {
+async fn role_change_takes_effect_on_the_next_request() {
     let world = World::governed().await;
     let get = || world.by("ann", "GET", PODS, &Value::Null);
     get().await.expect(403);
@@ -138,7 +138,7 @@ async fn a_role_holds_from_the_next_request_on() {
 }
 
 #[tokio::test]
-async fn to_patch_is_not_to_create() {
+async fn patch_permission_does_not_allow_create() {
     let world = World::governed().await;
     world.post(CM, &config_map("there")).await.expect(201);
     world.grant("ann", "d", "patcher", json!([rule(&["get", "patch"], &["configmaps"])])).await;
@@ -157,7 +157,7 @@ async fn to_patch_is_not_to_create() {
 }
 
 #[tokio::test]
-async fn paths_are_authorized_as_paths() {
+async fn non_resource_urls_are_authorized_by_path() {
     let bare = World::new().await;
     let world = World::governed().await;
     let monitor = || Caller::authenticated("m", ["system:monitoring".to_owned()]);
@@ -190,7 +190,7 @@ async fn paths_are_authorized_as_paths() {
 }
 
 #[tokio::test]
-async fn a_node_gets_from_roles_what_it_does_not_get_as_a_node() {
+async fn rbac_can_grant_a_node_more_than_the_node_authorizer() {
     let world = World::governed().await;
     let endpoints = "/api/v1/endpoints";
     let refused = world.send(node("n1"), "GET", endpoints, &[], b"").await.expect(403);
@@ -203,7 +203,7 @@ async fn a_node_gets_from_roles_what_it_does_not_get_as_a_node() {
 }
 
 #[tokio::test]
-async fn names_of_roles_are_steps_of_a_path() {
+async fn role_names_must_be_valid_path_segments() {
     let world = World::governed().await;
     let named = |name: &str| json!({"metadata": {"name": name}, "rules": []});
     for name in ["system:mine", "A b", "a.B:c"] {
@@ -218,7 +218,7 @@ async fn names_of_roles_are_steps_of_a_path() {
 }
 
 #[tokio::test]
-async fn people_learn_what_they_may_do() {
+async fn self_reviews_report_the_callers_permissions() {
     let world = World::governed().await;
     world.grant("ann", "d", "reader", json!([rule(&["list"], &["pods"])])).await;
     let ask = |user: &'static str, kind: &str, spec: Value| {
@@ -261,7 +261,7 @@ async fn people_learn_what_they_may_do() {
 }
 
 #[tokio::test]
-async fn reviews_about_others_take_a_permission() {
+async fn reviews_of_other_users_need_permission() {
     let world = World::governed().await;
     world.grant("ann", "d", "reader", json!([rule(&["list"], &["pods"])])).await;
     world

@@ -26,7 +26,7 @@ fn secret(name: &str, data: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_sealed_secret_is_like_any_other() {
+async fn encrypted_secret_behaves_like_any_other_object() {
     let (world, _) = world().await;
     let path = format!("{SECRETS}/a");
     let mut lines = Lines::of(world.open(admin(), "GET", &format!("{SECRETS}?watch=1"), &[], b"").await);
@@ -69,7 +69,7 @@ async fn a_sealed_secret_is_like_any_other() {
 }
 
 #[tokio::test]
-async fn what_does_not_open_is_named_and_nothing_is_shown_in_its_place() {
+async fn undecryptable_secret_returns_an_error_that_names_it() {
     let (world, _) = world().await;
     world.post(SECRETS, &secret("good", "one")).await.expect(201);
     world.post(SECRETS, &secret("lost", "two")).await.expect(201);
@@ -100,7 +100,7 @@ async fn what_does_not_open_is_named_and_nothing_is_shown_in_its_place() {
 }
 
 #[tokio::test]
-async fn a_policy_whose_parameters_do_not_open_lets_nothing_through() {
+async fn policy_with_undecryptable_params_fails_closed() {
     let (world, _) = world().await;
     world.post(SECRETS, &secret("p", "one")).await.expect(201);
     let group = "/apis/admissionregistration.k8s.io/v1";
@@ -129,7 +129,7 @@ async fn a_policy_whose_parameters_do_not_open_lets_nothing_through() {
 }
 
 #[tokio::test]
-async fn keys_are_shown_and_given_up_by_administrators() {
+async fn administrators_list_and_retire_encryption_keys() {
     let (world, keys) = world().await;
     world.post(SECRETS, &secret("a", "one")).await.expect(201);
     let shown = world.get(KEYS).await.expect(200);

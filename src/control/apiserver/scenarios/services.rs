@@ -37,7 +37,7 @@ fn narrow() -> Options {
 }
 
 #[tokio::test]
-async fn what_cannot_be_had_is_refused_and_changes_nothing() {
+async fn unavailable_ip_or_port_is_rejected_without_side_effects() {
     let world = World::new().await;
     let there = service(
         "there",
@@ -95,7 +95,7 @@ async fn what_cannot_be_had_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_service_gets_keeps_and_gives_back() {
+async fn service_allocates_keeps_and_releases_ips_and_ports() {
     let world = World::new().await;
     let dry =
         world.post(&format!("{SERVICES}?dryRun=All"), &service("a", json!({"type": "NodePort"}))).await.expect(201);
@@ -184,7 +184,7 @@ async fn a_service_gets_keeps_and_gives_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_masters_never_give_one_address_twice() {
+async fn two_masters_never_allocate_the_same_cluster_ip() {
     let first = World::with(narrow(), Stopping::never()).await;
     let second = first.beside(narrow());
     // Fourteen addresses and fourteen ports for more services than that, asked for at both masters at once.
@@ -233,7 +233,7 @@ fn take(direct: &DirectProposer, resource: &str, name: &str) {
 }
 
 #[tokio::test]
-async fn who_is_outrun_chooses_anew_or_is_told() {
+async fn lost_allocation_race_is_retried_or_reported() {
     let one = Options {
         service_ranges: vec!["10.0.0.0/29".parse().unwrap()],
         node_ports: 30_000..=30_001,
@@ -277,7 +277,7 @@ async fn who_is_outrun_chooses_anew_or_is_told() {
 }
 
 #[tokio::test]
-async fn the_clusters_ranges_are_where_addresses_come_from() {
+async fn cluster_ips_come_from_the_clusters_service_cidrs() {
     let world = World::new().await;
     let cidrs = "/apis/networking.k8s.io/v1/servicecidrs";
     let range = |name: &str, cidr: &[&str]| json!({"metadata": {"name": name}, "spec": {"cidrs": cidr}});

@@ -63,7 +63,7 @@ async fn each_event_of_a_watch_is_a_message() {
 }
 
 #[tokio::test]
-async fn a_log_comes_as_its_subprotocol_says() {
+async fn log_stream_follows_the_websocket_subprotocol() {
     let served = served().await;
     let address = agents::start(&served.authority, "n1", |stream| agents::answer(stream, agent_answer)).await;
     agents::register(&served.world, "n1", address).await;

@@ -79,7 +79,7 @@ fn ask(way: (&str, &str, &str), path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn agents_that_do_not_upgrade_are_refused_alike_and_not_believed() {
+async fn failed_agent_upgrade_gives_the_same_error_for_each_protocol() {
     let (served, _) = with_agent().await;
     let rows = [
         ("other", 500, "the other server switched to Some(\"h2c\")"),
@@ -105,7 +105,7 @@ async fn agents_that_do_not_upgrade_are_refused_alike_and_not_believed() {
 }
 
 #[tokio::test]
-async fn only_what_makes_the_upgrade_reaches_the_agent_and_comes_back() {
+async fn only_upgrade_headers_are_forwarded_to_and_from_the_agent() {
     let (served, heads) = with_agent().await;
     for (way, action) in
         [(WAYS[0], "portforward?ports=80"), (WAYS[1], "portforward"), (WAYS[1], "exec?command=a%20b&stdin=1&x=y")]
@@ -148,7 +148,7 @@ async fn only_what_makes_the_upgrade_reaches_the_agent_and_comes_back() {
 }
 
 #[tokio::test]
-async fn an_upgrade_with_a_body_reaches_nobody() {
+async fn upgrade_with_a_body_is_not_forwarded() {
     let (served, heads) = with_agent().await;
     for way in WAYS {
         let (mut parts, _) = ask(way, "good/portforward").into_parts();
@@ -161,7 +161,7 @@ async fn an_upgrade_with_a_body_reaches_nobody() {
 }
 
 #[tokio::test]
-async fn connecting_is_for_those_who_may_create() {
+async fn streaming_subresources_need_create_permission() {
     let world = World::new().await;
     for action in ["exec", "attach", "portforward"] {
         for method in ["GET", "POST"] {

@@ -57,7 +57,7 @@ fn bound_to(kind: &str, name: &str, uid: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn hostile_tokens_are_401_and_never_more() {
+async fn malicious_tokens_always_get_401() {
     let (world, ring) = keyed().await;
     let now = base::clock::now();
     let uid = world.uid(&format!("{ACCOUNTS}/default")).await;
@@ -133,7 +133,7 @@ async fn hostile_tokens_are_401_and_never_more() {
 }
 
 #[tokio::test]
-async fn keys_that_are_missing_or_altered_let_nobody_in() {
+async fn missing_or_altered_signing_keys_authenticate_nobody() {
     let (world, ring) = keyed().await;
     let token = world.token("default", &json!({})).await;
     let path = format!("{SECRETS}/{}", identity::signing::SECRET_NAME);
@@ -159,7 +159,7 @@ async fn keys_that_are_missing_or_altered_let_nobody_in() {
 }
 
 #[tokio::test]
-async fn a_token_says_who_its_bearer_is() {
+async fn token_identifies_its_service_account() {
     let (world, _) = keyed().await;
     world.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await.expect(201);
     let before = base::clock::now();
@@ -213,7 +213,7 @@ async fn a_token_says_who_its_bearer_is() {
 }
 
 #[tokio::test]
-async fn a_token_ends_with_what_it_is_bound_to() {
+async fn token_is_invalid_once_its_bound_object_is_deleted() {
     let (world, _) = keyed().await;
     let node = json!({"metadata": {"name": "n1"}});
     let own = |name: &str| format!("/api/v1/namespaces/d/{name}");
@@ -299,7 +299,7 @@ async fn a_node_gets_tokens_for_its_own_pods_only() {
 }
 
 #[tokio::test]
-async fn others_can_check_tokens() {
+async fn tokens_can_be_verified_by_third_parties() {
     let (world, _) = keyed().await;
     let token = world.token("default", &json!({"audiences": ["vault", ISSUER]})).await;
     let review = |spec: Value| {
@@ -338,7 +338,7 @@ async fn others_can_check_tokens() {
 }
 
 #[tokio::test]
-async fn bootstrap_tokens_authenticate_and_no_more() {
+async fn bootstrap_tokens_authenticate_without_granting_permissions() {
     let world = World::governed().await;
     let secret = |kind: &str, extra: &str| {
         json!({"metadata": {"name": "bootstrap-token-abcdef"}, "type": kind, "data": {
@@ -368,7 +368,7 @@ async fn bootstrap_tokens_authenticate_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_get_what_their_account_brings() {
+async fn pods_get_the_token_volume_and_settings_of_their_service_account() {
     let world = World::new().await;
     let made = world.post(PODS, &pod("a")).await.expect(201);
     let volume = &made["spec"]["volumes"][0];

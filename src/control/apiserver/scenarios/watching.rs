@@ -17,7 +17,7 @@ fn labeled(name: &str, label: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_watch_shows_what_is_there_and_what_comes() {
+async fn watch_sends_existing_objects_and_then_changes() {
     let world = World::new().await;
     world.post(CM, &config_map("a")).await.expect(201);
     let mut lines = watch(&world, "").await;
@@ -80,7 +80,7 @@ async fn initial_events_end_with_a_bookmark() {
 }
 
 #[tokio::test]
-async fn a_large_start_comes_in_pieces_and_complete() {
+async fn large_initial_state_is_sent_in_chunks_and_completely() {
     let world = World::new().await;
     let mut wanted = Vec::new();
     for number in 0..30 {
@@ -98,7 +98,7 @@ async fn a_large_start_comes_in_pieces_and_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bookmarks_come_when_allowed_and_move_on() {
+async fn bookmarks_are_sent_when_allowed_and_advance() {
     let world = World::new().await;
     let mut lines = watch(&world, "&allowWatchBookmarks=true&timeoutSeconds=130").await;
     world.post("/api/v1/namespaces/d/pods", &pod("p")).await.expect(201);
@@ -117,7 +117,7 @@ async fn bookmarks_come_when_allowed_and_move_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_has_lost_the_others_keeps_nobody_waiting() {
+async fn partitioned_master_does_not_leave_watchers_waiting() {
     let world = World::new().await;
     for bookmarks in ["", "&allowWatchBookmarks=true"] {
         let query = format!("&resourceVersion={}{bookmarks}", world.api.store.current().revision());
@@ -133,7 +133,7 @@ async fn a_master_that_has_lost_the_others_keeps_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn forgotten_history_is_an_event() {
+async fn compacted_history_produces_an_error_event() {
     let world = World::new().await;
     world.post(CM, &config_map("a")).await.expect(201);
     world.direct.apply(&Command::Compact { until: Revision(1_000) });

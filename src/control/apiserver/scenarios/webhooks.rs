@@ -34,7 +34,7 @@ fn about(asked: &[Value]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn no_way_leads_around_a_webhook() {
+async fn no_write_path_bypasses_a_webhook() {
     let world = World::new().await;
     let hook = Hook::denying(is_bad).await;
     world.post(PODS, &pod("good")).await.expect(201);
@@ -90,7 +90,7 @@ async fn no_way_leads_around_a_webhook() {
 }
 
 #[tokio::test]
-async fn what_a_webhook_holds_on_to_is_neither_attached_to_nor_deleted() {
+async fn webhook_can_deny_attach_and_delete() {
     let world = World::new().await;
     for name in ["a", "b"] {
         world.post(PODS, &pod(name)).await.expect(201);
@@ -133,7 +133,7 @@ async fn what_a_webhook_holds_on_to_is_neither_attached_to_nor_deleted() {
 }
 
 #[tokio::test]
-async fn a_webhook_that_cannot_be_asked_shuts_the_door_or_is_passed_over() {
+async fn unreachable_webhook_follows_its_failure_policy() {
     let world = World::new().await;
     let review =
         |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
@@ -180,7 +180,7 @@ async fn a_webhook_that_cannot_be_asked_shuts_the_door_or_is_passed_over() {
 
 /// Another name is another object, for a webhook too: it is asked about each, and none has what an earlier answer wrote.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drawn_name_that_is_taken_is_drawn_anew_for_the_object_as_it_came() {
+async fn generated_name_collision_reruns_admission_on_the_original_object() {
     let world = Arc::new(World::new().await);
     let (first, rival, runtime) = (AtomicBool::new(true), Arc::clone(&world), Handle::current());
     let hook = Hook::patching(move |object| {
@@ -202,7 +202,7 @@ async fn a_drawn_name_that_is_taken_is_drawn_anew_for_the_object_as_it_came() {
 }
 
 #[tokio::test]
-async fn patches_do_not_grow_objects_without_end() {
+async fn object_growth_through_webhook_patches_is_bounded() {
     let world = World::new().await;
     let doubling: Vec<Value> =
         (0..40).map(|at| json!({"op": "copy", "from": "/data", "path": format!("/data/x{at}")})).collect();
@@ -220,7 +220,7 @@ async fn patches_do_not_grow_objects_without_end() {
 }
 
 #[tokio::test]
-async fn nobody_shuts_himself_out() {
+async fn failing_webhook_cannot_block_changes_to_webhook_configurations() {
     let world = World::new().await;
     let nowhere =
         json!({"url": "https://127.0.0.1:1/", "caBundle": Hook::start(|_| Reply::Hang).await.client["caBundle"]});
@@ -244,7 +244,7 @@ async fn nobody_shuts_himself_out() {
 }
 
 #[tokio::test]
-async fn conditions_leave_requests_out() {
+async fn match_conditions_exclude_requests() {
     let world = World::new().await;
     let hook = Hook::denying(|_| true).await;
     let conditions = json!({"matchConditions": [
@@ -263,7 +263,7 @@ async fn conditions_leave_requests_out() {
 }
 
 #[tokio::test]
-async fn webhooks_change_objects_one_after_another_and_look_again() {
+async fn mutating_webhooks_run_in_sequence_and_are_reinvoked() {
     let world = World::new().await;
     let add = |key: &'static str| {
         move |object: &Value| {
@@ -294,7 +294,7 @@ async fn webhooks_change_objects_one_after_another_and_look_again() {
 }
 
 #[tokio::test]
-async fn what_webhooks_change_is_defaulted_judged_and_charged() {
+async fn webhook_mutations_are_defaulted_validated_and_charged_to_quota() {
     let world = World::new().await;
     let hook = Hook::patching(|object| {
         let sidecar = json!({"name": "sidecar", "image": "mesh", "resources": {"requests": {"cpu": "1"}}, "odd": 1});

@@ -11,7 +11,7 @@ fn revision(value: &Value) -> u64 {
 }
 
 #[tokio::test]
-async fn a_created_object_has_what_the_server_gives() {
+async fn created_object_has_server_populated_fields() {
     let world = World::new().await;
     let made = world.post(&format!("{PODS}?fieldManager=tester"), &pod("p")).await.expect(201);
     let metadata = &made["metadata"];
@@ -25,7 +25,7 @@ async fn a_created_object_has_what_the_server_gives() {
 }
 
 #[tokio::test]
-async fn generated_names_are_drawn_anew() {
+async fn generated_name_is_retried_on_collision() {
     let world = World::new().await;
     let body = json!({"metadata": {"generateName": "x-"}});
     let mut names = std::collections::BTreeSet::new();
@@ -37,7 +37,7 @@ async fn generated_names_are_drawn_anew() {
 }
 
 #[tokio::test]
-async fn bodies_come_in_three_encodings() {
+async fn json_yaml_and_protobuf_bodies_are_accepted() {
     let world = World::new().await;
     let yaml = b"apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: yam\ndata:\n  a: \"1\"\n";
     let made = world.send(admin(), "POST", CM, &[("content-type", "application/yaml")], yaml).await.expect(201);
@@ -56,7 +56,7 @@ async fn bodies_come_in_three_encodings() {
 }
 
 #[tokio::test]
-async fn unknown_fields_are_told_or_not() {
+async fn unknown_fields_follow_field_validation_mode() {
     let world = World::new().await;
     let mut body = config_map("w");
     body["daat"] = json!({});
@@ -114,7 +114,7 @@ async fn a_write_that_changes_nothing_keeps_its_revision() {
 }
 
 #[tokio::test]
-async fn status_and_spec_have_doors_of_their_own() {
+async fn status_and_spec_are_written_through_separate_endpoints() {
     let world = World::new().await;
     let made = world.post(DEPLOYMENTS, &deployment("x", 2)).await.expect(201);
     let path = format!("{DEPLOYMENTS}/x");
@@ -129,7 +129,7 @@ async fn status_and_spec_have_doors_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_patch_without_a_version_is_tried_again_when_others_were_faster() {
+async fn patch_without_resource_version_is_retried_on_conflict() {
     let world = World::new().await;
     world.post(CM, &config_map("a")).await.expect(201);
     let intrude = |key: &'static str| {
@@ -156,7 +156,7 @@ async fn a_patch_without_a_version_is_tried_again_when_others_were_faster() {
 }
 
 #[tokio::test]
-async fn apply_creates_merges_and_guards_owners() {
+async fn apply_creates_merges_and_detects_ownership_conflicts() {
     let world = World::new().await;
     let path = format!("{CM}/a");
     let config =
@@ -241,7 +241,7 @@ async fn a_collection_is_deleted_by_selector() {
 }
 
 #[tokio::test]
-async fn a_namespace_ends_in_two_steps() {
+async fn namespace_is_deleted_in_two_phases() {
     let world = World::new().await;
     let ending = world.delete("/api/v1/namespaces/d").await.expect(200);
     assert_eq!(ending["status"]["phase"], "Terminating");
@@ -257,7 +257,7 @@ async fn a_namespace_ends_in_two_steps() {
 }
 
 #[tokio::test]
-async fn scale_is_one_form_for_all() {
+async fn scale_subresource_has_the_same_form_for_all_kinds() {
     let world = World::new().await;
     world.post(DEPLOYMENTS, &deployment("x", 2)).await.expect(201);
     let path = format!("{DEPLOYMENTS}/x/scale");
@@ -287,7 +287,7 @@ async fn scale_is_one_form_for_all() {
 }
 
 #[tokio::test]
-async fn who_applies_a_scale_owns_the_number() {
+async fn applying_a_scale_takes_ownership_of_replicas() {
     let world = World::new().await;
     world.post(&format!("{DEPLOYMENTS}?fieldManager=maker"), &deployment("x", 2)).await.expect(201);
     let path = format!("{DEPLOYMENTS}/x/scale");
@@ -361,7 +361,7 @@ async fn a_pod_is_bound_once() {
 }
 
 #[tokio::test]
-async fn each_door_of_bindings_has_a_right_of_its_own() {
+async fn bindings_and_pods_binding_need_separate_permissions() {
     let world = World::governed().await;
     world.post(PODS, &pod("p")).await.expect(201);
     let (one, all) = (format!("{PODS}/p/binding"), "/api/v1/namespaces/d/bindings");
@@ -374,7 +374,7 @@ async fn each_door_of_bindings_has_a_right_of_its_own() {
 }
 
 #[tokio::test]
-async fn an_update_creates_what_is_not_there_of_a_few_kinds() {
+async fn update_creates_missing_objects_only_for_some_kinds() {
     let world = World::governed().await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/d/leases";
     let lease = json!({"metadata": {"name": "l"}, "spec": {"holderIdentity": "a"}});
@@ -402,7 +402,7 @@ async fn an_update_creates_what_is_not_there_of_a_few_kinds() {
 }
 
 #[tokio::test]
-async fn a_zero_is_kept_however_it_is_sent() {
+async fn explicit_zero_is_kept_in_every_encoding() {
     let world = World::new().await;
     let field = |number: u8, bytes: &[u8]| -> Vec<u8> {
         [&[number << 3 | 2, u8::try_from(bytes.len()).unwrap()][..], bytes].concat()

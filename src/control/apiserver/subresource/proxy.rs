@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_may_not_climb_or_hide() {
+    fn path_traversal_and_disguised_paths_are_rejected() {
         for (path, query, expected) in [
             ("", None, "/"),
             ("/", None, "/"),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_a_scheme_and_a_port() {
+    fn proxy_target_name_carries_scheme_and_port() {
         for (text, secure, name, port) in [
             ("p", false, "p", ""),
             ("p:80", false, "p", "80"),

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_read_within_bounds() {
+    fn token_requests_are_parsed_and_validated() {
         let read = |spec: Value| {
             TokenSpec::read(&spec).map(|spec| (spec.audiences, spec.life)).map_err(|status| status.message)
         };

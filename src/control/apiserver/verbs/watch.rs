@@ -430,7 +430,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_that_waits_is_small() {
+    fn idle_watch_uses_little_memory() {
         fn size_of_made<S>(_: fn(Feed) -> S) -> usize {
             size_of::<S>()
         }
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_starts_where_its_parameters_say() {
+    fn watch_start_follows_its_parameters() {
         let at = |consistency, initial, end_bookmark| Ok(Start { consistency, initial, end_bookmark });
         let rows = [
             ("", at(Consistency::Latest, true, false)),

@@ -98,7 +98,7 @@ mod tests {
     use identity::{JoinRole, JoinToken};
 
     #[test]
-    fn a_token_is_kept_for_an_hour_after_its_end() {
+    fn token_is_deleted_an_hour_after_expiry() {
         let at = |second| Timestamp::from_second(second).unwrap();
         for (second, expected) in [(0, 13_600), (10_000, 3_600), (13_599, 1), (13_600, 0), (99_999, 0)] {
             assert_eq!(left(at(10_000), at(second)), Duration::from_secs(expected), "at {second}");

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_tenure_decodes_no_established_definition() {
+    async fn new_leader_does_not_decode_established_crds() {
         let (store, direct) = DirectProposer::start();
         direct.write(vec![undecodable("widgets"), undecodable("gadgets")]);
         let summaries_in_new_tenure = || {

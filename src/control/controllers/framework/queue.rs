@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_waits_once_and_is_never_worked_on_twice_at_once() {
+    fn key_is_queued_once_and_never_processed_concurrently() {
         let mut queue = Queue::default();
         for name in ["a", "b", "a"] {
             queue.add(key(name));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_delay_more_and_more_and_success_forgets_them() {
+    fn failures_back_off_exponentially_and_success_resets_the_delay() {
         let (mut queue, mut now) = (Queue::default(), Instant::now());
         let mut delays = Vec::new();
         for _ in 0..16 {
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_times_the_earlier_stands() {
+    fn earliest_scheduled_time_of_a_key_wins() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         queue.add_at(key("a"), now + Duration::from_secs(5));
         queue.add_at(key("a"), now + Duration::from_secs(1));

@@ -426,7 +426,7 @@ mod tests {
 
     /// Preconditions of the log do not protect objects of other API servers.
     #[tokio::test]
-    async fn nothing_is_deleted_in_a_new_namespace_or_after_the_tenure() {
+    async fn nothing_is_deleted_in_a_recreated_namespace_or_after_leadership_loss() {
         let cluster = Cluster::start(|_, _| Ok(nothing()));
         let discovery = "GET /apis/a.io/v1".to_owned();
         let old = cluster.namespace("old");

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn w37_each_pressure_has_its_taint() {
+    fn each_pressure_has_its_taint() {
         for (kind, key) in [("MemoryPressure", "memory"), ("DiskPressure", "disk"), ("PIDPressure", "pid")] {
             let mut node = node("True");
             node["status"]["conditions"].as_array_mut().unwrap().push(json!({"type": kind, "status": "True"}));

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn some_pods_are_no_endpoints() {
+    fn pod_state_determines_endpoint_membership_and_conditions() {
         let plain = json!({"ports": [{"port": 80}]});
         let unready = json!({"ports": [{"port": 80}], "publishNotReadyAddresses": true});
         let leaving = [("/metadata/deletionTimestamp", json!("2026-01-01T00:00:00Z"))];
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn some_services_select_nothing() {
+    fn external_name_and_selectorless_services_get_no_endpoints() {
         for spec in [
             json!({"type": "ExternalName", "externalName": "a.b", "selector": {"a": "b"}}),
             json!({"ports": [{"port": 80}]}),

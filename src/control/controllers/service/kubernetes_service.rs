@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_are_shown_by_address_and_port() {
+    fn masters_are_published_by_address_and_port() {
         let urls = [
             "https://10.0.0.2:6443",
             "https://10.0.0.1:6443/",

@@ -378,7 +378,7 @@ async fn custom_resources_and_objects_of_aggregated_apis_are_scaled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admission_sees_the_scale() {
+async fn autoscaler_scale_updates_go_through_admission() {
     let (world, _outside, web) = start(1).await;
     let rule = json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["deployments/scale"]});
     world.create(json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingAdmissionPolicy",

@@ -47,7 +47,7 @@ async fn until(store: &Store, what: &str, settled: impl Fn(&State) -> bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn secrets_are_sealed_with_the_newest_key_and_old_keys_are_deleted() {
+async fn secrets_are_encrypted_with_the_newest_key_and_old_keys_are_deleted() {
     let data_keys: Arc<DataKeys> = Arc::new(Authority::generate("test").unwrap().data_keys().unwrap());
     let (store, direct) = DirectProposer::start_with(State::sealed_by(data_keys.clone()));
     // Unsealed, as an older release stored them.

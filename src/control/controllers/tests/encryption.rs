@@ -58,7 +58,7 @@ fn reason(world: &World, node: &str, condition: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e17_phases_wait_for_every_node_survive_a_failover_and_reverse() {
+async fn encryption_phases_wait_for_all_nodes_survive_failover_and_can_be_reversed() {
     let world = start(&["a".into(), "b".into()]).await;
     turn(&world, true).await;
     assert_eq!(confirm(&world, &["a"], None).await, Phase::Off);
@@ -79,7 +79,7 @@ async fn e17_phases_wait_for_every_node_survive_a_failover_and_reverse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e17_nodes_that_cannot_follow_are_reported() {
+async fn nodes_that_cannot_encrypt_are_reported() {
     let world = start(&["a".into()]).await;
     turn(&world, true).await;
     for phase in [Phase::Prepared, Phase::Preferred, Phase::Required, Phase::Required] {

@@ -138,7 +138,7 @@ async fn the_kinds_appear_with_the_cluster_level_and_refuse_malformed_pools() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e13_addresses_are_allocated_once_and_released_with_their_services() {
+async fn floating_addresses_are_allocated_once_and_released_with_their_services() {
     let world = start().await;
     let old = create_service(&world, 1, 80, json!({}), "Cluster");
     let without_pods = create_service(&world, 9, 99, json!({}), "Local");
@@ -293,7 +293,7 @@ async fn a_forged_status_gets_no_record_and_is_corrected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e13_addresses_are_spread_leave_a_failed_node_and_never_move_back() {
+async fn addresses_are_spread_over_nodes_fail_over_and_never_fail_back() {
     let world = start().await;
     apply_pool(&world, "lan", &["10.0.0.101-10.0.0.109"]);
     for number in 1..=6 {
@@ -337,7 +337,7 @@ async fn e13_addresses_are_spread_leave_a_failed_node_and_never_move_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e12_the_holder_of_a_local_service_has_a_ready_endpoint_and_reports_conflicts() {
+async fn the_holder_of_a_local_service_has_a_ready_endpoint_and_reports_conflicts() {
     let world = start().await;
     apply_pool(&world, "lan", &["10.0.0.100"]);
     let service = create_service(&world, 1, 80, json!({}), "Local");

@@ -343,7 +343,7 @@ async fn tolerations_that_users_wrote_win() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_an_agent_lives_by_its_lease_or_its_status() {
+async fn node_without_an_agent_stays_ready_through_its_lease_or_status() {
     let mut scene = Scene::start().await;
     scene.write(&scene.node, |node| node["status"]["nodeInfo"]["kubeletVersion"] = json!("kwok-v0.7.0"));
     for round in 0..6 {
@@ -372,7 +372,7 @@ async fn a_node_without_an_agent_lives_by_its_lease_or_its_status() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_never_reports_has_a_minute() {
+async fn node_that_never_reports_gets_a_one_minute_grace_period() {
     let mut scene = Scene::start().await;
     scene.node = scene.world.create(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "new"}}));
     pass(59).await;

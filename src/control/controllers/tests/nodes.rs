@@ -50,7 +50,7 @@ async fn nodes_of_an_older_release_get_ranges_and_return_them() {
 }
 
 #[tokio::test]
-async fn the_first_leader_records_the_ranges_for_good() {
+async fn first_leader_records_the_cluster_cidrs_permanently() {
     let (pods, services) = ("10.130.0.0/16".parse().unwrap(), "10.70.0.0/16".parse().unwrap());
     let other = Network { pods, services, ipv6: None };
     let later = Network { pods: "10.131.0.0/16".parse().unwrap(), ..other };

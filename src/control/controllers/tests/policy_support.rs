@@ -14,7 +14,7 @@ fn report(world: &World, key: &Key, conditions: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e14_old_agents_are_marked_once_the_level_is_raised() {
+async fn agents_without_policy_support_are_marked_once_the_cluster_level_is_raised() {
     let world = World::start(&["old", "new"]).await;
     let [old, new] = ["old", "new"].map(|name| Key::new("nodes", "", name));
     let foreign = world.create(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "foreign"}}));

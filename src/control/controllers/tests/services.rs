@@ -196,7 +196,7 @@ async fn a_budget_counts_its_pods() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dns_has_a_service_unless_a_user_brings_one() {
+async fn dns_service_is_created_unless_a_user_provides_one() {
     let key = Key::new("services", "kube-system", "kube-dns");
     let address = |world: &World| world.value(&key).map(|service| service["spec"]["clusterIP"].clone());
     let world = World::start(&[]).await;

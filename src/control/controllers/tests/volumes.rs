@@ -51,7 +51,7 @@ async fn a_claim_gets_a_volume_keeps_it_while_it_is_used_and_releases_it() {
 }
 
 #[tokio::test]
-async fn a_volume_outlives_its_claim_as_its_policy_says() {
+async fn volume_outlives_its_claim_according_to_the_reclaim_policy() {
     let world = World::start(&["n1"]).await;
     for (name, policy, expected) in [("kept", "Retain", "Released"), ("orphan", "Delete", "Failed")] {
         let volume = world.create(volume(name, name, policy));
@@ -68,7 +68,7 @@ async fn a_volume_outlives_its_claim_as_its_policy_says() {
 }
 
 #[tokio::test]
-async fn a_claim_that_was_waiting_gets_the_default_class_and_a_lost_volume_is_told() {
+async fn pending_claim_gets_the_default_class_and_a_lost_volume_is_reported() {
     let world = World::start_after(&["n1"], |direct| {
         let kind = kind::by_kind("v1", "PersistentVolumeClaim").unwrap();
         let mut old = claim("old", None);
@@ -92,7 +92,7 @@ async fn a_claim_that_was_waiting_gets_the_default_class_and_a_lost_volume_is_to
 }
 
 #[tokio::test]
-async fn ephemeral_volumes_have_claims_that_go_with_their_pod() {
+async fn ephemeral_volume_claims_are_deleted_with_their_pod() {
     let world = World::start(&["n1"]).await;
     let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     let pod =
@@ -107,7 +107,7 @@ async fn ephemeral_volumes_have_claims_that_go_with_their_pod() {
 }
 
 #[tokio::test]
-async fn a_drivers_volume_is_attached_where_its_pod_is_and_detached_after_it() {
+async fn csi_volume_is_attached_to_the_pods_node_and_detached_afterwards() {
     let world = World::start(&["n1", "n2"]).await;
     let mut disk = volume("disk", "cloud", "Retain");
     disk["spec"].as_object_mut().unwrap().remove("hostPath");
@@ -194,7 +194,7 @@ async fn the_volumes_of_a_pod_stay_together_when_a_move_is_cancelled() {
 }
 
 #[tokio::test]
-async fn w20_a_pod_on_a_silent_node_says_where_its_data_are_until_that_is_out_of_service() {
+async fn pod_on_unreachable_node_reports_its_volume_location_until_out_of_service() {
     let world = World::start(&["n1", "n2", "n3"]).await;
     let pod = pod_with_local_volumes(&world, &["data"]).await;
     let node = Key::new("nodes", "", "n1");

@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_attached_where_it_is_needed_and_never_twice_unless_it_may_be() {
+    fn volume_is_attached_where_needed_and_to_several_nodes_only_if_allowed() {
         let wants = |shared| {
             let one = Wanted { driver: "d".into(), volume: "v".into(), shared, pod: Key::new("pods", "d", "p") };
             BTreeMap::from([("new".to_owned(), one)])

@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_whose_volume_is_gone_is_lost_for_good() {
+    fn claim_with_a_deleted_volume_stays_lost() {
         let named = json!({"storageClassName": "", "volumeName": "v"});
         let own = json!({"namespace": "d", "name": "c", "uid": "u"});
         let other = json!({"namespace": "d", "name": "c", "uid": "later"});
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_says_what_is_in_a_volume_without_a_limit() {
+    fn claim_reports_the_usage_of_a_volume_without_a_size_limit() {
         let said = |used: &str| {
             let mut own = volume("local", json!({"namespace": "d", "name": "c", "uid": "u"}));
             own["metadata"]["annotations"] = json!({"volumes.barque/used-without-limit": used});

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_goes_on_until_the_other_node_has_the_data_or_the_wish_is_gone() {
+    fn volume_move_continues_until_it_completes_or_is_cancelled() {
         for (state, wanted, exists, expected) in [
             (None, None, true, Step::Nothing),
             (Some("Copying"), Some("n2"), true, Step::Nothing),

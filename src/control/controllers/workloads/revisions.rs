@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_the_latest_revision_once() {
+    fn template_reuses_promotes_or_creates_a_revision() {
         let free = |_: &str| false;
         for (known, template, expected) in [
             (&["a", "b"] as &[&str], "b", Change::Keep),

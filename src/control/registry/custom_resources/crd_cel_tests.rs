@@ -118,7 +118,7 @@ fn definitions_of_well_known_projects_are_accepted() {
 }
 
 #[test]
-fn rules_that_cost_too_much_are_refused_in_upstreams_words() {
+fn expensive_rules_are_rejected_with_upstream_messages() {
     let hint = "(try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are \
                 declared)";
     // 2.7 million for each of twenty: more than one rule may cost, less than all may.

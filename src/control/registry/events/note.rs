@@ -139,7 +139,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn equal_notes_share_an_event_and_are_counted() {
+    fn identical_events_are_aggregated_and_counted() {
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let first = note("a", "m").event(None, 1, now, "u");
         assert_eq!((&first["count"], &first["type"]), (&json!(1), &json!("Warning")));
@@ -154,7 +154,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn long_names_and_messages_are_cut_at_characters() {
+    fn long_names_and_messages_are_truncated_at_character_boundaries() {
         let long = note(&"ä".repeat(200), &"ö".repeat(2000));
         let event = long.event(None, 1, Timestamp::UNIX_EPOCH, "u");
         assert!(event["message"].as_str().unwrap().len() <= MESSAGE_MAX);

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_let_through_and_then_a_trickle() {
+    fn burst_is_allowed_and_then_rate_limited() {
         let (mut spam, start) = (SpamFilter::default(), Instant::now());
         let through = (0..100).filter(|_| spam.admit("u", "c", start)).count();
         assert_eq!(through, 25);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_notes_count_up_in_one_event() {
+    fn repeated_events_increment_one_event_count() {
         let mut state = State::default();
         let kind = kind::by_kind("v1", "Namespace").unwrap();
         let namespace =
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_burst_of_notes_is_written_completely() {
+    async fn burst_of_events_is_written_completely() {
         let (store, direct) = store::testing::DirectProposer::start();
         let kind = kind::by_kind("v1", "Namespace").unwrap();
         let namespace =

@@ -11,7 +11,7 @@ fn check(pod: &PodInfo, node: &NodeInfo, expected: &[&str]) {
 }
 
 #[test]
-fn cordons_and_names() {
+fn cordoned_nodes_and_node_name_are_filtered() {
     let cordoned = node("n", json!({}), json!({"unschedulable": true}));
     let tolerant = json!({"tolerations": [{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}]});
     check(&pod("p", json!({})), &cordoned, &["node(s) were unschedulable"]);
@@ -45,7 +45,7 @@ fn taints_and_tolerations() {
 }
 
 #[test]
-fn a_node_that_is_not_ready_is_closed_before_it_is_tainted() {
+fn not_ready_node_is_filtered_before_it_is_tainted() {
     let mut value = (*node("n", json!({}), json!({})).node).clone();
     value.status.as_mut().unwrap().conditions = None;
     let young = NodeInfo::of(value);
@@ -84,7 +84,7 @@ fn node_selectors_and_affinity() {
 }
 
 #[test]
-fn host_ports() {
+fn conflicting_host_ports_filter_nodes() {
     let with = |name: &str, ip: &str, port: i32, protocol: &str| {
         let ports = json!([{"containerPort": 80, "hostPort": port, "hostIP": ip, "protocol": protocol}]);
         pod(name, json!({"containers": [{"name": "c", "ports": ports}]}))
@@ -108,7 +108,7 @@ fn host_ports() {
 }
 
 #[test]
-fn resources() {
+fn insufficient_resources_filter_nodes() {
     let mut full = node("n", json!({}), json!({}));
     full.add(asking("a", "3", "6Gi"));
     for (wanted, expected) in [

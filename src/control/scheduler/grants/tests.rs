@@ -45,7 +45,7 @@ fn told(grants: &[Grant]) -> &str {
 }
 
 #[test]
-fn the_volumes_of_a_pod_move_together_if_there_is_room_for_all() {
+fn volumes_of_a_pod_move_together_if_capacity_suffices_for_all() {
     let to = |node: &str| json!({"volumes.barque/move-to": node});
     let mut plenty = world(to("n2"), 9);
     let moved = |name: &str| Grant::Move { volume: name.into(), node: "n2".into() };
@@ -62,7 +62,7 @@ fn the_volumes_of_a_pod_move_together_if_there_is_room_for_all() {
 }
 
 #[test]
-fn a_snapshot_gets_room_once() {
+fn snapshot_is_granted_capacity_once() {
     let data = |name: &str, gib: i64| SnapshotData {
         content: name.into(),
         node: "n2".into(),
@@ -79,7 +79,7 @@ fn a_snapshot_gets_room_once() {
 }
 
 #[test]
-fn a_claim_that_asks_for_more_gets_it_if_its_node_has_the_room() {
+fn claim_expansion_is_granted_if_its_node_has_capacity() {
     let mut world = world(json!({}), 5);
     let asks = |world: &mut Snapshot, size: &str| {
         let key = ("d".to_owned(), "data".to_owned());

@@ -90,7 +90,7 @@ fn check(rows: Vec<(PodInfo, Vec<Vec<PodInfo>>, &str)>) {
 }
 
 #[test]
-fn w30_a_pod_preempts_only_if_it_may_and_fits_nowhere() {
+fn a_pod_preempts_only_if_it_may_and_fits_nowhere() {
     let never = json!({"preemptionPolicy": "Never"});
     check(vec![
         (pod("p", 9, 2), vec![vec![pod("a", 0, 4)], vec![pod("b", 0, 2)]], "bound to n2"),
@@ -104,7 +104,7 @@ fn w30_a_pod_preempts_only_if_it_may_and_fits_nowhere() {
 }
 
 #[test]
-fn w30_a_nominated_pod_waits_while_its_victims_terminate() {
+fn a_nominated_pod_waits_while_its_victims_terminate() {
     let nominee = || nominated(pod("p", 9, 4), "n1");
     let other = || vec![pod("c", 0, 4)];
     check(vec![
@@ -122,7 +122,7 @@ fn w30_a_nominated_pod_waits_while_its_victims_terminate() {
 }
 
 #[test]
-fn w31_as_many_pods_as_fit_stay_the_most_important_first() {
+fn reprieve_keeps_as_many_pods_as_fit_highest_priority_first() {
     let four = || vec![vec![pod("a", 1, 1), pod("b", 3, 1), pod("c", 2, 1), pod("d", 1, 1)]];
     check(vec![
         (pod("p", 9, 1), four(), "n1 -d"),
@@ -135,7 +135,7 @@ fn w31_as_many_pods_as_fit_stay_the_most_important_first() {
 }
 
 #[test]
-fn w31_pods_with_an_exhausted_budget_stay_first() {
+fn pods_with_an_exhausted_disruption_budget_are_reprieved_first() {
     for (allowed, cores, expected) in
         [(0, 1, "n1 -b"), (0, 3, "n1 -c -b -a2"), (1, 3, "n1 -c -b -a1"), (2, 1, "n1 -a2")]
     {
@@ -146,7 +146,7 @@ fn w31_pods_with_an_exhausted_budget_stay_first() {
 }
 
 #[test]
-fn w31_victims_are_chosen_by_all_filters() {
+fn victims_are_chosen_by_all_filters() {
     let port = || json!({"ports": [{"containerPort": 80, "hostPort": 80}]});
     let shuns = |app: &str, key: &str| affinity("podAntiAffinity", app, key);
     let tiny = |count: usize| (0..count).map(|number| pod(&format!("t{number}"), 0, 0)).collect::<Vec<_>>();
@@ -171,7 +171,7 @@ fn w31_victims_are_chosen_by_all_filters() {
 }
 
 #[test]
-fn w31_terminating_pods_are_waited_for_and_not_evicted() {
+fn terminating_pods_are_waited_for_and_not_evicted() {
     let other = || vec![pod("c", 0, 4)];
     check(vec![
         (pod("p", 9, 4), vec![other(), vec![ending(pod("a", 5, 4), 3600)]], "n2"),
@@ -184,7 +184,7 @@ fn w31_terminating_pods_are_waited_for_and_not_evicted() {
 }
 
 #[test]
-fn w31_nothing_is_evicted_from_a_node_that_is_not_ready() {
+fn nothing_is_evicted_from_a_node_that_is_not_ready() {
     let mut snapshot = cluster(vec![vec![pod("a", 0, 4)], vec![pod("b", 5, 4)]]);
     let silent = json!({"metadata": {"name": "n1"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
     snapshot.set_node(crate::NodeInfo::of(serde_json::from_value(silent).unwrap()));
@@ -192,7 +192,7 @@ fn w31_nothing_is_evicted_from_a_node_that_is_not_ready() {
 }
 
 #[test]
-fn w32_the_node_with_the_least_harm_is_chosen() {
+fn the_node_with_the_least_harm_is_chosen() {
     check(vec![
         // The lowest top priority, although it takes more victims.
         (pod("p", 9, 4), vec![vec![pod("a", 5, 4)], vec![pod("b", 4, 2), pod("c", 4, 2)]], "n2 -b -c"),
@@ -208,7 +208,7 @@ fn w32_the_node_with_the_least_harm_is_chosen() {
 }
 
 #[test]
-fn w32_budgets_count_before_priorities_and_are_broken_only_as_a_last_resort() {
+fn budgets_count_before_priorities_and_are_broken_only_as_a_last_resort() {
     for (budgets, expected) in [(&[("a", 1)][..], "n1 -a"), (&[("a", 0)], "n2 -b"), (&[("a", 0), ("b", 0)], "n1 -a")] {
         let mut snapshot = cluster(vec![vec![pod("a", 1, 4)], vec![pod("b", 5, 4)]]);
         budgets.iter().for_each(|(app, allowed)| protect(&mut snapshot, app, *allowed));
@@ -217,7 +217,7 @@ fn w32_budgets_count_before_priorities_and_are_broken_only_as_a_last_resort() {
 }
 
 #[test]
-fn w33_nominated_room_yields_only_to_a_higher_priority() {
+fn nominated_capacity_yields_only_to_a_higher_priority() {
     let reserved = || vec![nominated(pod("m", 5, 4), "n1")];
     check(vec![
         (pod("p", 1, 1), vec![reserved()], "unschedulable"),
@@ -231,7 +231,7 @@ fn w33_nominated_room_yields_only_to_a_higher_priority() {
 }
 
 #[test]
-fn w33_a_nomination_repels_as_its_pod_would_and_attracts_nobody() {
+fn nominated_pod_counts_for_anti_affinity_but_not_for_affinity() {
     let nominee = |spec: Value| vec![vec![nominated(with("m", 5, 1, spec), "n1")]];
     check(vec![
         (pod("a", 0, 1), nominee(json!({})), "bound to n1"),
@@ -243,7 +243,7 @@ fn w33_a_nomination_repels_as_its_pod_would_and_attracts_nobody() {
 }
 
 #[test]
-fn a_pod_that_cannot_preempt_says_why() {
+fn pod_that_cannot_preempt_reports_the_reason() {
     let full = "0/1 nodes are available: 1 Insufficient cpu.";
     let in_vain = " preemption: evicting pods of lower priority would not make room on any ready node.";
     let system = " System pods are never preempted for a user-defined priority: add a node or lower the requests.";

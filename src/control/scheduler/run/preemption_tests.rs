@@ -173,7 +173,7 @@ async fn conformance_replica_sets_replace_each_victim_once() {
 }
 
 #[tokio::test]
-async fn w33_a_preemption_is_written_whole_or_not() {
+async fn preemption_is_written_atomically() {
     for changed in [("pods", "d", "a"), ("pods", "d", "p"), (BUDGETS, "d", "a"), ("nodes", "", "n1")] {
         let objects = vec![running("n1", "a", 1, 2), running("n1", "b", 1, 2), budget("a", 3)];
         let mut stepper = Stepper::with(1, objects).await;
@@ -207,7 +207,7 @@ async fn two_preemptions_do_not_use_the_same_disruption() {
 }
 
 #[tokio::test]
-async fn w33_a_new_leader_keeps_nominated_room_and_evicts_nobody_else() {
+async fn new_leader_keeps_nominations_and_evicts_no_further_pods() {
     let pods = vec![running("n1", "a", 1, 2), running("n1", "b", 1, 2), running("n2", "c", 2, 4)];
     let mut stepper = Stepper::with(2, pods).await;
     stepper.add(vec![ranked("p", 9, 4)]).await;
@@ -223,7 +223,7 @@ async fn w33_a_new_leader_keeps_nominated_room_and_evicts_nobody_else() {
 }
 
 #[tokio::test]
-async fn w33_a_nomination_ends_when_a_higher_pod_needs_the_room_or_the_node_is_lost() {
+async fn nomination_is_cleared_by_a_higher_priority_pod_or_node_loss() {
     let mut stepper = Stepper::with(1, vec![running("n1", "a", 1, 4), ranked("medium", 5, 4)]).await;
     stepper.add(vec![ranked("high", 9, 4)]).await;
     assert_eq!([stepper.nominated("medium"), stepper.nominated("high")], ["", "n1"]);
@@ -316,7 +316,7 @@ async fn a_volume_is_provisioned_before_pods_are_evicted_for_it() {
 }
 
 #[tokio::test]
-async fn w33_the_volume_of_a_nominated_pod_is_held_for_it() {
+async fn the_volume_of_a_nominated_pod_is_held_for_it() {
     let mut roomy = node("n1", "4");
     roomy["status"]["allocatable"][claims::ROOM] = json!("1536Mi");
     for storage in
@@ -338,7 +338,7 @@ async fn w33_the_volume_of_a_nominated_pod_is_held_for_it() {
 }
 
 #[tokio::test]
-async fn the_user_of_a_claim_for_one_pod_is_preempted() {
+async fn pod_using_a_read_write_once_pod_claim_is_preempted() {
     let mode = "ReadWriteOncePod";
     let objects = vec![class("kubernetes.io/no-provisioner"), volume(mode), claim("c", mode), running("n1", "a", 0, 1)];
     let mut stepper = Stepper::with(2, objects).await;
@@ -502,7 +502,7 @@ impl Round {
 }
 
 #[tokio::test]
-async fn the_important_pod_gets_its_place() {
+async fn high_priority_pod_is_scheduled_in_random_clusters() {
     let mut evictions = 0;
     for seed in 0..200 {
         // Shown if the test fails.

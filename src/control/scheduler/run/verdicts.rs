@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_judge_that_follows_agrees_with_a_new_one() {
+    async fn incremental_verdicts_equal_freshly_computed_ones() {
         let (store, direct, _) = world();
         let mut seed = 7_u64;
         let mut draw = |below: u64| {

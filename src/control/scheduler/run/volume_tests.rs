@@ -62,7 +62,7 @@ async fn put_storage(store: &Store, seed: &mut u64) {
 }
 
 #[tokio::test]
-async fn a_claim_is_bound_whole_or_not() {
+async fn claim_binding_is_atomic_across_leader_failures() {
     let mut seed = 5;
     for _ in 0..30 {
         let (store, direct) = DirectProposer::start();

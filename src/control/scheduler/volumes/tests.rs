@@ -84,7 +84,7 @@ fn message(plan: &Plan) -> &str {
 const ONCE: &[&str] = &["ReadWriteOnce"];
 
 #[test]
-fn a_pod_that_cannot_have_its_volumes_says_why() {
+fn pod_with_unavailable_volumes_reports_the_reason() {
     let mut copying = claim("copying", "local", "1Gi", ONCE);
     copying["spec"]["dataSourceRef"] = json!({"kind": "PersistentVolumeClaim", "name": "other"});
     let mut restoring = claim("restoring", "local", "1Gi", ONCE);
@@ -142,7 +142,7 @@ fn a_pod_that_cannot_have_its_volumes_says_why() {
 }
 
 #[test]
-fn room_is_promised_once() {
+fn storage_capacity_is_reserved_only_once() {
     let names: Vec<String> = (0..10).map(|number| format!("c{number}")).collect();
     let claims: Vec<Value> = names.iter().map(|name| claim(name, "local", "4Gi", ONCE)).collect();
     let pods: Vec<_> = names.iter().map(|name| using(name, &[name])).collect();
@@ -155,14 +155,14 @@ fn room_is_promised_once() {
 }
 
 #[test]
-fn thin_volumes_take_no_room_beforehand() {
+fn thin_volumes_reserve_no_capacity() {
     let claims = [claim("a", "local-path", "500Gi", ONCE)];
     let plan = plan(world(vec![roomy("n1", 1)], storage(&claims, &[])), &[using("p", &["a"])], &[]);
     assert_eq!(message(&plan), "");
 }
 
 #[test]
-fn pods_go_where_their_data_are() {
+fn pods_are_scheduled_to_the_node_of_their_volumes() {
     let claims = [bound("data", "v", ONCE)];
     let volumes = [volume("v", "local", Some("n2"))];
     let place = |nodes: Vec<NodeInfo>| {
@@ -190,7 +190,7 @@ fn pods_go_where_their_data_are() {
 }
 
 #[test]
-fn a_volume_that_is_kept_for_a_claim_is_never_replaced_by_a_new_one() {
+fn volume_reserved_for_a_claim_is_never_replaced_by_a_new_one() {
     let claims = [claim("data", "local", "1Gi", ONCE)];
     let mut kept = volume("rescued", "local", Some("n2"));
     kept["spec"]["claimRef"] = json!({"namespace": "d", "name": "data"});
@@ -204,7 +204,7 @@ fn a_volume_that_is_kept_for_a_claim_is_never_replaced_by_a_new_one() {
 }
 
 #[test]
-fn one_writer_unless_the_user_asks_for_more() {
+fn access_modes_limit_where_a_second_pod_can_use_a_volume() {
     let user = using("writer", &["data"]);
     for (modes, expected) in [
         (&["ReadWriteOnce"][..], Some("n1")),
@@ -227,7 +227,7 @@ fn one_writer_unless_the_user_asks_for_more() {
 }
 
 #[test]
-fn a_pod_that_somebody_placed_gets_its_volume_there() {
+fn pod_with_node_name_gets_its_volume_on_that_node() {
     let claims = [claim("data", "local", "5Gi", ONCE)];
     let placed = |node: &str| {
         let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
@@ -253,7 +253,7 @@ fn existing_volumes_are_used_once() {
 }
 
 #[test]
-fn w21_a_claim_from_a_snapshot_is_of_its_size_and_mode() {
+fn a_claim_from_a_snapshot_is_of_its_size_and_mode() {
     for (is_ready, size, mode, words) in [
         (true, "2Gi", "Filesystem", ""),
         (false, "2Gi", "Filesystem", "volumesnapshot \"s\" is not ready yet"),

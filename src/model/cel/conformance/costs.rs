@@ -90,7 +90,7 @@ fn costs_are_those_of_upstream() {
 }
 
 #[test]
-fn limits_end_an_evaluation_and_nothing_absorbs_that() {
+fn cost_limit_error_aborts_evaluation_and_cannot_be_absorbed() {
     let program = Environment::default().compile("'abcdefg'.contains('val1' + 'val2222222')").unwrap();
     let run = |limit: u64| program.evaluate(&Bindings::default(), &mut Budget::new(100, limit)).map(|_| ());
     assert_eq!(run(4), Ok(()));
@@ -108,7 +108,7 @@ fn limits_end_an_evaluation_and_nothing_absorbs_that() {
 }
 
 #[test]
-fn memory_has_a_bound_that_costs_do_not_see() {
+fn memory_use_is_bounded_independently_of_cost() {
     let long: Vec<u32> = (0..200_000).collect();
     let text = "a".repeat(1_000_000);
     let input = json!({"l": long, "t": text, "s": ["a".repeat(1_000_000)]});

@@ -34,7 +34,7 @@ fn order() -> Json {
 }
 
 #[test]
-fn every_part_of_a_rule_has_its_price() {
+fn every_part_of_a_rule_has_an_estimated_cost() {
     let table = [
         // A variable and each step from it cost one, and so does most of what is done with them.
         ("self.count > 0", 2 + 1),
@@ -72,7 +72,7 @@ fn every_part_of_a_rule_has_its_price() {
 }
 
 #[test]
-fn functions_of_the_libraries_have_upstreams_prices() {
+fn library_function_costs_match_upstream() {
     let table = [
         ("isURL(self.long)", 2 + 1),
         ("url(self.long).getHost() != ''", 2 + TEXT + 1),
@@ -116,7 +116,7 @@ fn functions_of_the_libraries_have_upstreams_prices() {
 }
 
 #[test]
-fn loops_cost_what_they_may_do_at_most() {
+fn loops_are_estimated_at_their_worst_case() {
     let table = [
         ("self.tags.all(t, t == 'x')", 2 + 10 * (3 + 2) + 1),
         ("self.tags.exists(t, t == 'x')", 2 + 10 * (4 + 2) + 1),
@@ -154,7 +154,7 @@ fn loops_cost_what_they_may_do_at_most() {
 }
 
 #[test]
-fn bounds_that_are_not_declared_follow_from_the_size_of_requests() {
+fn undeclared_bounds_are_derived_from_the_request_size_limit() {
     // What the items are, and how many fit: each takes its shortest form and a comma.
     for (items, fit) in [
         (json!({"type": "number"}), 1_572_863),
@@ -184,7 +184,7 @@ fn bounds_that_are_not_declared_follow_from_the_size_of_requests() {
 }
 
 #[test]
-fn the_largest_accepted_lists_are_upstreams() {
+fn largest_accepted_list_sizes_match_upstream() {
     // The longest text, and how many of them a rule that looks for a word in each may meet: found out on Kubernetes
     // 1.36.
     for (length, most) in [(16, 909_090), (63, 333_333), (253, 94_339), (1024, 24_154)] {

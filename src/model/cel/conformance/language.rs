@@ -42,7 +42,7 @@ fn literals() {
 }
 
 #[test]
-fn arithmetic_and_order() {
+fn arithmetic_and_comparison_operators() {
     check(
         &json!({"x": 2, "y": 1.5}),
         &[
@@ -76,7 +76,7 @@ fn arithmetic_and_order() {
 }
 
 #[test]
-fn errors_are_absorbed_where_one_side_decides() {
+fn logical_operators_absorb_errors_when_one_side_decides() {
     check(
         &json!({"x": {"a": 1}}),
         &[
@@ -100,7 +100,7 @@ fn errors_are_absorbed_where_one_side_decides() {
 }
 
 #[test]
-fn selection() {
+fn field_selection_and_indexing() {
     check(
         &json!({"x": {"a": {"b": [1, {"c": null}]}, "k-d": 1}, "y": null}),
         &[
@@ -189,7 +189,7 @@ fn types_are_values() {
 }
 
 #[test]
-fn faults_of_syntax_are_shown_where_they_are() {
+fn syntax_errors_report_their_position() {
     let table = [
         ("1 +", "ERROR: <input>:1:4: Syntax error: mismatched input '<EOF>' expecting an expression\n | 1 +\n | ...^"),
         ("a b", "ERROR: <input>:1:3: Syntax error: mismatched input 'b' expecting <EOF>\n | a b\n | ..^"),
@@ -208,7 +208,7 @@ fn faults_of_syntax_are_shown_where_they_are() {
 }
 
 #[test]
-fn limits_of_the_text() {
+fn expression_length_and_nesting_are_limited() {
     let long = format!("'{}'", "a".repeat(LENGTH_MAX));
     assert!(compile(&long).unwrap_err().to_string().contains("expression code point size exceeds limit"));
     for (open, close) in

@@ -113,7 +113,7 @@ fn rules_of_well_known_crds() {
 }
 
 #[test]
-fn schemas_that_expressions_cannot_see_have_no_shape() {
+fn schemas_invisible_to_cel_have_no_declared_type() {
     for schema in [
         json!({}),
         json!({"x-kubernetes-preserve-unknown-fields": true}),

@@ -60,7 +60,7 @@ fn results_have_types() {
 }
 
 #[test]
-fn faults_are_named_as_upstream_names_them() {
+fn type_errors_match_upstream_messages() {
     let table = [
         ("foo", "1:1: undeclared reference to 'foo' (in container '')\n | foo\n | ^"),
         ("self.foo", "1:5: undefined field 'foo'\n | self.foo\n | ....^"),
@@ -101,7 +101,7 @@ fn faults_are_named_as_upstream_names_them() {
 }
 
 #[test]
-fn results_are_required() {
+fn wrong_result_type_is_rejected() {
     let program = environment().compile("self.replicas").unwrap();
     let error = program.require(&[Type::Bool], false).unwrap_err();
     assert_eq!(error.to_string(), "must evaluate to bool");

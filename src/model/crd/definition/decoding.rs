@@ -219,13 +219,13 @@ mod tests {
     use crate::object::tests::definition;
 
     #[test]
-    fn a_definition_is_what_it_was() {
+    fn valid_crd_decodes_unchanged() {
         let (decoded, warnings) = decode(definition()).expect("decoded");
         assert_eq!((decoded, warnings), (definition(), vec![]));
     }
 
     #[test]
-    fn unknown_fields_are_named_wherever_they_stand() {
+    fn unknown_fields_are_reported_at_any_depth() {
         let mut body = definition();
         body["spec"]["foo"] = json!(1);
         let version = &mut body["spec"]["versions"][0];

@@ -39,7 +39,7 @@ fn a_good_definition_passes() {
 type Row = (Vec<(String, Value)>, Vec<&'static str>);
 
 #[test]
-fn bad_definitions_are_told_why() {
+fn invalid_crds_are_rejected_with_a_reason() {
     let second = json!({
         "name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": {"type": "object", "properties": {"a": {}}}},
     });
@@ -268,7 +268,7 @@ fn bad_definitions_are_told_why() {
 }
 
 #[test]
-fn what_objects_are_stored_by_cannot_change() {
+fn storage_identity_fields_are_immutable_once_established() {
     let established = [("/status/conditions", json!([{"type": "Established", "status": "True"}]))];
     let old = with(&established);
     for (pointer, value, field) in [
@@ -348,7 +348,7 @@ fn condition<'a>(status: &'a Value, ty: &str) -> &'a Value {
 }
 
 #[test]
-fn names_are_given_to_who_comes_first() {
+fn name_conflicts_are_won_by_the_first_crd() {
     let none = TakenNames::of_others(&definition(), [], []);
     let status = new_status(&definition(), &none, now()).expect("a status");
     assert_eq!(status["acceptedNames"], definition()["spec"]["names"]);
@@ -400,7 +400,7 @@ fn an_established_definition_keeps_its_names() {
 }
 
 #[test]
-fn old_schemas_without_structure_are_marked() {
+fn non_structural_schemas_get_a_condition() {
     let old = with(&[("/spec/versions/0/schema/openAPIV3Schema/properties/spec/type", Value::Null)]);
     let status = new_status(&old, &TakenNames::default(), now()).expect("a status");
     let condition = condition(&status, "NonStructuralSchema");
@@ -411,7 +411,7 @@ fn old_schemas_without_structure_are_marked() {
 }
 
 #[test]
-fn a_removal_ends_when_no_object_is_left() {
+fn crd_deletion_completes_when_no_object_is_left() {
     let mut definition = definition();
     begin_removal(&mut definition, now());
     begin_removal(&mut definition, now());
@@ -426,7 +426,7 @@ fn a_removal_ends_when_no_object_is_left() {
 }
 
 #[test]
-fn a_definition_is_read_as_what_is_served() {
+fn served_and_storage_versions_are_read_from_the_crd() {
     let mut value = definition();
     for (name, served) in [("v1beta1", true), ("v2", true), ("v10alpha1", true), ("foo", true), ("v3", false)] {
         let mut version = value["spec"]["versions"][0].clone();

@@ -64,7 +64,7 @@ fn with(rules: Value) -> Value {
 }
 
 #[test]
-fn without_the_language_rules_are_refused() {
+fn rules_are_rejected_without_a_cel_evaluator() {
     let mut schema = Schema::parse(&with(json!([{"rule": "true"}]))).expect("a schema");
     let causes = compile(&mut schema, None, false, &FieldPath::at("s"));
     assert_eq!(causes.len(), 1);
@@ -76,7 +76,7 @@ fn without_the_language_rules_are_refused() {
 }
 
 #[test]
-fn bad_rules_are_told_why() {
+fn invalid_rules_are_rejected_with_a_reason() {
     for (rules, cause) in [
         (
             json!([{"rule": " "}]),
@@ -131,7 +131,7 @@ fn bad_rules_are_told_why() {
 }
 
 #[test]
-fn violations_read_as_upstreams() {
+fn rule_violations_match_upstream_messages() {
     for (rule, message) in [
         (json!({"rule": "true"}), None),
         (json!({"rule": "false"}), Some("Invalid value: \"x\": failed rule: false")),
@@ -157,7 +157,7 @@ fn violations_read_as_upstreams() {
 }
 
 #[test]
-fn old_values_are_paired_and_unchanged_ones_forgiven() {
+fn old_values_are_correlated_and_unchanged_ones_are_ratcheted() {
     let (schema, causes) = ruled(json!({"type": "object", "properties": {
         "fixed": {"type": "string", "x-kubernetes-validations": [{"rule": "same"}]},
         "bad": {"type": "string", "x-kubernetes-validations": [{"rule": "false"}]},
@@ -181,7 +181,7 @@ fn old_values_are_paired_and_unchanged_ones_forgiven() {
 }
 
 #[test]
-fn what_may_be_spent_is_bounded() {
+fn rule_evaluation_cost_is_bounded() {
     let (schema, _) = ruled(json!({"type": "object", "properties": {"l": {
         "type": "array", "items": {"type": "string", "x-kubernetes-validations": [{"rule": "spend"}]},
     }}}));

@@ -20,7 +20,7 @@ fn told(causes: &[objects::Cause]) -> Vec<String> {
 }
 
 #[test]
-fn a_schema_survives_being_written() {
+fn schema_round_trips_through_json() {
     let value = json!({
         "type": "object", "title": "t", "description": "d", "required": ["spec"],
         "properties": {
@@ -56,7 +56,7 @@ fn a_schema_survives_being_written() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn schema_parse_errors_name_the_field() {
     for (value, error) in [
         (json!({"$ref": "#/a"}), Error::Keyword("$ref")),
         (json!({"definitions": {"a": {}}}), Error::Keyword("definitions")),
@@ -96,7 +96,7 @@ fn hostile_schemas_are_refused() {
 }
 
 #[test]
-fn structure_is_demanded() {
+fn non_structural_schemas_are_rejected() {
     for (value, causes) in [
         (json!({}), &["s.type: Required value: must not be empty at the root"][..]),
         (json!({"type": "string"}), &["s.type: Invalid value: \"string\": must be object at the root"]),
@@ -247,7 +247,7 @@ fn defaults_fill_what_is_absent_or_null() {
 }
 
 #[test]
-fn values_are_checked_in_upstreams_words() {
+fn value_validation_messages_match_upstream() {
     for (field, value, causes) in [
         (
             json!({"type": "integer"}),
@@ -400,7 +400,7 @@ fn values_are_checked_in_upstreams_words() {
 }
 
 #[test]
-fn what_did_not_change_is_not_held_against_an_object() {
+fn unchanged_invalid_values_are_ratcheted() {
     let schema = schema(json!({
         "type": "object",
         "properties": {
@@ -420,7 +420,7 @@ fn what_did_not_change_is_not_held_against_an_object() {
 }
 
 #[test]
-fn lists_hold_each_element_once() {
+fn set_and_map_lists_reject_duplicates() {
     let schema = schema(json!({
         "type": "object",
         "properties": {
@@ -450,7 +450,7 @@ fn lists_hold_each_element_once() {
 }
 
 #[test]
-fn embedded_metadata_is_brought_into_form_and_checked() {
+fn embedded_metadata_is_normalized_and_validated() {
     let schema = about(json!({
         "type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true,
     }));
@@ -473,7 +473,7 @@ fn embedded_metadata_is_brought_into_form_and_checked() {
 }
 
 #[test]
-fn defaults_have_to_be_good_themselves() {
+fn invalid_defaults_are_rejected() {
     for (field, causes) in [
         (json!({"type": "string", "default": "x"}), &[][..]),
         (

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn e13_a_new_service_gets_an_address_that_no_other_has() {
+    fn a_new_service_gets_an_address_that_no_other_has() {
         for (pools, annotations, expected) in [
             ("", json!({}), "nodes"),
             ("", json!({ADDRESS: "10.0.0.5"}), "nodes"),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_keeps_what_it_has_until_a_request_can_be_met() {
+    fn service_keeps_its_address_until_its_request_can_be_met() {
         for (pools, has, annotations, expected) in [
             ("lan", "nodes", json!({}), "nodes"),
             ("broken", "nodes", json!({}), "nodes"),

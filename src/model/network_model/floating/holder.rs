@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e13_an_address_moves_only_when_its_holder_is_unavailable_and_another_node_is_available() {
+    fn address_moves_only_when_its_holder_is_unavailable_and_a_successor_exists() {
         let candidates = [
             ("busy", "10.0.0.1/24", true, 5),
             ("idle", "10.0.0.2/24,fd00::2/64", true, 1),

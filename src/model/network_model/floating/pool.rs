@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn e13_a_pool_is_usable_only_on_a_nodes_network_and_without_overlaps() {
+    fn a_pool_is_usable_only_on_a_nodes_network_and_without_overlaps() {
         let networks = crate::floating::parse_networks("10.0.0.11/24,10.0.0.12/24,10.0.1.11/24,fd00::11/64");
         let reserved = [("10.0.0.11", "the node n1"), ("fd00::11", "the node n1"), ("10.244.0.0/15", "pods")]
             .map(|(range, owner)| Reserved { range: range.parse().unwrap(), owner: owner.to_owned() });

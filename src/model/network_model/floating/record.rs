@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e13_the_epoch_grows_only_with_a_change_of_holder() {
+    fn the_epoch_grows_only_with_a_change_of_holder() {
         let mut status = RecordStatus::default();
         for (holder, revision, epoch) in
             [(Some("a"), 40, 40), (Some("a"), 50, 40), (Some("b"), 40, 41), (None, 60, 60), (Some("a"), 7, 61)]

@@ -156,7 +156,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn e13_an_address_is_shared_only_by_consent_and_without_conflicts() {
+    fn an_address_is_shared_only_by_consent_and_without_conflicts() {
         let sharing = |key: &str, protocol: &str, policy: &str, app: &str| {
             let spec = json!({"ports": [{"port": 53, "protocol": protocol}], "externalTrafficPolicy": policy,
                 "selector": {"app": app}});

@@ -20,7 +20,7 @@ fn on(phase: Phase) -> Switch {
 }
 
 #[test]
-fn a_node_has_its_role_by_its_conditions() {
+fn node_role_is_derived_from_its_conditions() {
     let old = json!({"type": "NetworkPoliciesNotEnforced", "status": "True", "reason": "AgentTooOld"});
     let bridge = |status: &str| json!({"type": "PodsOnBridge", "status": status});
     for (conditions, runtime, role) in [
@@ -37,7 +37,7 @@ fn a_node_has_its_role_by_its_conditions() {
 }
 
 #[test]
-fn a_malformed_report_is_no_report() {
+fn malformed_report_is_ignored() {
     let read = |text: &str| Member::read(&json!({"metadata": {"annotations": {ANNOTATION: text}}})).report;
     assert_eq!(read(r#"{"step": 3, "phase": "Prepared", "later": 1}"#), router(3, Phase::Prepared).report);
     let huge = json!({"step": 3, "missing": "x".repeat(5000)}).to_string();
@@ -47,7 +47,7 @@ fn a_malformed_report_is_no_report() {
 }
 
 #[test]
-fn e17_a_node_that_cannot_encrypt_prevents_the_start_and_its_own_isolation() {
+fn node_that_cannot_encrypt_blocks_the_rollout_instead_of_being_isolated() {
     let lacking = with(router(7, Phase::Off), |report| report.missing = Some("install wireguard-tools".into()));
     let old = Member { ready: true, role: Role::TooOld, report: None };
     for (member, reason) in [(lacking, Reason::WireGuardUnavailable), (old, Reason::AgentTooOld)] {
@@ -61,7 +61,7 @@ fn e17_a_node_that_cannot_encrypt_prevents_the_start_and_its_own_isolation() {
 }
 
 #[test]
-fn most_nodes_must_be_ready_to_go_forward() {
+fn phase_advances_only_when_most_nodes_are_ready() {
     let (ready, away) = (router(7, Phase::Prepared), Member { ready: false, ..router(0, Phase::Off) });
     let next = |switch, members: &[&Member]| advance(switch, members.iter().copied().enumerate());
     let (switch, off) = (on(Phase::Prepared), Switch { enabled: false, ..on(Phase::Prepared) });
@@ -72,7 +72,7 @@ fn most_nodes_must_be_ready_to_go_forward() {
 }
 
 #[test]
-fn one_node_chooses_neither_phase_nor_step() {
+fn one_outlier_node_controls_neither_phase_nor_step() {
     let (switch, honest, odd) = (on(Phase::Required), router(7, Phase::Required), router(u64::MAX, Phase::Off));
     assert_eq!(switch.turned(true, &[&honest, &honest], 1000), switch);
     assert_eq!(switch.turned(true, &[&honest, &odd, &honest], 1000), Switch { step: 1000, ..switch });

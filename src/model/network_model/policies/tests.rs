@@ -36,7 +36,7 @@ fn allows(policies: &[Policy], source: End<'_>, destination: End<'_>, protocol: 
 }
 
 #[test]
-fn n29_policy_types_say_in_which_direction_a_pod_is_isolated() {
+fn policy_types_determine_the_isolated_direction() {
     let (db, other) = (pod("shop", "db"), pod("lab", "web"));
     let closed = json!([{"ports": [{"port": 1}]}]);
     for (spec, expected) in [
@@ -55,7 +55,7 @@ fn n29_policy_types_say_in_which_direction_a_pod_is_isolated() {
 }
 
 #[test]
-fn n29_allowances_add_up_and_both_ends_must_allow() {
+fn allow_rules_are_additive_and_both_ends_must_allow() {
     let (db, web) = (pod("shop", "db"), pod("shop", "web"));
     let policies = [
         policy("deny", json!({})),
@@ -71,7 +71,7 @@ fn n29_allowances_add_up_and_both_ends_must_allow() {
 }
 
 #[test]
-fn n30_peers_are_pods_namespaces_or_blocks() {
+fn peers_are_pods_namespaces_or_blocks() {
     let (db, web, lab_web, lab_job) = (pod("shop", "db"), pod("shop", "web"), pod("lab", "web"), pod("lab", "job"));
     let sources =
         [at(&web), at(&lab_web), at(&lab_job), End::Address(ip("192.0.2.1")), End::Address(ip("192.0.2.200"))];
@@ -95,7 +95,7 @@ fn n30_peers_are_pods_namespaces_or_blocks() {
 }
 
 #[test]
-fn n31_ports_are_numbers_ranges_or_names_in_the_destination() {
+fn ports_are_numbers_ranges_or_names_in_the_destination() {
     let (db, web) = (pod("shop", "db"), pod("shop", "web"));
     let tried = [(Tcp, 80), (Tcp, 8080), (Udp, 8080), (Sctp, 9000)];
     for (ports, expected) in [
@@ -115,7 +115,7 @@ fn n31_ports_are_numbers_ranges_or_names_in_the_destination() {
 }
 
 #[test]
-fn n32_a_pod_always_reaches_itself_and_its_node() {
+fn a_pod_always_reaches_itself_and_its_node() {
     let (db, policies) = (pod("shop", "db"), [policy("p", json!({"policyTypes": ["Ingress", "Egress"]}))]);
     let node = |name| End::Node(name, ip("192.0.2.1"));
     for (other, expected) in [(at(&db), true), (node("n1"), true), (node("n2"), false)] {
@@ -125,7 +125,7 @@ fn n32_a_pod_always_reaches_itself_and_its_node() {
 }
 
 #[test]
-fn e15_dns_counts_as_kube_dns_and_the_api_as_the_masters() {
+fn dns_counts_as_kube_dns_and_the_api_as_the_masters() {
     let (web, dns) = (pod("shop", "web"), Pod::dns(vec![("team".into(), "system".into())]));
     let masters: [SocketAddr; 2] = ["192.0.2.1:6443".parse().unwrap(), "192.0.2.2:6443".parse().unwrap()];
     let kube_dns = json!({"namespaceSelector": {"matchLabels": {"team": "system"}},

@@ -40,7 +40,7 @@ fn shown(outcome: Result<Plan, Status>, service: &Value) -> String {
 }
 
 #[test]
-fn a_new_service_has_the_families_that_its_policy_says() {
+fn new_service_gets_the_families_of_its_ip_family_policy() {
     let (prefer, require) =
         (json!({"ipFamilyPolicy": "PreferDualStack"}), json!({"ipFamilyPolicy": "RequireDualStack"}));
     let headless = |more: Value| {
@@ -93,7 +93,7 @@ fn a_new_service_has_the_families_that_its_policy_says() {
 }
 
 #[test]
-fn a_service_gains_and_loses_its_second_family_as_its_user_says() {
+fn service_gains_and_loses_its_second_family_on_request() {
     let single = json!({"clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"], "ipFamilies": ["IPv4"],
         "ipFamilyPolicy": "SingleStack"});
     let both = json!({"clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5", "fd00::9"], "ipFamilies": ["IPv4", "IPv6"],
@@ -158,7 +158,7 @@ fn some_change(random: &mut StdRng) -> Value {
 }
 
 #[test]
-fn no_address_is_lost_or_given_twice() {
+fn no_address_is_leaked_or_allocated_twice() {
     // Two and three addresses for three Services.
     let narrow = ["10.0.0.0/30", "fd00::/126"];
     let kind = kind::by_kind("v1", "Service").unwrap();
@@ -229,7 +229,7 @@ fn no_address_is_lost_or_given_twice() {
 }
 
 #[test]
-fn a_cluster_has_ipv6_ranges_that_can_work_or_none() {
+fn ipv6_cidrs_must_be_valid_or_absent() {
     let (pods, services) = (Some("fd12:1:2::/48"), Some("fd12:1:3::/112"));
     for (pods, services, wanted) in [
         (pods, services, ""),

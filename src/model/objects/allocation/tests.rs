@@ -38,7 +38,7 @@ fn words(result: Result<Plan, Status>) -> String {
 }
 
 #[test]
-fn what_cannot_be_given_is_refused() {
+fn unallocatable_requests_are_rejected() {
     let taken: Records<'_> = &[("10.96.0.9", "b"), ("10.96.0.8", ""), ("30080", "b"), ("30081", "")];
     let rows: Vec<(Value, &str)> = vec![
         (
@@ -107,7 +107,7 @@ fn what_cannot_be_given_is_refused() {
 }
 
 #[test]
-fn a_full_range_says_so() {
+fn exhausted_range_returns_an_error() {
     let records: Vec<(String, &str)> = (1..7).map(|last| (format!("10.0.0.{last}"), "b")).collect();
     let full: Vec<(&str, &str)> = records.iter().map(|(name, holder)| (name.as_str(), *holder)).collect();
     let found = words(planned(&["10.0.0.0/29"], None, &mut service(json!({})), &full));
@@ -132,7 +132,7 @@ fn a_full_range_says_so() {
 }
 
 #[test]
-fn a_new_service_gets_what_its_type_needs() {
+fn new_service_gets_the_allocations_its_type_needs() {
     let local = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
     let without = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]});
     let dns = json!([{"port": 53, "protocol": "UDP"}, {"port": 53, "protocol": "TCP"}, {"port": 80}]);
@@ -186,7 +186,7 @@ fn shown(service: &Value) -> String {
 }
 
 #[test]
-fn a_change_takes_and_frees_what_it_changes() {
+fn update_allocates_and_frees_only_changed_values() {
     let held = |more: Value| {
         let mut spec = json!({"type": "NodePort", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"],
             "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack", "ports": [{"port": 80, "nodePort": 30005}]});
@@ -233,7 +233,7 @@ fn a_change_takes_and_frees_what_it_changes() {
 }
 
 #[test]
-fn ranges_know_their_addresses() {
+fn address_ranges_parse_and_enumerate_their_addresses() {
     for bad in
         ["", "10.0.0.0", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0/8", "x/8", "fd00::/129", "10.0.0.0/08", "10.0.0.0/+8"]
     {
@@ -294,7 +294,7 @@ fn records_name_their_holder() {
 }
 
 #[test]
-fn ranges_have_parts() {
+fn ranges_support_inclusion_overlap_and_subnetting() {
     let range = |text: &str| text.parse::<AddressRange>().unwrap();
     for (one, other, includes, overlaps) in [
         ("10.0.0.0/8", "10.244.0.0/15", true, true),
@@ -315,7 +315,7 @@ fn ranges_have_parts() {
 }
 
 #[test]
-fn a_node_has_one_range_of_its_own() {
+fn each_node_gets_one_unique_pod_cidr() {
     let cluster = Network { pods: "10.1.4.0/22".parse().unwrap(), ..Network::DEFAULT };
     let named = |single: &str, all: &[&str]| json!({"podCIDR": single, "podCIDRs": all});
     let (first, fourth) = (named("10.1.4.0/24", &["10.1.4.0/24"]), named("10.1.7.0/24", &["10.1.7.0/24"]));
@@ -383,7 +383,7 @@ fn records_of_ranges_can_be_read_back() {
 }
 
 #[test]
-fn a_cluster_is_founded_with_ranges_that_can_work() {
+fn cluster_bootstrap_requires_valid_cidrs() {
     for (pods, services, wanted) in [
         ("10.244.0.0/15", "10.96.0.0/16", ""),
         ("192.168.0.0/20", "100.64.0.0/24", ""),

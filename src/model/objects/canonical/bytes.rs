@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_have_one_spelling() {
+    fn base64_values_are_canonicalized() {
         for (sent, stored) in [
             ("", ""),
             ("\n", ""),

@@ -10,7 +10,7 @@ fn of(name: &str) -> &'static Kind {
 }
 
 #[test]
-fn bad_bodies_are_refused_in_upstreams_words() {
+fn bad_bodies_are_rejected_with_upstream_messages() {
     let deep = format!("{{\"spec\":{}{}}}", "[".repeat(600), "]".repeat(600));
     let bomb = "[".repeat(1_000_000);
     for (kind, body, part) in [
@@ -80,7 +80,7 @@ fn bad_bodies_are_refused_in_upstreams_words() {
 }
 
 #[test]
-fn oddities_are_found_wherever_they_stand() {
+fn unknown_and_duplicate_fields_are_found_at_any_depth() {
     for (kind, body, expected) in [
         ("Pod", r#"{"spec":{}}"#, ""),
         ("Pod", r#"{"spec":{"foo":1}}"#, r#"unknown field "spec.foo""#),
@@ -130,7 +130,7 @@ fn the_last_of_two_keys_counts_and_types_are_filled_in() {
 }
 
 #[test]
-fn canonical_form_is_upstreams() {
+fn canonical_form_matches_upstream() {
     let probe =
         |probe: Value| json!({"spec": {"containers": [{"name": "c", "livenessProbe": probe, "resources": {}}]}});
     // What is always there, whatever was said.

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_as_upstreams() {
+    fn durations_are_formatted_like_upstream() {
         const HOUR: i64 = 3600;
         const DAY: i64 = 24 * HOUR;
         const YEAR: i64 = 365 * DAY;

@@ -33,7 +33,7 @@ fn shows(object: Value, ready: &str, status: &str, restarts: &str) {
 }
 
 #[test]
-fn odd_objects_have_rows_as_well() {
+fn malformed_objects_still_produce_rows() {
     for kind in kind::all() {
         let now = time::parse(NOW).unwrap();
         for odd in [json!({}), json!([]), json!(null), json!({"metadata": [], "spec": "x", "status": 3, "data": 7})] {
@@ -44,7 +44,7 @@ fn odd_objects_have_rows_as_well() {
 }
 
 #[test]
-fn headings_are_upstreams() {
+fn column_headers_match_upstream() {
     assert_eq!(
         headings("Pod"),
         [
@@ -113,7 +113,7 @@ fn containers(statuses: Value) -> Value {
 }
 
 #[test]
-fn pods_say_how_their_containers_are() {
+fn pod_status_column_reflects_container_states() {
     let running = json!({"ready": true, "restartCount": 0, "state": {"running": {}}});
     let unready = json!({"ready": false, "restartCount": 0, "state": {"running": {}}});
     let waiting = |reason: &str| json!({"ready": false, "restartCount": 3, "state": {"waiting": {"reason": reason}}});
@@ -139,7 +139,7 @@ fn pods_say_how_their_containers_are() {
 }
 
 #[test]
-fn restarts_say_when() {
+fn restarts_column_shows_the_last_restart_time() {
     let restarted = |count: i64, at: &str| json!({"ready": true, "restartCount": count, "state": {"running": {}}, "lastState": {"terminated": {"finishedAt": at}}});
     shows(containers(json!([restarted(2, BORN)])), "1/1", "Running", "2 (5m ago)");
     shows(
@@ -152,7 +152,7 @@ fn restarts_say_when() {
 }
 
 #[test]
-fn pods_without_containers_say_their_phase() {
+fn pod_without_container_statuses_shows_its_phase() {
     for (status, shown) in [
         (json!({"phase": "Pending"}), "Pending"),
         (json!({"phase": "Failed", "reason": "Evicted"}), "Evicted"),
@@ -168,7 +168,7 @@ fn pods_without_containers_say_their_phase() {
 }
 
 #[test]
-fn deleted_pods_terminate() {
+fn deleted_pod_shows_terminating() {
     for (status, shown) in [
         (json!({"phase": "Running"}), "Terminating"),
         (json!({"phase": "Pending"}), "Terminating"),
@@ -181,7 +181,7 @@ fn deleted_pods_terminate() {
 }
 
 #[test]
-fn init_containers_come_first() {
+fn init_container_status_takes_precedence() {
     let spec = json!({"initContainers": [{"name": "i0"}, {"name": "i1"}], "containers": [{"name": "c"}]});
     let done =
         json!({"name": "i0", "restartCount": 1, "state": {"terminated": {"exitCode": 0, "reason": "Completed"}}});

@@ -44,7 +44,7 @@ fn values_of_the_wrong_shape_are_left_alone() {
 }
 
 #[test]
-fn a_pod_is_filled_as_upstream_fills_it() {
+fn pod_defaults_match_upstream() {
     let found = filled("Pod", json!({"spec": {"containers": [{"name": "c", "image": "nginx"}]}}));
     assert_eq!(
         found,
@@ -60,7 +60,7 @@ fn a_pod_is_filled_as_upstream_fills_it() {
 }
 
 #[test]
-fn parts_of_a_pod_are_filled() {
+fn nested_pod_fields_are_defaulted() {
     let spec = |part: Value| json!({"spec": part});
     let container = |part: Value| json!({"spec": {"containers": [part]}});
     for (value, path, expected) in [
@@ -161,7 +161,7 @@ fn parts_of_a_pod_are_filled() {
 }
 
 #[test]
-fn workloads_are_filled() {
+fn workloads_are_defaulted() {
     let template =
         json!({"spec": {"containers": [{"name": "c", "image": "a:1", "resources": {"limits": {"cpu": "1"}}}]}});
     let found = filled("Deployment", json!({"spec": {"template": template}}));
@@ -220,7 +220,7 @@ fn workloads_are_filled() {
 }
 
 #[test]
-fn quality_follows_resources() {
+fn qos_class_follows_resources() {
     let with = |list: Value| json!({"containers": [{"resources": list}]});
     for (spec, expected) in [
         (json!({}), "BestEffort"),

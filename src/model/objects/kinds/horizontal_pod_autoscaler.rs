@@ -354,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_convert_without_loss() {
+    fn api_versions_convert_without_loss() {
         let pods = json!({"type": "Pods", "pods": {"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "1"}}});
         let stored = json!({
             "metadata": {"name": "a"},

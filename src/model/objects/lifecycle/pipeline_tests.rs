@@ -226,7 +226,7 @@ fn view(object: &Object, kind: &Kind, seed: u64) {
 }
 
 #[test]
-fn samples_of_every_kind_arrive() {
+fn samples_of_every_kind_pass_the_write_pipeline() {
     let samples = samples();
     assert_eq!(samples.len(), kind::stored().count());
     for value in samples {
@@ -236,7 +236,7 @@ fn samples_of_every_kind_arrive() {
 }
 
 #[test]
-fn damage_is_refused_or_harmless() {
+fn corrupted_samples_are_rejected_or_handled_safely() {
     let samples = samples();
     let mut arrived = 0;
     for seed in 1..=ROUNDS {

@@ -78,7 +78,7 @@ fn creation_sets_what_only_the_server_writes() {
 }
 
 #[test]
-fn another_object_is_not_an_update() {
+fn update_with_a_different_identity_is_rejected() {
     let old = json!({"metadata": {"name": "a", "namespace": "n", "uid": "u"}});
     for (metadata, code, message) in [
         (json!({"name": "b"}), 400, "the name of the object (b) does not match the name on the URL (a)"),
@@ -105,7 +105,7 @@ fn another_object_is_not_an_update() {
 }
 
 #[test]
-fn updates_touch_what_their_door_lets_through() {
+fn update_changes_only_the_fields_of_its_subresource() {
     let old = json!({
         "metadata": {"name": "a", "uid": "u", "generation": 3, "creationTimestamp": NOW, "labels": {"a": "1"}, "ownerReferences": [{"uid": "o"}]},
         "spec": {"x": 1}, "status": {"y": 1},
@@ -241,7 +241,7 @@ fn shown(deletion: &Deletion) -> String {
 }
 
 #[test]
-fn pods_get_their_grace() {
+fn pod_deletion_gets_a_grace_period() {
     let pod = |spec: Value, phase: &str, metadata: Value| {
         let mut pod =
             json!({"metadata": {"name": "a", "uid": "u", "generation": 1}, "spec": spec, "status": {"phase": phase}});
@@ -286,7 +286,7 @@ fn pods_get_their_grace() {
 }
 
 #[test]
-fn finalizers_and_policies_hold_an_object() {
+fn finalizers_and_propagation_policies_delay_deletion() {
     let set =
         |finalizers: Value| json!({"metadata": {"name": "a", "uid": "u", "generation": 1, "finalizers": finalizers}});
     let policy = |policy| DeleteOptions { propagation: Some(policy), ..DeleteOptions::default() };
@@ -332,7 +332,7 @@ fn finalizers_and_policies_hold_an_object() {
 }
 
 #[test]
-fn the_last_finalizer_lets_go() {
+fn removing_the_last_finalizer_deletes_the_object() {
     for (kind, metadata, expected) in [
         ("ReplicaSet", json!({}), false),
         ("ReplicaSet", json!({"deletionTimestamp": NOW, "finalizers": ["x"]}), false),
@@ -346,7 +346,7 @@ fn the_last_finalizer_lets_go() {
 }
 
 #[test]
-fn patches_in_the_middle_of_a_write_change_what_clients_may() {
+fn admission_patches_change_only_client_writable_fields() {
     let mut before =
         json!({"metadata": {"name": "a", "namespace": "n", "managedFields": [{"manager": "m"}]}, "spec": {"a": 1}});
     prepare_create(of("Deployment"), &mut before, "u", NOW, "").unwrap();

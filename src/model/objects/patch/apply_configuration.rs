@@ -81,7 +81,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn a_configuration_is_merged_and_what_is_atomic_is_refused() {
+    fn apply_configuration_merges_and_rejects_atomic_fields() {
         let kind = kind::by_kind("v1", "Pod").unwrap();
         let live = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"containers": [{"name": "a", "image": "i"}], "priority": 3}});
         let rows = [

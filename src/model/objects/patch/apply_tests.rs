@@ -130,7 +130,7 @@ fn list_elements_are_owned_by_their_keys() {
 }
 
 #[test]
-fn a_field_of_another_is_a_conflict() {
+fn field_owned_by_another_manager_is_a_conflict() {
     let live = first(deployment(), &deploy(json!({"replicas": 1, "paused": true})), "a");
     let wanted = deploy(json!({"replicas": 2, "paused": false}));
     let status = apply(deployment(), Some(&live), &wanted, "b", false, LATER, None).unwrap_err();
@@ -181,7 +181,7 @@ fn conflicts_name_updaters_with_their_version() {
 }
 
 #[test]
-fn dropped_fields_go_unless_another_owns_them() {
+fn omitted_fields_are_removed_unless_another_manager_owns_them() {
     let live = first(config_map(), &map(json!({"a": "1", "b": "2", "c": "3"})), "m");
     let live = then(config_map(), &live, &map(json!({"b": "2"})), "other");
     let mut edited = live.clone();
@@ -208,7 +208,7 @@ fn dropped_fields_go_unless_another_owns_them() {
 }
 
 #[test]
-fn dropped_elements_go_and_the_others_keep_their_place() {
+fn omitted_list_elements_are_removed_and_the_rest_keep_their_order() {
     let live =
         first(deployment(), &deploy(template(json!([{"name": "a", "image": "1"}, {"name": "b", "image": "2"}]))), "m");
     // Another adds an element between, and a field.
@@ -237,7 +237,7 @@ fn dropped_elements_go_and_the_others_keep_their_place() {
 }
 
 #[test]
-fn an_empty_struct_takes_away_nothing_of_what_it_held() {
+fn applying_an_empty_struct_keeps_its_existing_fields() {
     let mut live = deploy(json!({"template": {"spec": {}}}));
     canonicalize(deployment(), &mut live).unwrap();
     let once = then(deployment(), &live, &deploy(json!({})), "m");
@@ -247,7 +247,7 @@ fn an_empty_struct_takes_away_nothing_of_what_it_held() {
 }
 
 #[test]
-fn elements_are_found_again_however_their_keys_were_written() {
+fn list_elements_match_regardless_of_key_formatting() {
     let port = |port: Value| template(json!([{"name": "a", "ports": [port]}]));
     for (spec, path) in [
         // Keys that the canonical form leaves out,
@@ -285,7 +285,7 @@ fn sets_merge_by_value() {
 }
 
 #[test]
-fn an_apply_that_changes_nothing_moves_no_time() {
+fn no_op_apply_keeps_timestamps() {
     let live = first(config_map(), &map(json!({"a": "1"})), "m");
     assert_eq!(then(config_map(), &live, &map(json!({"a": "1"})), "m"), live);
     let changed = then(config_map(), &live, &map(json!({"a": "2"})), "m");
@@ -308,7 +308,7 @@ fn untracked_objects_get_a_first_owner() {
 }
 
 #[test]
-fn another_spelling_is_no_change() {
+fn equivalent_value_representation_is_not_a_change() {
     let limits = |cpu: &str| deploy(template(json!([{"name": "a", "resources": {"limits": {"cpu": cpu}}}])));
     let live = first(deployment(), &limits("1000m"), "m");
     assert_eq!(live["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"], "1");
@@ -333,7 +333,7 @@ fn status_belongs_to_its_subresource() {
 }
 
 #[test]
-fn a_named_revision_is_a_precondition() {
+fn resource_version_in_an_apply_is_a_precondition() {
     let mut live = first(config_map(), &map(json!({"a": "1"})), "m");
     live["metadata"]["resourceVersion"] = json!("5");
     let mut wanted = map(json!({"a": "2"}));
@@ -345,7 +345,7 @@ fn a_named_revision_is_a_precondition() {
 }
 
 #[test]
-fn client_side_apply_hands_over_to_kubectl() {
+fn client_side_apply_fields_migrate_to_kubectl() {
     let last = deploy(json!({"replicas": 1, "paused": true}));
     let mut live = last.clone();
     live["metadata"]["annotations"] = json!({LAST_APPLIED: last.to_string()});

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_changes_nothing() {
+    fn invalid_patch_is_rejected() {
         let object = value!({"metadata": {"name": "a"}, "list": [1]});
         let many = vec![value!({"op": "test", "path": "/metadata/name", "value": "a"}); JSON_OPERATIONS_MAX + 1];
         for (patch, code, text) in [
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_that_does_not_hold_is_no_fault_of_a_policy() {
+    fn failed_test_operation_skips_a_policy_patch_without_error() {
         let object = value!({"metadata": {"name": "a"}});
         let run = |first: Value| {
             json_if_tests_hold(&object, vec![first, value!({"op": "replace", "path": "/x", "value": 1})])
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_not_there_is_null() {
+    fn missing_field_is_treated_as_null() {
         let object = value!({"metadata": {"name": "a"}, "list": []});
         let patch = value!([
             {"op": "test", "path": "/metadata/finalizers", "value": null},
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_cannot_grow_without_end() {
+    fn growth_through_copy_operations_is_bounded() {
         let object = value!({"a": "x".repeat(1024)});
         let doubling: Vec<Value> =
             (0..40).map(|at| value!({"op": "copy", "from": "", "path": format!("/b{at}")})).collect();

@@ -192,7 +192,7 @@ mod tests {
 
     /// Patches of kubectl 1.32 for containers that have `old` ports and are to have `new` ones.
     #[test]
-    fn what_kubectl_applies_is_what_there_is_then() {
+    fn kubectl_apply_patches_produce_the_desired_container_ports() {
         let port = |name: &str, number: i64, protocol: &str| json!({"name": name, "containerPort": number, "protocol": protocol});
         let (udp, tcp, web) = (port("dns", 53, "UDP"), port("dns-tcp", 53, "TCP"), port("web", 80, "TCP"));
         let (udp2, tcp2) = (port("udp2", 53, "UDP"), port("tcp2", 53, "TCP"));
@@ -226,7 +226,7 @@ mod tests {
 
     /// The same for other lists.
     #[test]
-    fn so_is_what_it_applies_to_services_and_host_aliases() {
+    fn kubectl_apply_patches_produce_the_desired_service_ports_and_host_aliases() {
         let port = |name: &str, protocol: &str, target: i64| json!({"name": name, "port": 443, "protocol": protocol, "targetPort": target});
         let (live_udp, live_tcp) = (port("q", "UDP", 443), port("t", "TCP", 443));
         let (udp, tcp) = (json!({"name": "q", "port": 443, "protocol": "UDP"}), json!({"name": "t", "port": 443}));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn any_list_becomes_any_other() {
+    fn patch_transforms_any_port_list_into_any_other() {
         let of = |ports: &[Value]| json!([{"name": "c", "ports": ports}]);
         for old in lists().iter().filter(|old| !old.is_empty()) {
             for new in lists().iter().filter(|new| !new.is_empty()) {

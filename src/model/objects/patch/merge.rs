@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_objects_are_patches() {
+    fn merge_patch_must_be_an_object() {
         for bad in [json!(null), json!([]), json!("a"), json!(1)] {
             assert_eq!(merge(&json!({}), &bad).unwrap_err().code, 400);
         }

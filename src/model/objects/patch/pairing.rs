@@ -88,7 +88,7 @@ mod tests {
 
     /// Patches of kubectl 1.32, as `kubectl edit` sent them.
     #[test]
-    fn what_is_edited_is_what_there_is_then() {
+    fn kubectl_edit_patches_produce_the_edited_list() {
         let port = |name: &str, protocol: &str| json!({"containerPort": 53, "name": name, "protocol": protocol});
         let (udp, tcp, renamed) = (port("dns", "UDP"), port("dns-tcp", "TCP"), port("tcp2", "TCP"));
         let order = |number: usize| vec![json!({"containerPort": 53}); number];

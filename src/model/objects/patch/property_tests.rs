@@ -99,7 +99,7 @@ fn check_ownership(object: &Value, seed: u64) {
 }
 
 #[test]
-fn applies_and_updates_keep_their_promises() {
+fn random_applies_and_updates_preserve_ownership_invariants() {
     for seed in 1..=200 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut live: Option<Value> = None;
@@ -167,7 +167,7 @@ fn overlaid(object: &Value, configuration: &Value) -> Value {
 }
 
 #[test]
-fn a_strategic_patch_twice_is_the_patch_once() {
+fn strategic_patch_is_idempotent() {
     for seed in 1..=200 {
         let mut random = StdRng::seed_from_u64(seed);
         let object = some_configuration(&mut random);
@@ -186,7 +186,7 @@ fn a_strategic_patch_twice_is_the_patch_once() {
 
 /// Containers as a map from name to image.
 #[test]
-fn a_strategic_patch_does_to_each_element_what_it_says() {
+fn strategic_patch_applies_each_list_element_directive() {
     const NAMES: [&str; 3] = ["a", "b", "c"];
     const IMAGES: [Option<&str>; 3] = [None, Some("i:1"), Some("i:2")];
     for seed in 1..=2000 {
@@ -241,7 +241,7 @@ fn a_strategic_patch_does_to_each_element_what_it_says() {
 
 /// Labels are a map, finalizers a set.
 #[test]
-fn a_strategic_patch_does_to_maps_and_sets_what_it_says() {
+fn strategic_patch_applies_map_and_set_directives() {
     for seed in 1..=2000 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut labels: BTreeMap<&str, &str> = BTreeMap::new();
@@ -351,7 +351,7 @@ fn owners(object: &Value) -> Owners<'_> {
 }
 
 #[test]
-fn fields_belong_to_those_who_said_them_last() {
+fn fields_are_owned_by_their_last_writers() {
     const NOW: &str = "2026-07-24T08:00:00Z";
     let config_map = kind::by_kind("v1", "ConfigMap").expect("served");
     let (mut refused, mut taken) = (0, 0);

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_applied_scale_owns_the_number_of_its_object() {
+    fn applied_scale_owns_the_replicas_field() {
         let helm = json!({"f:spec": {"f:replicas": {}, "f:paused": {}}});
         let object = deployment(json!([entry("helm", "Apply", "", helm), entry("hpa", "Update", "scale", replicas())]));
         let refused = applied(&object, "ann", 5, false).unwrap_err();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_keeps_what_it_applies_again() {
+    fn reapplying_a_scale_keeps_ownership() {
         let object = deployment(json!([entry("ann", "Apply", "scale", replicas())]));
         for wanted in [2, 7, 0] {
             let owners = applied(&object, "ann", wanted, false).unwrap();

@@ -168,7 +168,7 @@ fn finalizers_merge_as_a_set() {
 }
 
 #[test]
-fn the_order_asked_for_wins() {
+fn set_element_order_directive_is_honored() {
     let original = containers(json!([{"name": "a"}, {"name": "b"}, {"name": "server"}]));
     let patch = json!({"spec": {
         "$setElementOrder/containers": [{"name": "b"}, {"name": "new"}, {"name": "a"}],

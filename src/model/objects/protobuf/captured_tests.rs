@@ -34,7 +34,7 @@ fn a_whole_pod_of_kubectl_reads_as_the_pod_it_copied() {
 }
 
 #[test]
-fn service_accounts() {
+fn captured_service_accounts_decode() {
     // kubectl create serviceaccount bot
     let body =
         "6b3873000a140a027631120e536572766963654163636f756e7412150a130a03626f7412001a0022002a003200380042001a002200";
@@ -51,7 +51,7 @@ fn service_accounts() {
 }
 
 #[test]
-fn a_budget_that_lets_nobody_go() {
+fn disruption_budget_with_zero_max_unavailable_decodes() {
     // kubectl create poddisruptionbudget zero --max-unavailable=0 --selector=a=b
     let body = concat!(
         "6b3873000a200a09706f6c6963792f76311213506f6444697372757074696f6e42756467657412360a140a047a65726f12",

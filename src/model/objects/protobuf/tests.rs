@@ -64,7 +64,7 @@ pub(super) fn named(name: &str) -> Bytes {
 }
 
 #[test]
-fn what_is_no_object_is_refused() {
+fn non_object_bodies_are_rejected() {
     let pod = |spec: Bytes| envelope("v1", "Pod", message().message(2, spec));
     let mut deep = message();
     for _ in 0..500 {
@@ -127,7 +127,7 @@ fn what_is_no_object_is_refused() {
 }
 
 #[test]
-fn every_prefix_of_a_body_is_answered() {
+fn truncated_or_corrupted_bodies_do_not_panic() {
     let object = message()
         .message(1, named("a").message(11, message().text(1, "k").text(2, "v")))
         .message(2, message().message(2, message().text(1, "c").text(2, "i")));
@@ -143,7 +143,7 @@ fn every_prefix_of_a_body_is_answered() {
 }
 
 #[test]
-fn random_bytes_are_answered() {
+fn random_bytes_do_not_panic() {
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     let mut random = move || {
         seed ^= seed << 13;
@@ -173,7 +173,7 @@ fn many_tiny_values_are_refused() {
 }
 
 #[test]
-fn nested_envelopes_end() {
+fn deeply_nested_envelopes_are_rejected() {
     let mut body = envelope("v1", "List", message());
     for _ in 0..200 {
         body = envelope("v1", "List", message().message(2, message().bytes(1, &body)));
@@ -182,7 +182,7 @@ fn nested_envelopes_end() {
 }
 
 #[test]
-fn unknown_numbers_are_told_by_their_place() {
+fn unknown_field_numbers_are_reported_with_their_path() {
     let container = |extra: Bytes| message().text(1, "c").text(2, "i").raw(&extra.0);
     let object = message()
         .message(1, named("p").text(99, "later"))
@@ -226,7 +226,7 @@ fn a_config_map_reads_as_its_json() {
 }
 
 #[test]
-fn a_deployment_keeps_the_zeros_that_count() {
+fn deployment_keeps_significant_zero_values() {
     let container = message()
         .text(1, "c")
         .text(2, "i")
@@ -337,7 +337,7 @@ fn options_scales_and_lists() {
 }
 
 #[test]
-fn pieces_of_a_message_merge_and_numbers_may_be_packed() {
+fn split_messages_merge_and_packed_numbers_decode() {
     let object = message()
         .message(1, message().text(1, "p"))
         .message(2, message().text(10, "n1").message(14, message().int(2, 5)))
@@ -375,7 +375,7 @@ pub(super) fn unhex(text: &str) -> Vec<u8> {
 
 /// Bodies that kubectl 1.32 sent to a logging server.
 #[test]
-fn bodies_of_kubectl_read_as_what_it_was_asked_for() {
+fn kubectl_bodies_decode_to_the_requested_objects() {
     for (hex, value) in [
         (
             // create configmap game --from-literal=a=1 --from-literal=empty=

@@ -111,7 +111,7 @@ fn one(ty: Type, said: Said, above: &[&str]) -> (Value, Wire) {
 }
 
 #[test]
-fn what_is_empty_is_stored_alike_however_it_was_sent() {
+fn empty_values_are_stored_identically_for_every_encoding() {
     for kind in kind::all().iter().filter(|kind| !kind.message.is_empty()) {
         let of = fields::message(&kind.message).unwrap();
         let mut forms = Vec::new();

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_says_what_was_written_and_both_steps_differ() {
+    fn record_round_trips_and_each_replacement_step_has_its_own_version() {
         let first = Authorities { fingerprint: "ab".into(), replacing: true, signing_key: "k".into() };
         let record = first.record("u", Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(Authorities::read(&record), Ok(first.clone()));

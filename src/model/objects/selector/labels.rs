@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_match_as_upstream_says() {
+    fn label_matching_follows_upstream() {
         let labels: Vec<(Box<str>, Box<str>)> =
             [("app", "web"), ("n", "5"), ("empty", ""), ("in", "x")].map(|(k, v)| (k.into(), v.into())).into();
         for (text, expected) in [

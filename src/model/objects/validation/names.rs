@@ -236,7 +236,7 @@ mod tests {
     type Rule = fn(&str) -> Vec<String>;
 
     #[test]
-    fn bad_names_are_told_why() {
+    fn invalid_names_are_rejected_with_a_reason() {
         let long = "a".repeat(254);
         let rows: &[(Rule, &str, usize)] = &[
             (dns_label, "", 1),

@@ -491,7 +491,7 @@ fn bad_placements_are_refused() {
 }
 
 #[test]
-fn a_running_pod_changes_only_where_it_may() {
+fn pod_update_may_change_only_mutable_fields() {
     let old =
         pod(json!({"tolerations": [{"key": "a", "operator": "Exists"}], "activeDeadlineSeconds": 10, "nodeName": "n"}));
     let new = |spec: Value| with(old.clone(), json!({"spec": spec}));

@@ -39,7 +39,7 @@ fn chosen(claim: &PersistentVolumeClaim, volumes: &[Arc<PersistentVolume>]) -> S
 
 /// A volume fits by class, mode, size, access modes, labels and owner; the tightest one is taken.
 #[test]
-fn the_tightest_free_volume_is_taken() {
+fn smallest_fitting_available_volume_is_chosen() {
     for (change, expected) in [
         (json!({}), "v"),
         (json!({"spec.storageClassName": "slow"}), ""),
@@ -69,7 +69,7 @@ fn the_tightest_free_volume_is_taken() {
 }
 
 #[test]
-fn a_selector_is_for_labels_of_volumes() {
+fn claim_selector_matches_volume_labels() {
     let labelled = volume("labelled", json!({"metadata.labels": {"disk": "ssd"}}));
     let plain = volume("a-plain", json!({}));
     let selecting = claim(json!({"spec.selector": {"matchLabels": {"disk": "ssd"}}}));
@@ -105,7 +105,7 @@ fn classes(list: Value) -> Classes {
 }
 
 #[test]
-fn the_newest_default_counts_and_local_path_steps_aside() {
+fn newest_default_class_wins_and_local_path_yields_to_user_classes() {
     let class = |name: &str, created: &str, default: &str| {
         json!({"metadata": {"name": name, "creationTimestamp": created,
             "annotations": {"storageclass.kubernetes.io/is-default-class": default}}, "provisioner": "p"})
@@ -146,7 +146,7 @@ fn a_new_volume_is_bound_to_its_claim_and_its_node() {
 }
 
 #[test]
-fn the_binding_of_a_volume_says_who_made_it() {
+fn volume_binding_records_who_created_it() {
     let mut free = json!({"metadata": {"name": "v"}, "spec": {}, "status": {"phase": "Available"}});
     bind_volume(&mut free, &claim_value(json!({})));
     assert_eq!((&free["spec"]["claimRef"]["uid"], &free["status"]["phase"]), (&json!("u"), &json!("Bound")));

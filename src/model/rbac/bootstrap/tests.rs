@@ -34,7 +34,7 @@ fn cluster() -> Index {
 }
 
 #[test]
-fn every_object_is_valid_and_there_once() {
+fn bootstrap_objects_are_valid_and_unique() {
     let objects = built_in();
     let mut seen = BTreeSet::new();
     for (kind, object) in &objects {
@@ -75,7 +75,7 @@ fn every_binding_finds_its_role() {
 }
 
 #[test]
-fn callers_may_do_what_they_may_do_elsewhere() {
+fn default_permissions_match_upstream() {
     let index = cluster();
     let may = |user: &str, groups: &[&str], wanted: &str| {
         let groups: Vec<String> = groups.iter().map(|group| (*group).to_owned()).collect();
@@ -110,7 +110,7 @@ fn callers_may_do_what_they_may_do_elsewhere() {
 }
 
 #[test]
-fn admin_edit_and_view_hold_one_another() {
+fn admin_includes_edit_and_edit_includes_view() {
     let index = cluster();
     let rules = |name: &str| {
         let role = crate::RoleRef { group: GROUP.into(), kind: "ClusterRole".into(), name: name.into() };
@@ -141,7 +141,7 @@ fn admin_edit_and_view_hold_one_another() {
 }
 
 #[test]
-fn damaged_lines_are_named() {
+fn malformed_policy_lines_are_reported() {
     for (text, line, reason) in [
         ("  get core pods", 1, "belongs to no object"),
         ("\nclusterrole a\n  get core\n", 3, "is neither rule nor subject of the object above it"),

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pre_vote_is_granted_only_without_a_leader_and_to_a_log_as_new() {
+    fn pre_vote_is_granted_only_without_a_leader_and_to_an_up_to_date_log() {
         let lease = Duration::from_millis(350);
         let voter = Voter { id: 2, leads: false, asking: false, silence: lease, term: 4, last_log_id: id(4, 10) };
         let ask = PreVote { term: 5, last_log_id: id(4, 10) };
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_voters_hold_elections_and_a_single_one_at_once() {
+    async fn only_voters_campaign_and_a_sole_voter_does_so_immediately() {
         let now = Instant::now();
         let (early, late) = (now + Duration::from_secs(1), now - Duration::from_millis(1));
         let look = Duration::from_millis(60);

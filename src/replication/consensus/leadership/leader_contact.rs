@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silence_is_extended_for_a_limited_time() {
+    async fn leader_contact_timeout_is_extended_for_a_limited_time() {
         let ms = Duration::from_millis;
         let contact = LeaderContact::new(ms(1_000));
         let silence = || contact.silent_since().elapsed();

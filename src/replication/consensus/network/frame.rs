@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn frames_come_out_as_they_went_in() {
+    async fn frames_round_trip() {
         let mut bytes = encode(Kind::Request, 7, &"one").unwrap();
         bytes.extend(encode(Kind::Response, 8, &vec![1_u8, 2]).unwrap());
         let mut input = bytes.as_slice();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nonsense_is_refused() {
+    async fn malformed_frames_are_rejected() {
         let good = encode(Kind::Request, 7, &"one").unwrap();
         let cases: [&[u8]; 4] =
             [&[0xff; 40], &[3, 0, 0, 0, 1, 2, 3], &good[..good.len() - 1], &[9, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0]];

@@ -267,7 +267,7 @@ mod tests {
 
     /// A test instead of a target in `chaos/fuzz`, which would have to build RocksDB once more for this crate.
     #[tokio::test]
-    async fn damaged_messages_do_no_harm() {
+    async fn corrupted_messages_do_not_panic() {
         check_damaged(Kind::Hello, &Hello { cluster: "c".into(), from: 1, to: 2 }).await;
         for request in requests() {
             check_damaged(Kind::Request, &request).await;

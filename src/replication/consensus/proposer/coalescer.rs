@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_take_turns() {
+    fn batch_takes_requests_from_each_origin_class_in_turn() {
         let coalescer = Coalescer::new();
         for id in 0..5 {
             drop(coalescer.submit(transaction(Origin::Client("u".into()), id, 0)).unwrap());
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_a_size_and_a_large_transaction_goes_alone() {
+    fn entry_size_is_limited_and_a_large_transaction_gets_its_own_entry() {
         let coalescer = Coalescer::new();
         let client = || Origin::Client("u".into());
         // 128 bytes each: 3000 are about 384 KiB, 9000 are more than an entry.
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_have_a_limit_and_close() {
+    fn queues_are_bounded_and_can_be_closed() {
         let coalescer = Coalescer::new();
         let mut receivers = Vec::new();
         for id in 0..WAITING_MAX as u128 {

@@ -49,7 +49,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test]
-    async fn it_approaches_the_clock_and_never_jumps() {
+    async fn log_time_converges_to_the_wall_clock_without_jumps() {
         let start = Instant::now();
         let mut time = LogTime::after(100_000, start, 500 * SECOND);
         assert_eq!(time.next(start, 500 * SECOND), 100_000, "no jump at the beginning");
@@ -66,7 +66,7 @@ mod tests {
 
     /// Three leaders in succession, whose clocks differ by hours: a write of the first is repeated at each.
     #[tokio::test]
-    async fn a_repeat_is_known_on_whatever_clocks() {
+    async fn retried_write_is_deduplicated_despite_clock_skew() {
         let start = Instant::now();
         let wall = |hours: u64| Duration::from_secs(1_000_000 + 3_600 * hours);
         for clocks in [[5, 9, 1], [5, 1, 9], [5, 5, 5]] {

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waits_end_with_the_writer() {
+    async fn waiters_are_released_when_the_writer_stops() {
         let durability = Durability::default();
         durability.begin(10);
         durability.synced(id(9));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_leaves_nothing_open() {
+    fn truncation_leaves_no_index_waiting_for_fsync() {
         let durability = Durability::default();
         durability.begin(10);
         durability.synced(id(10));

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_needs_what_reachable_voters_know_as_committed() {
+    fn candidate_needs_all_entries_that_reachable_voters_know_as_committed() {
         let (now, own) = (Instant::now(), position(at(3, 10), &[1, 2, 3]));
         let ahead = position(at(3, 20), &[1, 2, 3]);
         let known = ledger(&own, &[(2, &ahead)], now);
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_with_the_same_log_ids_is_told_by_its_tenures() {
+    fn divergence_with_equal_log_ids_is_detected_by_tenure_records() {
         let (now, own) = (Instant::now(), position(at(3, 30), &[1, 2, 3]));
         let mut known = Ledger::new(1, "c", None);
         known.record_span(Span { first: 22, last: 30, incarnation: 7 });
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_diverged_master_went_back_if_the_others_saw_it_further_on() {
+    fn diverged_master_is_rolled_back_if_peers_saw_a_higher_commit_index() {
         let (now, own) = (Instant::now(), position(at(3, 30), &[1, 2, 3]));
         for (index, went_back) in [(30, false), (31, true)] {
             let mut known = Ledger::new(1, "c", None);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_minority_stops() {
+    fn only_the_minority_side_of_a_divergence_stops() {
         let now = Instant::now();
         let outvoted = |voters: &[u64], others: &[u64], their_voters: &[u64], leads| {
             let (own, other) = (position(at(3, 30), voters), Position { leads, ..position(at(4, 25), their_voters) });

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, put, soon, wait_until};
 use crate::Role;
 
 #[test]
-fn writes_go_on_when_the_leader_dies_and_it_comes_back() {
+fn writes_continue_after_leader_failure_and_the_old_leader_rejoins() {
     let mut cluster = Cluster::new(3);
     let first = cluster.wait_leader();
     cluster.nodes[first].write("before", "1").unwrap();
@@ -33,7 +33,7 @@ fn writes_go_on_when_the_leader_dies_and_it_comes_back() {
 }
 
 #[test]
-fn all_masters_restart_with_everything() {
+fn full_cluster_restart_loses_no_data() {
     let mut cluster = Cluster::new(3);
     cluster.wait_leader();
     for round in 0..20 {
@@ -172,7 +172,7 @@ fn a_frozen_leader_is_replaced_and_its_writes_are_fenced() {
 }
 
 #[test]
-fn without_a_quorum_nothing_is_promised() {
+fn reads_and_writes_fail_without_a_quorum() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     for follower in cluster.followers() {
@@ -195,7 +195,7 @@ fn without_a_quorum_nothing_is_promised() {
 /// A leader whose appends reach no other master, though all other messages do: it has the longest log, so the other
 /// master cannot take over.
 #[test]
-fn a_leader_that_is_not_heard_gives_up_and_leads_again() {
+fn isolated_leader_steps_down_and_can_be_reelected() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (other, third) = (cluster.followers()[0], cluster.followers()[1]);
@@ -251,7 +251,7 @@ fn slow_answers_depose_nobody() {
 }
 
 #[test]
-fn a_write_is_done_once_on_whatever_clocks() {
+fn write_is_applied_once_despite_clock_skew() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let others = cluster.followers();
@@ -326,7 +326,7 @@ fn a_new_leader_hands_over_in_one_election() {
 }
 
 #[test]
-fn a_failing_disk_ends_the_master() {
+fn disk_failure_stops_the_master() {
     let cluster = Cluster::new(1);
     cluster.wait_leader();
     let node = &cluster.nodes[0];

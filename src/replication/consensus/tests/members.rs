@@ -10,7 +10,7 @@ use super::cluster::{Cluster, soon, wait_until};
 use crate::{Consensus, Error, Member};
 
 #[test]
-fn the_second_master_votes_when_the_third_does() {
+fn second_master_becomes_a_voter_together_with_the_third() {
     let mut cluster = Cluster::new(1);
     cluster.join();
     cluster.nodes[0].write("a", "1").unwrap();
@@ -50,7 +50,7 @@ fn admission_is_idempotent_and_ids_are_not_shared() {
 }
 
 #[test]
-fn a_wiped_master_comes_back_under_a_new_id_in_its_old_place() {
+fn wiped_master_rejoins_under_a_new_id_and_replaces_its_old_member() {
     let mut cluster = Cluster::new(3);
     let gone = cluster.followers()[0];
     let gone_id = cluster.nodes[gone].id;
@@ -128,7 +128,7 @@ fn masters_that_moved_find_each_other_through_the_one_that_stayed() {
 }
 
 #[test]
-fn masters_that_all_moved_find_each_other_where_they_are_told_to_look() {
+fn masters_that_all_moved_reconnect_through_configured_addresses() {
     let mut cluster = Cluster::new(3);
     cluster.nodes[0].write("a", "1").unwrap();
     for position in 0..3 {
@@ -181,7 +181,7 @@ fn a_dead_learner_is_replaced_by_one_of_its_name() {
 }
 
 #[test]
-fn a_master_alone_may_move() {
+fn single_master_can_change_its_address() {
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].kill();
     cluster.start_elsewhere(0);
@@ -236,7 +236,7 @@ fn removal_keeps_the_quorum() {
 }
 
 #[test]
-fn a_removed_master_votes_until_the_others_can_do_without() {
+fn removed_master_keeps_voting_until_the_quorum_no_longer_needs_it() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let [dead, removed] = cluster.followers()[..] else { panic!("two followers") };

@@ -6,7 +6,7 @@ use store::{Error, NodeHeartbeat, Proposer, TRANSACTION_BYTES_MAX};
 use super::cluster::{Cluster, key, put, soon, transaction, wait_until};
 
 #[test]
-fn three_masters_take_writes_and_answer_reads_alike() {
+fn three_masters_all_accept_writes_and_return_the_same_reads() {
     let cluster = Cluster::new(3);
     cluster.wait_leader();
     for (position, node) in cluster.nodes.iter().enumerate() {
@@ -27,7 +27,7 @@ fn three_masters_take_writes_and_answer_reads_alike() {
 }
 
 #[test]
-fn answers_are_definite() {
+fn proposals_return_definite_results_through_leader_and_follower() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let follower = cluster.followers()[0];
@@ -121,7 +121,7 @@ fn usage_is_recorded_and_read_through_any_master() {
 }
 
 #[test]
-fn a_duty_is_bound_to_its_tenure_and_its_master() {
+fn fenced_write_is_rejected_from_another_term_or_master() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let token = cluster.nodes[leader].token().unwrap();

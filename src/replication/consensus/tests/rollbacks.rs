@@ -160,7 +160,7 @@ fn two_rolled_back_masters_elect_the_third() {
 }
 
 #[test]
-fn masters_that_all_went_back_go_on_from_the_newest() {
+fn cluster_continues_from_the_newest_log_when_all_masters_are_rolled_back() {
     let mut cluster = Cluster::new(3);
     for position in 0..3 {
         write(&cluster, position, &format!("before-{position}"), 1);
@@ -202,7 +202,7 @@ fn a_rolled_back_leader_gives_up_its_term() {
 }
 
 #[test]
-fn different_entries_under_one_id_cut_a_master_off() {
+fn different_entries_with_the_same_log_id_mark_a_master_as_diverged() {
     let cluster = Cluster::new(3);
     write(&cluster, 0, "a", 1);
     until("the difference is found", || {
@@ -242,7 +242,7 @@ fn the_only_master_with_committed_entries_stops_and_keeps_them() {
 }
 
 #[test]
-fn a_founder_from_before_the_others_joined_ends_nobody() {
+fn first_master_restored_to_before_the_joins_stops_no_other_master() {
     let mut cluster = Cluster::new(1);
     take_snapshot(&mut cluster, 0);
     cluster.join();
@@ -305,7 +305,7 @@ fn a_second_process_of_a_running_master_is_refused() {
 }
 
 #[test]
-fn the_only_voter_keeps_its_tenure_however_slow_it_is() {
+fn sole_voter_stays_leader_however_slow_it_is() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     let token = until("it leads", || node.token());

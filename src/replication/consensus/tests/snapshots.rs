@@ -97,7 +97,7 @@ fn lagging() -> (Cluster, usize, usize, usize) {
 
 /// A disk that gives back something else than was written must not reach another master, nor end this one.
 #[test]
-fn a_snapshot_that_was_damaged_on_the_disk_is_made_anew() {
+fn snapshot_corrupted_on_disk_is_rebuilt() {
     for place in [None, Some(20)] {
         let mut cluster = Cluster::with_snapshots(3, 20);
         let behind = cluster.followers()[0];

@@ -70,7 +70,7 @@ async fn nothing_is_applied_before_it_is_on_disk() {
 }
 
 #[tokio::test]
-async fn rows_are_written_before_the_next_job_or_without_one() {
+async fn applied_rows_are_flushed_before_the_next_job_or_when_idle() {
     let (_folder, mut log, mut machine) = Builder.build().await.unwrap();
     let applied = |log: &LogStore| {
         let bytes = log.storage().applied().unwrap()?;

@@ -103,7 +103,7 @@ impl World {
 }
 
 #[test]
-fn nothing_is_recorded_before_its_level() {
+fn nothing_is_journaled_below_the_required_cluster_level() {
     let mut world = World::at_level(1);
     world.write(agent(), vec![put("configmaps", "a", json!({}))]);
     world.write(agent(), vec![delete("configmaps", "a")]);
@@ -114,7 +114,7 @@ fn nothing_is_recorded_before_its_level() {
 }
 
 #[test]
-fn edits_are_recorded_without_side_changes_status_and_leases() {
+fn journal_skips_side_effects_status_updates_and_leases() {
     let mut world = World::at_level(2);
     world.write(
         editor("ann"),
@@ -230,7 +230,7 @@ fn restarts_and_snapshots_change_nothing_in_a_random_log() {
 }
 
 #[test]
-fn a_long_cascade_names_its_user_to_the_end() {
+fn long_deletion_cascade_is_attributed_to_its_user_throughout() {
     let mut world = World::at_level(2);
     let names = || (0..OWNER_SEARCH_MAX + 10).map(|index| index.to_string());
     let owned = json!({"ownerReferences": [{"uid": "owner"}]});
@@ -288,7 +288,7 @@ fn limits_drop_the_oldest_entries_and_refuse_no_write() {
 }
 
 #[test]
-fn the_content_of_a_secret_goes_after_a_day_or_with_its_key() {
+fn secret_content_is_dropped_after_a_day_or_with_its_key() {
     let mut world = World::at_level(2);
     let now = jiff::Timestamp::UNIX_EPOCH;
     for number in [1, 2] {

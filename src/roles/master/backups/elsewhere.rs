@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn copies_are_whole_and_few() {
+    async fn offsite_copies_are_complete_and_pruned() {
         // Another disk than that of the data.
         let (own, share) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
         let elsewhere = Elsewhere { folder: Some(share.path().to_owned()), hook: None };
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hook_says_why_it_failed() {
+    async fn hook_failure_reports_its_reason() {
         let folder = tempfile::tempdir().unwrap();
         let hook = folder.path().join("hook");
         fs::write(&hook, "#!/bin/sh\n[ \"$1\" = /b ] && exit 0\necho 'no bucket' >&2\nexit 4\n").unwrap();

@@ -412,7 +412,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_when_and_by_whom() {
+    fn backup_names_include_time_and_master() {
         let name = format!("20260102T030405Z-{}{SUFFIX}", in_name("m 1/ü"));
         assert_eq!(name, "20260102T030405Z-m-1--.backup");
         assert_eq!(made(&name), "2026-01-02T03:04:05Z".parse().ok());

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_take_turns() {
+    fn backup_schedules_are_staggered_across_masters() {
         let due = |position| (0..7200).filter(|now| next_in(*now, 3600, position, 3) == 3600).collect::<Vec<_>>();
         assert_eq!([due(0), due(1), due(2)], [[0, 3600], [1200, 4800], [2400, 6000]]);
         assert_eq!((next_in(3599, 3600, 0, 1), next_in(1, 3600, 0, 1)), (1, 3599));
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_turn_follows_masters_that_join_meanwhile() {
+    fn first_backup_slot_adapts_to_masters_that_join_meanwhile() {
         // It is added at second 10 as the first of two, and is the second of three from second 100 on.
         let place = |now| match now {
             0..10 => (None, 0),

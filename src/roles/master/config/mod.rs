@@ -374,7 +374,7 @@ mod tests {
     const GOOD: &str = "name: m\ndir: /d\napi: {listen: '127.0.0.1:1'}\npeers: {listen: '127.0.0.1:2'}\n";
 
     #[test]
-    fn a_short_file_is_enough() {
+    fn minimal_config_file_is_valid() {
         let options = master(GOOD).unwrap();
         assert_eq!(options.api.advertise, "127.0.0.1:1");
         assert_eq!(options.node_grace, Duration::from_secs(4));
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founder_names_the_ranges_of_its_cluster() {
+    fn first_master_configures_the_cluster_cidrs() {
         assert_eq!(master(GOOD).unwrap().network, Network::DEFAULT);
         let ranges = |pods: &str, services: &str| {
             master(&format!("{GOOD}podRange: {pods}\nserviceRange: {services}\n")).map(|options| options.network)
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_ranges_are_named_together() {
+    fn ipv6_pod_and_service_cidrs_must_be_set_together() {
         let (pods, services) = ("podRangeIPv6: fd12::/48\n", "serviceRangeIPv6: fd13::/112\n");
         let network = master(&format!("{GOOD}{pods}{services}")).unwrap().network;
         assert_eq!(network, Network::DEFAULT.with_ipv6(Some("fd12::/48"), Some("fd13::/112")).unwrap());
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_samples_are_what_the_program_reads() {
+    fn sample_config_files_parse() {
         let master = parsed::<MasterFile>(include_str!("../../../../config/master.yaml"));
         let options = master.options().expect("the sample is complete");
         assert_eq!((options.peers.advertise.as_str(), options.join), ("10.0.0.1:6444", None));
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_their_key() {
+    fn config_errors_name_their_key() {
         let rows = [
             (GOOD.replace("name: m", "nam: m"), "nam"),
             (GOOD.replace("127.0.0.1:1", "0.0.0.0:1"), "api.advertise"),

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_become_gauges() {
+    fn raft_status_is_exported_as_gauges() {
         let status = json!({
             "id": 1, "quorum": true, "fsync_recent_us": 250_000,
             "members": [

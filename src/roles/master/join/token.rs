@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn checking_counts_nothing() {
+    async fn checking_a_token_does_not_consume_a_use() {
         let world = World::new(1);
         check(&world.store, &world.token, JoinRole::Node, "one").await.unwrap();
         assert_eq!(world.record().uses_left, Some(1));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_two_that_race_for_the_last_use_one_gets_it() {
+    async fn only_one_of_two_racing_joiners_gets_the_last_use() {
         let world = World::new(1);
         world.join_first("quick");
         let refused = world.joins("slow").await.unwrap_err();

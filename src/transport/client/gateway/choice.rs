@@ -76,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn readiness_beats_habit() {
+    fn ready_master_is_preferred_to_the_current_unready_one() {
         assert_eq!(check("rnr", Some(2), &[]), Some(1));
         assert_eq!(check("srr", Some(1), &[]), Some(2));
         assert_eq!(check("dur", Some(1), &[]), Some(3));
     }
 
     #[test]
-    fn without_a_ready_one_any_that_answers_serves() {
+    fn any_responding_master_is_used_when_none_is_ready() {
         assert_eq!(check("dsn", Some(2), &[]), Some(3));
         assert_eq!(check("ddu", Some(1), &[]), Some(3));
         assert_eq!(check("nnd", Some(2), &[]), Some(2));

@@ -336,7 +336,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_master_that_is_left_behind_keeps_no_connections() {
+    async fn dropped_master_keeps_no_connections() {
         let masters = [1, 2].map(|port| Address::new("m", port).unwrap());
         let table = MasterTable::new(&masters);
         let unready = || Health::NotReady { reason: "no leader is known here".to_owned() };

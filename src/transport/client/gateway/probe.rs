@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_goes_down_by_missing_twice() {
+    fn master_is_down_after_two_missed_probes() {
         let suspect = health_after(READY, missed(), 2);
         assert!(matches!(suspect, Health::Suspect { misses: 1, .. }));
         let down = health_after(suspect.clone(), missed(), 2);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn certainty_needs_no_repetition_and_our_own_stall_says_nothing() {
+    fn refused_connection_marks_down_at_once_and_a_local_stall_is_ignored() {
         let refused = ProbeResult::Refused("refused".to_owned());
         assert!(matches!(health_after(READY, refused, 2), Health::Down { .. }));
         assert_eq!(health_after(READY, ProbeResult::Void, 2), READY);

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_read_as_people_save_it() {
+    fn hand_edited_kubeconfig_text_is_parsed() {
         let text = "current-context: ä\r\n";
         let wide = |order: fn(u16) -> [u8; 2]| -> Vec<u8> {
             std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(order).collect()
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_parts_are_no_mistake() {
+    fn empty_and_null_sections_are_accepted() {
         let nothing =
             "apiVersion: v1\nkind: Config\nclusters: null\ncontexts: []\ncurrent-context: \"\"\nusers: null\n";
         for text in ["", "# nothing yet\n", "{}", nothing, "users:\n- name: u\n"] {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_that_sets_a_value_wins() {
+    fn first_file_that_sets_a_value_wins() {
         let one = "users: [{name: a, user: {client-certificate: one.pem}}]";
         let two = "current-context: two\nusers:\n\
                    - {name: a, user: {client-certificate: two.pem, client-key: two.key}}\n\

@@ -99,7 +99,7 @@ async fn a_write_cut_off_by_a_freeze_is_unknown_unless_repeatable() {
 }
 
 #[tokio::test]
-async fn reads_go_elsewhere_when_a_master_is_unavailable_and_writes_are_told() {
+async fn unavailable_master_makes_reads_fail_over_and_writes_return_the_error() {
     let busy = |_| Some(json(503, &value!({"kind": "Status", "reason": "ServiceUnavailable", "message": "no leader"})));
     let (one, two) = (FakeMaster::start(busy).await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
@@ -109,7 +109,7 @@ async fn reads_go_elsewhere_when_a_master_is_unavailable_and_writes_are_told() {
 }
 
 #[tokio::test]
-async fn when_all_are_unavailable_their_own_words_are_returned() {
+async fn server_error_is_returned_when_all_masters_are_unavailable() {
     let busy = |_| Some(json(503, &value!({"message": "the quorum is lost"})));
     let one = FakeMaster::start(busy).await;
     let error = client(&[&one]).json(Call::get("/x").deadline(Duration::from_millis(700))).await.unwrap_err();
@@ -147,7 +147,7 @@ async fn refusals_are_decoded_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn throttled_calls_come_back_when_asked_to() {
+async fn throttled_calls_honor_retry_after() {
     let count = AtomicUsize::new(0);
     let one = FakeMaster::start(move |_| {
         Some(if count.fetch_add(1, Ordering::SeqCst) == 0 {
@@ -180,7 +180,7 @@ async fn lists_are_joined_from_their_pages() {
 }
 
 #[tokio::test]
-async fn answers_have_a_limit() {
+async fn response_size_is_limited() {
     let one = FakeMaster::start(|_| Some(json(200, &value!({"data": "x".repeat(5000)})))).await;
     let endpoints = Endpoints::in_order([one.address.clone()]).unwrap();
     let options = Options { answer_bytes_max: 1000, ..Options::default() };
@@ -191,7 +191,7 @@ async fn answers_have_a_limit() {
 }
 
 #[tokio::test]
-async fn one_master_can_be_asked_alone() {
+async fn call_can_target_a_single_master() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
     let response = client.request_to(&two.address, Call::get("/x")).await.unwrap();
@@ -203,7 +203,7 @@ async fn one_master_can_be_asked_alone() {
 }
 
 #[tokio::test]
-async fn a_master_that_gave_up_waiting_leaves_a_write_unknown() {
+async fn server_side_timeout_leaves_the_write_outcome_unknown() {
     let late = |_| Some(json(504, &value!({"reason": "Timeout", "message": "no quorum in time"})));
     let (one, two) = (FakeMaster::start(late).await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
@@ -213,7 +213,7 @@ async fn a_master_that_gave_up_waiting_leaves_a_write_unknown() {
 }
 
 #[tokio::test]
-async fn a_guarded_update_is_repeated_and_a_blind_one_is_not() {
+async fn conditional_update_is_retried_and_an_unconditional_one_is_not() {
     let (one, two) = (FakeMaster::start(|_| None).await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
     let guarded = tokio::spawn({
@@ -228,7 +228,7 @@ async fn a_guarded_update_is_repeated_and_a_blind_one_is_not() {
 }
 
 #[tokio::test]
-async fn a_replaced_certificate_is_shown_after_reconnecting() {
+async fn replaced_certificate_is_presented_after_reconnecting() {
     let one = FakeMaster::ready("one").await;
     let client = client(&[&one]);
     client.get("/x").await.unwrap();
@@ -238,7 +238,7 @@ async fn a_replaced_certificate_is_shown_after_reconnecting() {
 }
 
 #[tokio::test]
-async fn http_1_is_spoken_where_it_must_be() {
+async fn http1_is_used_where_required() {
     let tls = crate::fake::server_tls().with_http_1_only();
     let one = FakeMaster::start_with(tls, |call| Some(json(200, &value!({"path": call.path})))).await;
     let client = client(&[&one]);

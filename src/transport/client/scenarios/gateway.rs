@@ -102,7 +102,7 @@ async fn leading(name: &'static str, leads: &Arc<Mutex<&'static str>>) -> FakeMa
 }
 
 #[tokio::test]
-async fn new_connections_follow_the_lead() {
+async fn new_connections_go_to_the_new_leader() {
     let leads = Arc::new(Mutex::new("two"));
     let (one, two) = (leading("one", &leads).await, leading("two", &leads).await);
     let running = start(&[&one, &two], options()).await;
@@ -188,7 +188,7 @@ async fn the_wait_for_a_slow_master_is_limited() {
 }
 
 #[tokio::test]
-async fn a_call_in_flight_is_told_when_its_master_freezes() {
+async fn in_flight_call_fails_when_its_master_freezes() {
     let slow = |name: &'static str| {
         move |call: crate::fake::Call| (call.path != "/slow").then(|| json(200, &value!({"master": name})))
     };
@@ -209,7 +209,7 @@ async fn a_call_in_flight_is_told_when_its_master_freezes() {
 }
 
 #[tokio::test]
-async fn a_dead_master_is_left_and_found_again() {
+async fn dead_master_is_avoided_and_used_again_after_recovery() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let running = start(&[&one, &two], options()).await;
     running.all_ready().await;
@@ -286,7 +286,7 @@ async fn the_list_of_masters_is_refreshed() {
 }
 
 #[tokio::test]
-async fn the_list_of_masters_is_asked_of_the_cluster() {
+async fn master_list_is_fetched_from_the_cluster() {
     let status = Arc::new(Mutex::new(value!({"members": []})));
     let told = status.clone();
     let one = FakeMaster::start(move |call| {
@@ -336,7 +336,7 @@ async fn connections_are_limited() {
 }
 
 #[tokio::test]
-async fn stopping_ends_what_is_open() {
+async fn shutdown_closes_open_connections() {
     let one = FakeMaster::ready("one").await;
     let running = start(&[&one], options()).await;
     running.all_ready().await;

@@ -33,7 +33,7 @@ async fn the_request_reaches_a_master_of_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again() {
+async fn join_is_retried_after_a_lost_response() {
     let silent = FakeMaster::start(|_| None).await;
     let busy = FakeMaster::start(|_| Some(json(503, &value!({"message": "there is no leader now"})))).await;
     let master = FakeMaster::start(|_| Some(json(200, &value!({"welcome": true})))).await;
@@ -51,7 +51,7 @@ async fn a_lost_answer_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn errors_say_what_to_do() {
+async fn join_errors_suggest_a_fix() {
     let refusing = |_| Some(json(403, &value!({"message": "the join token expired"})));
     let master = FakeMaster::start(refusing).await;
     let error = join(&endpoints(&[&master]), &token(), &value!({}), DEADLINE).await.unwrap_err();

@@ -111,7 +111,7 @@ fn names(reflector: &Reflector<String>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_mirror_follows_its_cluster() {
+async fn reflector_follows_cluster_changes() {
     let cluster = Cluster::default();
     cluster.put("a");
     let master = cluster.master().await;
@@ -133,7 +133,7 @@ async fn a_mirror_follows_its_cluster() {
 }
 
 #[tokio::test]
-async fn a_frozen_master_costs_no_change_and_no_second_list() {
+async fn frozen_master_causes_no_lost_change_and_no_relist() {
     let cluster = Cluster::default();
     cluster.put("a");
     let (one, two) = (cluster.master().await, cluster.master().await);
@@ -168,7 +168,7 @@ async fn a_delayed_rewatch_resumes_without_a_second_list() {
 }
 
 #[tokio::test]
-async fn an_expired_revision_means_listing_anew() {
+async fn expired_revision_triggers_a_relist() {
     let cluster = Cluster::default();
     cluster.put("a");
     let master = cluster.master().await;
@@ -184,7 +184,7 @@ async fn an_expired_revision_means_listing_anew() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_is_not_believed() {
+async fn stale_master_does_not_overwrite_newer_state() {
     let (wiped, real) = (Cluster::default(), Cluster::default());
     for name in ["a", "b", "c"] {
         real.put(name);
@@ -241,7 +241,7 @@ async fn without_masters_the_last_state_stays() {
 }
 
 #[tokio::test]
-async fn an_object_that_is_not_understood_keeps_its_last_state() {
+async fn undecodable_object_keeps_its_last_state() {
     let cluster = Cluster::default();
     cluster.put("a");
     let master = cluster.master().await;

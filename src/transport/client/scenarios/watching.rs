@@ -49,7 +49,7 @@ async fn events_arrive_as_they_happen() {
 }
 
 #[tokio::test]
-async fn an_orderly_end_is_no_error_and_a_torn_one_is() {
+async fn clean_end_of_stream_is_not_an_error_and_a_truncated_one_is() {
     let (master, senders) = streaming().await;
     let client = client(&[&master]);
     let watch = client.watch("/pods?x=y", None).await.unwrap();

@@ -49,7 +49,7 @@ fn serving(streams: &[StreamId]) -> State {
 }
 
 #[test]
-fn streams_of_the_peer_have_growing_numbers_of_its_own() {
+fn peer_stream_ids_must_increase_and_have_the_peers_parity() {
     for (before, stream) in [(vec![], 1), (vec![1], 3), (vec![1], 9)] {
         let mut state = serving(&before);
         state.receive(opening(stream)).unwrap();
@@ -66,7 +66,7 @@ fn streams_of_the_peer_have_growing_numbers_of_its_own() {
 }
 
 #[test]
-fn a_stream_too_many_is_refused_and_the_next_is_not() {
+fn stream_beyond_the_limit_is_refused_and_a_later_one_is_accepted() {
     let mut state = serving(&[1, 3, 5]);
     state.receive(opening(7)).unwrap();
     assert_eq!(sent(&mut state), [Frame::reset(7, ResetCode::REFUSED_STREAM)]);
@@ -78,7 +78,7 @@ fn a_stream_too_many_is_refused_and_the_next_is_not() {
 }
 
 #[test]
-fn what_is_received_is_read_in_order_and_then_the_end() {
+fn received_data_is_read_in_order_before_eof() {
     let mut state = serving(&[1]);
     assert_eq!(state.poll_read(1, 9, waker()), Poll::Pending);
     state.receive(data(1, false, b"abc")).unwrap();
@@ -91,7 +91,7 @@ fn what_is_received_is_read_in_order_and_then_the_end() {
 }
 
 #[test]
-fn a_full_stream_holds_up_its_own_frames() {
+fn full_stream_blocks_only_its_own_frames() {
     let mut state = serving(&[1, 3]);
     assert!(state.poll_room(&data(1, false, b"x"), waker()).is_ready());
     state.receive(data(1, false, b"0123456789")).unwrap();
@@ -148,7 +148,7 @@ fn the_peer_is_pinged_only_after_it_spoke_and_once_at_a_time() {
 }
 
 #[test]
-fn a_reset_of_the_peer_ends_both_halves_and_keeps_what_came() {
+fn peer_reset_closes_both_halves_and_keeps_received_data() {
     let mut state = serving(&[1]);
     state.receive(data(1, false, b"abc")).unwrap();
     assert!(state.poll_write(1, b"xyz", waker()).is_ready());
@@ -176,7 +176,7 @@ fn a_reset_after_both_ends_changes_nothing() {
 }
 
 #[test]
-fn giving_up_throws_away_what_waits_and_tells_the_peer() {
+fn dropping_a_stream_discards_queued_data_and_sends_a_reset() {
     let mut state = serving(&[1, 3]);
     assert!(state.poll_write(1, b"abc", waker()).is_ready());
     assert!(state.poll_write(3, b"def", waker()).is_ready());
@@ -220,7 +220,7 @@ fn opening_waits_for_the_answer() {
 }
 
 #[test]
-fn numbers_are_used_once() {
+fn stream_ids_are_not_reused_after_exhaustion() {
     let mut state = state(Side::Client);
     state.next_ours = STREAM_MAX;
     assert_eq!(state.open(Headers::new()), Ok(STREAM_MAX));
@@ -228,7 +228,7 @@ fn numbers_are_used_once() {
 }
 
 #[test]
-fn a_drain_takes_no_more_streams_and_waits_for_those_there_are() {
+fn drain_refuses_new_streams_and_waits_for_open_ones() {
     let mut state = serving(&[1, 3]);
     state.drain();
     state.drain();
@@ -249,7 +249,7 @@ fn a_drain_takes_no_more_streams_and_waits_for_those_there_are() {
 }
 
 #[test]
-fn a_peer_that_goes_away_has_not_seen_the_newest_streams() {
+fn goaway_fails_streams_the_peer_has_not_seen() {
     let mut state = state(Side::Client);
     for _ in 0..2 {
         state.open(Headers::new()).unwrap();
@@ -274,7 +274,7 @@ fn streams_that_nobody_accepts_are_refused() {
 }
 
 #[test]
-fn the_end_of_the_connection_is_the_end_of_all() {
+fn closing_the_connection_closes_all_streams() {
     let mut state = serving(&[1, 3]);
     state.receive(data(1, false, b"abc")).unwrap();
     state.receive(data(3, true, b"")).unwrap();
@@ -298,7 +298,7 @@ fn the_end_of_the_connection_is_the_end_of_all() {
 }
 
 #[test]
-fn settings_windows_and_more_headers_are_taken_and_mean_nothing() {
+fn settings_window_update_and_headers_frames_are_ignored() {
     let mut state = serving(&[1]);
     state.receive(Frame::Settings { clear: true, values: vec![] }).unwrap();
     state.receive(Frame::WindowUpdate { stream: 1, delta: 5 }).unwrap();

@@ -163,7 +163,7 @@ async fn a_refused_stream_is_an_error_for_whoever_opens_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_opening_that_nobody_answers_ends_in_time() {
+async fn unanswered_stream_open_times_out() {
     let ends = ends(Limits::default());
     assert!(matches!(ends.client.open(Headers::new()).await, Err(Error::Elapsed(_))));
 }
@@ -215,7 +215,7 @@ async fn a_full_stream_that_nobody_reads_ends_the_connection_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_takes_nothing_or_says_nothing_is_left() {
+async fn stalled_or_silent_peer_is_disconnected() {
     let limits = Limits { stall: Duration::from_secs(20), idle: Duration::from_secs(60), ..Limits::default() };
     let (mut peer, _server, mut incoming, ended) = exposed(limits.clone());
     peer.write_all(&encoded(&[opening(1)])).await.unwrap();
@@ -320,7 +320,7 @@ async fn hostile_frames_end_the_connection_and_are_named() {
 }
 
 #[tokio::test]
-async fn a_stream_whose_number_goes_back_is_refused_and_the_others_go_on() {
+async fn decreasing_stream_id_is_refused_and_other_streams_continue() {
     let (mut peer, _server, mut incoming, ended) = exposed(Limits::default());
     peer.write_all(&encoded(&[opening(5), opening(3), opening(7)])).await.unwrap();
     let accepted = [arrival(&mut incoming).await.accept(), arrival(&mut incoming).await.accept()];
@@ -333,7 +333,7 @@ async fn a_stream_whose_number_goes_back_is_refused_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn frames_of_streams_that_never_were_mean_nothing() {
+async fn frames_for_unknown_streams_are_ignored() {
     let (mut peer, _server, mut incoming, ended) = exposed(Limits::default());
     let odd = [
         Frame::Data { stream: 9, fin: true, bytes: Bytes::from_static(b"x") },

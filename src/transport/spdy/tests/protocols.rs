@@ -92,7 +92,7 @@ async fn connections_are_forwarded_side_by_side() {
 }
 
 #[tokio::test]
-async fn a_port_that_refuses_is_told_on_the_error_stream() {
+async fn refused_port_is_reported_on_the_error_stream() {
     let (client, incoming, _server) = ends();
     serve(incoming);
     let (mut error, mut data) = forwarded(&client, 9, "0").await;
@@ -104,7 +104,7 @@ async fn a_port_that_refuses_is_told_on_the_error_stream() {
 }
 
 #[tokio::test]
-async fn the_targets_end_is_the_end_of_the_error_stream_too() {
+async fn target_eof_also_closes_the_error_stream() {
     let (client, incoming, _server) = ends();
     serve(incoming);
     let (mut error, mut data) = forwarded(&client, 13, "0").await;
@@ -114,7 +114,7 @@ async fn the_targets_end_is_the_end_of_the_error_stream_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_stream_is_given_up_in_time() {
+async fn unpaired_stream_times_out() {
     let (client, incoming, _server) = ends();
     serve(incoming);
     let requested = |kind, request: &str| StreamRequest { kind, port: 7, request_id: request.to_owned() };
@@ -125,7 +125,7 @@ async fn a_lone_stream_is_given_up_in_time() {
 }
 
 #[tokio::test]
-async fn streams_that_make_no_sense_are_refused() {
+async fn invalid_streams_are_refused() {
     let (client, incoming, _server) = ends();
     serve(incoming);
     for headers in [Headers::new(), Headers::new().with("streamType", "data").with("port", "0")] {
@@ -170,7 +170,7 @@ impl Sink<Bytes> for Socket {
 }
 
 #[tokio::test]
-async fn a_connection_lives_within_messages() {
+async fn spdy_connection_works_through_a_message_tunnel() {
     let ((to_server, from_client), (to_client, from_server)) = (mpsc::channel(1), mpsc::channel(1));
     let (client, _, driver) =
         spdy::connect(Tunnel::new(Socket { from: from_server, to: to_server }), Limits::default());
@@ -232,7 +232,7 @@ async fn session(version: Version, options: StreamOptions, status: serde_json::V
 }
 
 #[tokio::test]
-async fn a_session_carries_input_output_and_its_end() {
+async fn session_carries_stdin_stdout_and_exit_status() {
     let status = json!({"metadata": {}, "status": "Failure", "message": "exit status 3", "reason": "NonZeroExitCode"});
     let options = StreamOptions { stdin: true, stdout: true, ..StreamOptions::default() };
     for (version, options) in [
@@ -249,7 +249,7 @@ async fn a_session_carries_input_output_and_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_without_its_streams_is_given_up() {
+async fn session_with_missing_streams_is_abandoned() {
     let (client, mut incoming, _server) = ends();
     let options = StreamOptions { stdout: true, ..StreamOptions::default() };
     let (gathered, unasked) = tokio::join!(

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn w39_the_longest_unused_image_goes_first_and_none_that_is_young_or_in_use() {
+    fn least_recently_used_image_is_removed_first_unless_young_or_in_use() {
         let mut images = OwnImages::default();
         for (name, at) in [("a", 10), ("b", 30), ("c", 20), ("d", 100)] {
             images.record_pull(name, &name.to_uppercase(), None, at);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn w39_an_image_that_was_there_before_is_never_ours() {
+    fn preexisting_image_is_never_recorded_as_pulled_by_the_agent() {
         let mut images = OwnImages::default();
         images.record_pull("postgres", "theirs", Some("theirs"), 1);
         images.record_pull("postgres", "updated", Some("theirs"), 2);

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_image_is_for_those_who_pulled_it() {
+    fn private_image_is_usable_only_with_credentials_that_pulled_it() {
         let mut images = PulledImages::default();
         let with = |login: &str| [login.to_owned()];
         assert!(!images.is_private("loaded by hand"));

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_are_looked_for_once_in_each_epoch() {
+    fn unknown_pods_are_detected_once_per_epoch() {
         let (first, second): (Epoch, Epoch) = (Epoch::default(), "9-a-1".parse().unwrap());
         let mut unknown = UnknownPods::default();
         assert!(unknown.covers(&first) && !unknown.covers(&second) && unknown.message("n").is_none());
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_from_before_another_restore_stops_the_pods_that_it_was_reported_for() {
+    fn stop_request_from_an_earlier_restore_stops_only_the_pods_reported_then() {
         let mut unknown = UnknownPods::default();
         restore(&mut unknown, 10, &["a"]);
         let message = unknown.message("n").unwrap();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_returns_with_a_backup_stops_no_pod_that_became_unknown_later() {
+    fn stop_request_restored_from_backup_spares_pods_that_became_unknown_later() {
         let mut unknown = UnknownPods::default();
         restore(&mut unknown, 10, &["a"]);
         restore(&mut unknown, 20, &[]);

@@ -81,14 +81,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_that_may_fall_back_to_simulation_promises_nothing() {
+    fn agent_that_may_fall_back_to_simulation_declares_no_stop_deadline() {
         let options = FailoverOptions { may_simulate: true, ..FailoverOptions::default() };
         let reason = options.stopped_after(Some(Duration::from_secs(60))).unwrap_err();
         assert!(reason.contains("runtime: docker"), "{reason}");
     }
 
     #[test]
-    fn only_an_agent_that_is_restarted_or_reset_promises_a_time() {
+    fn stop_deadline_needs_a_supervisor_or_hardware_watchdog() {
         // The supervisor's timeout and restart delay, and the timeout of the hardware watchdog.
         for (supervisor, hardware, expected) in [
             (None, None, None),

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_promise_needs_a_shorter_permit() {
+    fn shorter_stop_deadline_needs_a_shorter_permit() {
         let mut permits = permits(20, 30);
         assert!(!permits.covers("u", seconds(10), seconds(5)) && !permits.covers("u", seconds(20), seconds(1)));
         permits.limit(seconds(10), seconds(1));

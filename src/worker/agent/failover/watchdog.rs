@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_needs_a_known_timeout_and_a_way_to_stop() {
+    fn watchdog_device_needs_a_known_timeout_and_must_be_stoppable() {
         for (name, timeout, nowayout, expected) in [
             ("watchdog", "30\n", "0\n", Ok(30)),
             ("watchdog0", "30\n", "0\n", Ok(30)),

@@ -195,7 +195,7 @@ mod tests {
 
     /// Both types of Secrets, `auth` or its two parts, as tools and people write them.
     #[test]
-    fn logins_are_read_in_every_form() {
+    fn registry_credentials_are_parsed_in_every_format() {
         let json = |value: Value| value.to_string();
         let one = json(json!({"auths": {"r.example": entry("a")}}));
         for (key, content) in [
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_without_logins_says_what_is_wrong() {
+    fn secret_without_credentials_reports_the_reason() {
         let store = json!({"auths": {"r.example": {}}, "credsStore": "desktop"}).to_string();
         for (key, content, words) in [
             ("password", "hunter2", "neither .dockerconfigjson nor .dockercfg"),
@@ -235,7 +235,7 @@ mod tests {
 
     /// Which keys are for an image, the most specific first.
     #[test]
-    fn the_most_specific_login_is_first() {
+    fn most_specific_credential_is_tried_first() {
         let chosen = |keys: &[&str], image: &str| -> Vec<String> {
             let entries = keys.iter().map(|key| ((*key).to_owned(), entry(key))).collect::<serde_json::Map<_, _>>();
             let logins = read("s", &secret(".dockerconfigjson", &json!({"auths": entries}).to_string())).unwrap();

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_what_the_registry_was_asked_with() {
+    fn pull_denial_names_the_credentials_used_without_the_password() {
         let data = [(".dockercfg".to_owned(), br#"{"r.example": {"username": "u", "password": "hunter2"}}"#.to_vec())];
         let logins = logins::read("regcred", &data.into()).unwrap();
         for (answer, logins, words) in [

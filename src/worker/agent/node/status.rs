@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_its_part_of_the_machine() {
+    fn status_reports_capacity_allocatable_and_addresses() {
         let status = facts().status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
         assert_eq!(
             status["capacity"],
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_that_is_not_enforced_is_a_condition_while_that_lasts() {
+    fn unenforced_reservation_sets_a_condition_while_it_lasts() {
         let find = |status: &Value| conditions::field(status, RESERVATION_NOT_ENFORCED, "message").to_owned();
         let problems = NodeProblems { reservation: Some("why".into()), ..NodeProblems::default() };
         let during = facts().status(&Value::Null, &problems, None, Timestamp::UNIX_EPOCH);
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn e14_every_status_declares_support_for_policies_and_reports_why_they_are_not_enforced() {
+    fn every_status_declares_support_for_policies_and_reports_why_they_are_not_enforced() {
         let marked = json!({"conditions": [
             {"type": policy_enforcement::CONDITION, "status": "True", "reason": policy_enforcement::AGENT_TOO_OLD},
         ]});
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_keep_their_times_and_those_of_others() {
+    fn status_update_keeps_transition_times_and_foreign_conditions() {
         let known = json!({"conditions": [
             {"type": PODS_ON_BRIDGE, "status": "False"},
             {"type": "Ready", "status": "True", "lastTransitionTime": "then"},

@@ -183,7 +183,7 @@ fn a_pod_that_is_deleted_before_it_ran_has_failed() {
 }
 
 #[test]
-fn the_previous_instance_is_the_last_state_and_does_not_go_back() {
+fn previous_instance_is_the_last_state_and_never_regresses() {
     let mut pod = pod(json!({"containers": [{"name": "a"}]}));
     let with = |state| seen(vec![first("a", exited(1, 5)), container("a", 1, 0, state)]);
     assert_eq!(previous_instances(&status_of(&pod, &with(running(6)), &admitted(), &[]))["a"], "a0");

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn w40_critical_pods_end_last() {
+    fn critical_pods_are_stopped_last() {
         for (priority, expected) in
             [(None, Group::Ordinary), (Some(1_999_999_999), Group::Ordinary), (Some(2_000_000_000), Group::Critical)]
         {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn w40_pods_fail_unless_they_can_only_run_again_here() {
+    fn shutdown_fails_pods_unless_they_can_only_restart_on_this_node() {
         for (kind, policy, fails) in [
             (Some("ReplicaSet"), "Always", true),
             (Some("StatefulSet"), "Always", true),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn w40_a_new_pod_is_rejected_only_if_its_replacement_goes_elsewhere() {
+    fn a_new_pod_is_rejected_only_if_its_replacement_goes_elsewhere() {
         let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
         let tolerates = |effect: Option<&str>| json!({"tolerations": [{"operator": "Exists", "effect": effect}]});
         for (kind, spec, status, rejected) in [
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn w40_a_pod_is_drained_and_stopped_in_its_turn_and_nothing_starts() {
+    fn pod_is_drained_and_stopped_in_order_and_nothing_new_starts() {
         let pod = owned(None, json!({"terminationGracePeriodSeconds": 30}), json!({}));
         let now = |grace_seconds_max| Turn::Now { grace_seconds_max };
         for (turn, state, expected) in [
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn w40_a_pod_is_waited_for_until_the_api_has_its_end_and_its_volumes_are_released() {
+    fn shutdown_waits_for_final_pod_status_and_volume_release() {
         let status = |phase: &str, state: &str| {
             let container = json!({
                 "name": "a", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": {state: {"exitCode": 0}},

@@ -177,7 +177,7 @@ fn init_containers_hold_the_others_back() {
 }
 
 #[test]
-fn ephemeral_containers_are_reported_and_decide_nothing() {
+fn ephemeral_containers_are_reported_without_affecting_pod_status() {
     let pod = pod(json!({"restartPolicy": "Never", "containers": [{"name": "a"}],
         "ephemeralContainers": [{"name": "e", "image": "sh:1"}]}));
     let seen = |containers| status_of(&pod, &observed(up(), containers), &admitted(), &[]);
@@ -197,7 +197,7 @@ fn ephemeral_containers_are_reported_and_decide_nothing() {
 }
 
 #[test]
-fn a_status_never_goes_back_and_keeps_what_others_own() {
+fn status_never_regresses_and_keeps_fields_of_other_writers() {
     let mut pod = pod(json!({"containers": [{"name": "a"}]}));
     pod.status = Some(
         serde_json::from_value(json!({
@@ -243,7 +243,7 @@ fn a_rejected_pod_has_a_reason_and_no_container_statuses() {
 }
 
 #[test]
-fn times_make_no_difference() {
+fn status_comparison_ignores_timestamps() {
     let one = json!({"phase": "Running", "reason": null, "conditions": [{"type": "Ready", "lastTransitionTime": "a"}]});
     let other = json!({"phase": "Running", "conditions": [{"type": "Ready", "lastTransitionTime": "b"}]});
     assert!(equal_except_times(&one, &other));

@@ -48,7 +48,7 @@ fn up() -> Vec<runtime::Sandbox> {
 }
 
 #[test]
-fn w36_an_eviction_limits_the_grace_period_and_may_remove_the_containers() {
+fn an_eviction_limits_the_grace_period_and_may_remove_the_containers() {
     let immediate = super::termination::Eviction::immediate(String::new());
     for (grace_seconds_max, removes_containers, state, expected) in [
         (0, false, running(1), &["stop:a0:0"][..]),
@@ -200,7 +200,7 @@ fn a_failed_init_container_ends_a_pod_that_never_restarts() {
 }
 
 #[test]
-fn a_dead_sandbox_is_replaced_after_its_programs_ended() {
+fn dead_sandbox_is_replaced_after_its_containers_exit() {
     let pod = one();
     let dead = sandbox(0, exited(137, 5));
     let orphan = observed(vec![dead.clone()], vec![container("a", 0, 0, running(1))]);
@@ -213,7 +213,7 @@ fn a_dead_sandbox_is_replaced_after_its_programs_ended() {
 }
 
 #[test]
-fn a_deleted_pod_goes_step_by_step() {
+fn deleted_pod_is_torn_down_step_by_step() {
     let mut pod = pod(json!({
         "initContainers": [{"name": "side", "restartPolicy": "Always"}], "containers": [{"name": "a"}],
     }));
@@ -278,7 +278,7 @@ fn unknown_pods_are_stopped_gracefully_and_removed() {
 }
 
 #[test]
-fn probes_deadlines_failures_and_retries() {
+fn sync_handles_probe_failures_deadlines_and_retries() {
     let seen = observed(up(), vec![container("a", 0, 0, running(1))]);
     let mut unhealthy = admitted();
     unhealthy.container_mut("a").unhealthy = Some(("a0".into(), StopReason::LivenessProbe));
@@ -310,7 +310,7 @@ fn probes_deadlines_failures_and_retries() {
 }
 
 #[test]
-fn old_instances_go_and_counts_never_fall() {
+fn old_containers_are_removed_and_restart_counts_never_decrease() {
     let containers = (0..4).map(|attempt| container("a", attempt, 0, exited(1, 10))).collect();
     let plan = decide(Some(&one()), false, &observed(up(), containers), &admitted(), 11);
     assert_eq!(short(&plan), ["remove:a1", "remove:a0"]);

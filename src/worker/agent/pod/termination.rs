@@ -158,7 +158,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_a_regular_deletion_waits() {
+    fn only_a_regular_deletion_waits_for_traffic_to_drain() {
         let kept = fixtures::pod(json!({"containers": [], "terminationGracePeriodSeconds": 30}));
         let mut deleted = serde_json::to_value(&kept).unwrap();
         deleted["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");

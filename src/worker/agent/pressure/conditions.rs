@@ -50,7 +50,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn w37_pods_are_rejected_under_pressure_as_upstream() {
+    fn pods_are_rejected_under_pressure_as_upstream() {
         use Pressure::{Disk, Memory, Pids};
         let best_effort = json!({"containers": [{"name": "a"}]});
         let burstable = json!({"containers": [{"name": "a", "resources": {"requests": {"cpu": "1"}}}]});

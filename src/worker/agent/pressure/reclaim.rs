@@ -107,7 +107,7 @@ mod tests {
     use crate::pod::fixtures::{container, exited, observed, running};
 
     #[test]
-    fn w35_only_containers_that_no_pod_needs_are_removed() {
+    fn only_containers_that_no_pod_needs_are_removed() {
         let instances = [("a", 0, exited(1, 9)), ("a", 1, running(10)), ("init", 0, exited(0, 5))];
         let pod = observed(Vec::new(), instances.map(|(name, at, state)| container(name, at, 0, state)).into());
         assert_eq!(finished(&pod, false), ["a0"]);

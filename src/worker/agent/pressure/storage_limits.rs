@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn w38_a_pod_above_a_limit_is_evicted() {
+    fn a_pod_above_a_limit_is_evicted() {
         let limited =
             |name: &str, limit: &str| json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}});
         let volume =

@@ -233,7 +233,7 @@ mod tests {
     const GI: u64 = 1 << 30;
 
     #[test]
-    fn w34_default_thresholds_are_upstreams_with_an_upper_bound() {
+    fn default_thresholds_are_upstreams_with_an_upper_bound() {
         for (signal, capacity, expected) in [
             (Signal::Memory, 8 * GI, 100 * MI),
             (Signal::Memory, 200 * MI, 20 * MI),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_amounts_are_quantities_or_percentages() {
+    fn amounts_are_quantities_or_percentages() {
         for (text, expected) in [("500Mi", 500 * MI), ("0", 0), ("1k", 1000), ("10%", 100), (" 2.5 % ", 25)] {
             assert_eq!(text.parse::<Amount>().map(|amount| amount.of(1000)), Ok(expected), "{text}");
         }
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_thresholds_that_can_never_be_met_give_way_to_the_default() {
+    fn unsatisfiable_thresholds_fall_back_to_the_default() {
         let of = |amount: u64| BTreeMap::from([(Signal::Memory, Amount::Absolute(amount))]);
         let soft = BTreeMap::from([(Signal::Memory, (Amount::Absolute(9 * GI), Duration::ZERO))]);
         let options = EvictionOptions { hard: of(8 * GI), soft, min_reclaim: of(8 * GI - MI), ..Default::default() };

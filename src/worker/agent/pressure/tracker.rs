@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_hard_thresholds_apply_at_once_and_soft_ones_after_their_delay() {
+    fn hard_thresholds_apply_at_once_and_soft_ones_after_their_delay() {
         let mut options = without_transition();
         options.soft.insert(Signal::Memory, (Amount::Absolute(300), Duration::from_secs(2)));
         for (readings, expected) in [
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_min_reclaim_goes_beyond_the_threshold() {
+    fn min_reclaim_goes_beyond_the_threshold() {
         let mut options = without_transition();
         options.min_reclaim.insert(Signal::Memory, Amount::Absolute(50));
         assert_eq!(course(&options, Signal::Memory, &[120, 99, 120, 149, 150, 120]), "-HHH--");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn w35_memory_comes_before_disk() {
+    fn memory_pressure_ranks_before_disk_pressure() {
         let readings = [Signal::Pids, Signal::NodeFsInodes, Signal::NodeFs, Signal::Memory].map(|it| reading(it, 1));
         let found = Tracker::default().assess(&EvictionOptions::default(), &readings, Instant::now());
         let order: Vec<Signal> = found.shortages.iter().map(|it| it.source.signal).collect();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn w37_conditions_stay_for_the_transition_period_with_one_message() {
+    fn conditions_stay_for_the_transition_period_with_one_message() {
         let options = EvictionOptions { transition: Duration::from_secs(2), ..Default::default() };
         assert_eq!(course(&options, Signal::Pids, &[99, 500, 99, 500, 500, 500]), "HcHcc-");
         let (mut tracker, now) = (Tracker::default(), Instant::now());
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fills_fast_is_short_before_its_threshold() {
+    fn fast_filling_disk_triggers_pressure_before_its_threshold() {
         let shortage = |readings: [u64; 3]| {
             let (mut tracker, start) = (Tracker::default(), Instant::now());
             let step = |(index, available): (u32, u64)| {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_a_threshold_that_can_never_be_met_is_reported_and_causes_no_pressure() {
+    fn a_threshold_that_can_never_be_met_is_reported_and_causes_no_pressure() {
         let mut options = EvictionOptions::default();
         options.hard.insert(Signal::Pids, Amount::Absolute(5000));
         let found = Tracker::default().assess(&options, &[reading(Signal::Pids, 900)], Instant::now());

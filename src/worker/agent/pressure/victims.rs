@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn w36_usage_above_the_request_then_priority_then_the_largest_excess() {
+    fn victims_rank_by_usage_above_request_then_priority_then_excess() {
         for signal in [Signal::Memory, Signal::NodeFs] {
             for (pods, expected) in [
                 (&[(0, 900, 800), (1000, 10, 20)][..], Some(1)),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn w36_no_pod_is_evicted_in_vain() {
+    fn no_pod_is_evicted_unless_it_relieves_the_pressure() {
         for (available, pods, expected, why) in [
             (999, &[(0, 0, 9), (1000, 0, 500)][..], Some(1), "a few files are not worth an eviction"),
             (0, &[(0, 0, 9), (0, 0, 1)], None, "something else has filled the disk"),
@@ -218,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn w36_a_neighbour_is_not_evicted_for_a_hog_without_figures() {
+    fn neighbor_is_not_evicted_in_place_of_a_heavy_pod_without_stats() {
         let pod = pod(0, 0);
         let candidates = [10, 0].map(|usage| Candidate { pod: &pod, usage });
         assert_eq!([20, 21].map(|used| is_hog_missing(used, &candidates, candidates.first())), [false, true]);
     }
 
     #[test]
-    fn w36_only_soft_thresholds_give_a_grace_period() {
+    fn only_soft_thresholds_give_a_grace_period() {
         let (pod, grace) = (pod(0, 64), Duration::from_secs(20));
         let victim = Candidate { pod: &pod, usage: 500 * MI };
         let hard = eviction(&shortage(Signal::Memory, 90), &victim, grace);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn w36_an_oom_kill_is_an_eviction_unless_the_container_has_a_limit_within_the_node() {
+    fn an_oom_kill_is_an_eviction_unless_the_container_has_a_limit_within_the_node() {
         for (priority, limit, code, restarted, evicted) in [
             (0, None, 137, false, true),
             (0, Some(1001), 137, false, true),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn w35_the_next_eviction_follows_when_the_victim_is_gone() {
+    fn the_next_eviction_follows_when_the_victim_is_gone() {
         use Next::{Evict, Kill, Wait};
         use Progress::{Gone, Running, Stopped};
         // Each step: the second, the progress, whether the shortage is hard, what is available, and the decision.

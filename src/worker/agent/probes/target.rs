@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_go_by_number_or_name() {
+    fn probe_ports_resolve_by_number_or_name() {
         let container: Container =
             serde_json::from_value(serde_json::json!({"name": "c", "ports": [{"name": "web", "containerPort": 8080}]}))
                 .unwrap();

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_allocatable_is_capacity_less_reservation_and_hard_threshold() {
+    fn allocatable_is_capacity_less_reservation_and_hard_threshold() {
         let reserved =
             Reserved { cpu_milli: Some(3000), memory: Some(GIB), ephemeral_storage: Some(0), pids: Some(768) };
         let margins = EvictionMargins { memory: 100 * MIB, disk: 2 * GIB };

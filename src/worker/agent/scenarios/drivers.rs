@@ -375,7 +375,7 @@ async fn a_driver_gets_only_the_lifecycle_modes_that_it_lists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w18_after_a_reboot_no_pod_starts_on_an_unpublished_folder() {
+async fn after_a_reboot_no_pod_starts_on_an_unpublished_folder() {
     let waiting = Waiting::start(|_| {}).await;
     let driver = waiting.install_driver().await;
     waiting.agent.stop().await;
@@ -390,7 +390,7 @@ async fn w18_after_a_reboot_no_pod_starts_on_an_unpublished_folder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w7_pods_that_bypass_the_scheduler_take_turns_with_read_write_once_pod() {
+async fn pods_that_bypass_the_scheduler_share_read_write_once_pod_one_at_a_time() {
     let single = |volume: &mut Value| volume["spec"]["accessModes"] = json!(["ReadWriteOncePod"]);
     let waiting = Waiting::start(|cluster| cluster.change(VOLUME, single)).await;
     waiting.install_driver().await;
@@ -402,7 +402,7 @@ async fn w7_pods_that_bypass_the_scheduler_take_turns_with_read_write_once_pod()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w11_a_claim_shows_the_size_to_which_its_driver_has_grown_it() {
+async fn claim_status_shows_the_size_after_driver_expansion() {
     let pending = |claim: &mut Value| {
         claim["status"]["capacity"] = json!({"storage": "512Mi"});
         claim["status"]["conditions"] = json!([{"type": "FileSystemResizePending", "status": "True"}]);
@@ -430,7 +430,7 @@ async fn a_volume_is_expanded_only_when_pending_and_a_failure_does_not_stop_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w22_a_dead_server_behind_a_driver_stops_only_the_pods_that_need_it() {
+async fn a_dead_server_behind_a_driver_stops_only_the_pods_that_need_it() {
     let waiting = Waiting::start(|_| {}).await;
     let driver = waiting.install_driver().await;
     let staging = driver.0.lock().unwrap().staged.first().unwrap().clone();

@@ -166,7 +166,7 @@ async fn a_restart_within_the_lease_stops_nothing_and_opting_out_releases_the_po
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_that_stops_withdraws_its_promise_or_stops_the_pod() {
+async fn stopping_agent_withdraws_its_stop_deadline_or_stops_the_pod() {
     let (scene, master) = Scene::start().await;
     for has_masters in [true, false] {
         let agent = scene.agent(LONG, true).await;
@@ -186,7 +186,7 @@ async fn an_agent_that_stops_withdraws_its_promise_or_stops_the_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_without_a_supervisor_promises_nothing_and_says_why() {
+async fn agent_without_a_supervisor_declares_no_stop_deadline_and_reports_why() {
     let (scene, _master) = Scene::start().await;
     let agent = scene.agent(SHORT, false).await;
     scene.runs(&["other", "p"]).await;

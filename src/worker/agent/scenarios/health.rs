@@ -15,7 +15,7 @@ async fn status(port: u16, path: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_network_for_services_takes_no_traffic() {
+async fn health_checks_fail_on_a_node_without_service_networking() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

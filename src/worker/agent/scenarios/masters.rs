@@ -35,7 +35,7 @@ pub(super) async fn serves(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_list_is_updated_used_and_kept_over_a_restart() {
+async fn master_list_is_updated_used_and_kept_across_a_restart() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let (first, second) = (Master::start(&cluster).await, Master::start(&cluster).await);
     let configured: Address = first.address.into();

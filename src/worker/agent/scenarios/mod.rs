@@ -127,7 +127,7 @@ async fn heartbeats(cluster: &Cluster, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_comes_up_is_reported_and_goes() {
+async fn pod_is_started_reported_and_deleted() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     cluster.put("/api/v1/namespaces/ns/configmaps/cm", json!({"metadata": {"name": "cm"}, "data": {"k": "v"}}));
@@ -464,7 +464,7 @@ async fn a_condition_that_is_added_during_a_status_write_is_kept() {
 
 /// The containers are removed before a busy master has written how they ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_final_status_of_a_pod_says_how_it_ended() {
+async fn final_pod_status_reports_how_it_terminated() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -491,7 +491,7 @@ async fn the_final_status_of_a_pod_says_how_it_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_of_the_same_name_is_another_pod() {
+async fn recreated_pod_with_the_same_name_is_treated_as_new() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

@@ -73,7 +73,7 @@ async fn a_dead_server_stops_only_the_pod_that_needs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
+async fn pod_with_node_name_waits_while_another_node_writes_to_its_volume() {
     let dir = tempfile::tempdir().unwrap();
     // Stands for the folder of a server that answers.
     let point = dir.path().join("mounts/uid-a/data");
@@ -117,7 +117,7 @@ async fn w7_a_pod_that_names_its_node_waits_while_another_node_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_server_behind_a_folder_of_the_machine_is_named_and_its_pod_can_go() {
+async fn dead_server_behind_a_host_path_is_reported_and_its_pod_can_be_deleted() {
     let (dir, share) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     require!(let Some(_dead) = mount_dead(share.path()), "root and FUSE");
     let cluster = Cluster::at(10);

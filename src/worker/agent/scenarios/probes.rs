@@ -38,7 +38,7 @@ async fn is_ready_once(sim: Sim, probe: Value, cluster: &Arc<Cluster>, master: &
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn https_probes_go_by_the_status() {
+async fn https_probe_result_follows_the_status_code() {
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     // The master serves the probe: its object is missing at first.
@@ -51,7 +51,7 @@ async fn https_probes_go_by_the_status() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grpc_probes_go_by_the_answer() {
+async fn grpc_probe_result_follows_the_health_response() {
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     let (sim, status) = (sim(), Arc::new(AtomicU8::new(2)));

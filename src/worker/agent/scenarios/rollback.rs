@@ -89,7 +89,7 @@ async fn rolls_back(writes: usize, restarts: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_follows_a_cluster_that_is_behind_it() {
+async fn agent_follows_a_rolled_back_cluster() {
     tokio::join!(Box::pin(rolls_back(0, false)), Box::pin(rolls_back(0, true)));
 }
 

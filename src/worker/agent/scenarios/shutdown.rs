@@ -42,7 +42,7 @@ async fn ended(agent: Agent) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w40_a_reboot_ends_ordinary_pods_then_critical_ones_and_admits_nothing() {
+async fn a_reboot_ends_ordinary_pods_then_critical_ones_and_admits_nothing() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -82,7 +82,7 @@ async fn w40_a_reboot_ends_ordinary_pods_then_critical_ones_and_admits_nothing()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w40_pods_are_stopped_without_a_master_and_run_again_if_nobody_was_told() {
+async fn shutdown_without_a_master_stops_pods_and_restarts_unreported_ones() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let address = master.address;

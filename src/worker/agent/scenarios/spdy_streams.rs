@@ -161,7 +161,7 @@ async fn errors_come_before_the_upgrade_and_are_the_same_for_websocket_and_spdy(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_run_over_spdy_in_every_version() {
+async fn exec_works_over_every_spdy_protocol_version() {
     let world = World::with(server()).await;
     let output = StreamOptions { stdout: true, stderr: true, ..StreamOptions::default() };
     for (method, version) in [("POST", Version::V4), ("GET", Version::V4), ("POST", Version::V3), ("POST", Version::V1)]

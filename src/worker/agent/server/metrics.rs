@@ -184,7 +184,7 @@ mod tests {
     use crate::stats::PodStats;
 
     #[test]
-    fn w29_a_claim_of_several_pods_has_one_series_and_other_volumes_have_none() {
+    fn a_claim_of_several_pods_has_one_series_and_other_volumes_have_none() {
         let mut claimed = VolumeStats { claim: Some("data".into()), ..Default::default() };
         (claimed.used.bytes, claimed.fs.capacity_bytes, claimed.fs.available_bytes) = (3, 10, 6);
         let mut pod = PodStats { volumes: vec![claimed, VolumeStats::default()], ..Default::default() };

@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parameter_has_several_names() {
+    fn boolean_parameters_accept_aliases() {
         let query = Query::parse("tty=1&input=true&stdout=0&error=no&previous");
         assert!(is_set(&query, &["tty"]) && is_set(&query, &["stdin", "input"]));
         assert!(is_set(&query, &["previous"]), "as `kubectl get --raw .../log?previous` sends it");

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn w29_the_counter_of_a_pod_survives_the_restart_of_a_container() {
+    fn the_counter_of_a_pod_survives_the_restart_of_a_container() {
         let (mut node, mut collector, start) = (FakeNode::default(), Collector::default(), Instant::now());
         let mut sample = |node: &FakeNode, second| {
             let now = start + Duration::from_secs(second);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_what_cannot_be_read_is_left_out() {
+    fn unreadable_stats_are_omitted() {
         let mut node = FakeNode::default();
         node.run("sandbox", None, 1000, None);
         node.run("first", Some("main"), 1000, None);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_an_agent_that_shares_its_machine_counts_only_itself_and_its_pods() {
+    fn an_agent_that_shares_its_machine_counts_only_itself_and_its_pods() {
         // The share, the machine's available memory, and the expected millicores, working set and available memory.
         for (share, available, expected) in
             [(1, 700, (1500, 200, 700)), (3, 700, (510, 50, 250)), (3, 100, (510, 50, 100)), (30, 700, (510, 50, 0))]

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn w29_ephemeral_storage_is_running_layers_all_logs_and_volumes_on_disk() {
+    fn ephemeral_storage_sums_running_layers_logs_and_disk_volumes() {
         let volume = |name: &str, is_ephemeral| Part::Volume { name: name.into(), claim: None, is_ephemeral };
         let figures = Figures::default();
         for (uid, part, bytes) in [
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn only_new_figures_and_large_changes_are_published_early() {
+    fn only_new_stats_and_large_changes_are_published_early() {
         let (figures, key) = (Figures::default(), ("a".to_owned(), Part::Logs { container: "main".into() }));
         for (bytes, expected) in [(0, true), (4096, false), (2 << 20, true), (2 << 20, false), (0, true)] {
             figures.set(&key, figure(bytes));

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn w29_a_local_volume_that_is_a_plain_directory_has_the_capacity_of_its_claim() {
+    fn a_local_volume_that_is_a_plain_directory_has_the_capacity_of_its_claim() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         fs::create_dir(&data).unwrap();

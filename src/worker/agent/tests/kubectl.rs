@@ -204,7 +204,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_execs_and_attaches_either_way() {
+async fn kubectl_exec_and_attach_work_over_websocket_and_spdy() {
     require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
     let world = World::start(kubectl).await;
     world.pod().await;
@@ -247,7 +247,7 @@ async fn kubectl_execs_and_attaches_either_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_forwards_ports_either_way() {
+async fn kubectl_port_forward_works_over_websocket_and_spdy() {
     require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
     let world = World::start(kubectl).await;
     world.pod().await;
@@ -348,7 +348,7 @@ async fn kubectl_debugs_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_reads_version_2_where_it_finds_no_version_3() {
+async fn kubectl_falls_back_to_openapi_v2_without_v3() {
     require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
     let world = World::start(kubectl).await;
     world.pod().await;

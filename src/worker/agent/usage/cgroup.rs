@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_v1_and_v2_give_the_same_readings() {
+    fn cgroup_v1_and_v2_give_the_same_readings() {
         let v1 = [
             ("cpuacct.usage", "7000\n"),
             ("cpu.stat", "nr_periods 10\nnr_throttled 4\nthrottled_time 3000\n"),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn w34_caches_are_reclaimable() {
+    fn caches_count_as_reclaimable_memory() {
         let v1 = [
             ("memory.usage_in_bytes", "1000\n"),
             ("memory.kmem.usage_in_bytes", "1\n"),
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn unlimited_is_no_limit() {
+    fn unlimited_cgroup_value_is_read_as_no_limit() {
         let v1 = [
             ("memory.limit_in_bytes", "9223372036854771712\n"),
             ("cpu.cfs_quota_us", "-1\n"),
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn w28_the_working_set_is_never_negative() {
+    fn the_working_set_is_never_negative() {
         let (cgroup, _dir) = cgroup(true, &[("memory.current", "10\n"), ("memory.stat", "inactive_file 20\n")]);
         assert_eq!(cgroup.memory().unwrap().working_set, 0);
     }

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_working_set_of_a_machine_is_what_is_not_available() {
+    fn machine_working_set_is_total_minus_available_memory() {
         let text = "MemTotal: 100 kB\nMemFree: 10 kB\nMemAvailable: 60 kB\nSwapCached: 1 kB\nCached: 55 kB\n\
                     SwapTotal: 8 kB\nSwapFree: 5 kB\nAnonPages: 30 kB\n";
         let used =

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_time_is_read_after_the_name() {
+    fn cpu_time_is_parsed_after_the_process_name() {
         assert_eq!(parse_cpu("1 (a) b) S 0 1 1 0 -1 4 10 20 30 40 3 4 50 60"), Some(7 * TICK_NANOS));
         assert!(own_usage().unwrap().resident_bytes > 0);
     }

@@ -145,7 +145,7 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn n33_only_a_pod_that_has_run_here_starts_unknown_and_only_without_masters() {
+    fn unknown_pod_starts_only_if_it_ran_here_before_and_masters_are_down() {
         for (link, uid, has_run, expected) in [
             (Link::Up, "known", false, true),
             (Link::Up, "new", false, false),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn n33_a_pod_waits_for_its_own_rules_at_its_address() {
+    async fn pod_waits_until_policy_rules_for_its_address_are_installed() {
         let (gate, address) = (Gate::default(), Ipv4Addr::new(10, 244, 1, 2));
         assert!(gate.admit("a", false, address, None).await.unwrap_err().contains("no master"));
         gate.progress.send_modify(|progress| {

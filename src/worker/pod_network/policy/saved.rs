@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn e14_policies_that_could_not_be_saved_count_as_lost() {
+    async fn policies_that_could_not_be_saved_count_as_lost() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("policies.json");
         let model = || Model { policies: [("shop/db".to_owned(), Default::default())].into(), ..Model::default() };

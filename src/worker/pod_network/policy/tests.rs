@@ -205,7 +205,7 @@ async fn a_new_peer_costs_the_same_in_a_larger_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn policies_begin_when_the_level_is_raised() {
+async fn policies_take_effect_when_the_cluster_level_is_raised() {
     let masters = Masters::at_level_one();
     let mut node = with_db(&masters, Limits::default());
     assert!(node.enforcement().await.is_empty() && node.model.pods.contains_key("db"));
@@ -234,7 +234,7 @@ async fn a_terminating_pod_is_a_peer_until_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn n33_a_local_address_belongs_to_its_sandbox_whatever_the_masters_say() {
+async fn local_sandbox_address_overrides_the_masters_view() {
     let masters = Masters::new();
     let mut node = with_db(&masters, Limits::default());
     masters.put(&pod("web", "web", "n1", ""));
@@ -294,7 +294,7 @@ fn add_greedy_namespace(masters: &Masters, selectors: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_namespace_beyond_the_limits_takes_nothing_from_another() {
+async fn namespace_beyond_the_limits_does_not_affect_others() {
     let all = Limits::default();
     for limits in [Limits { members: 20, ..all }, Limits { groups: 4, ..all }, Limits { entries: 31, ..all }] {
         let masters = Masters::new();

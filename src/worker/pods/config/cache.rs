@@ -145,7 +145,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn data_is_decoded_and_never_quoted() {
+    fn data_is_decoded_and_never_leaked_in_errors() {
         let map = json!({"data": {"a": "1"}, "binaryData": {"b": "AAE="}});
         assert_eq!(data_of(&map, false).unwrap()["b"], [0, 1]);
         let secret = json!({"data": {"a": "aHVudGVyMg=="}});

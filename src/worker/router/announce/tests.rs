@@ -131,7 +131,7 @@ impl Lan {
 }
 
 #[test]
-fn e12_announces_at_once_five_more_times_and_then_each_minute() {
+fn holder_announces_at_once_then_five_more_times_then_each_minute() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.run(130_000);
@@ -142,7 +142,7 @@ fn e12_announces_at_once_five_more_times_and_then_each_minute() {
 }
 
 #[test]
-fn e12_a_planned_handover_has_no_gap_and_waits_for_no_probe() {
+fn a_planned_handover_has_no_gap_and_waits_for_no_probe() {
     for mut lan in lans() {
         lan.assign(2, Some(1));
         lan.run(10_000);
@@ -168,7 +168,7 @@ fn an_address_without_a_successor_is_dropped() {
 }
 
 #[test]
-fn e12_the_holder_chosen_last_remains_after_a_partition() {
+fn last_chosen_holder_remains_after_a_partition() {
     for (old, new) in [(0, 1), (1, 0)] {
         for (mut lan, duration) in lans().zip([20_000, 20_400]) {
             lan.assign(old, Some(1));
@@ -189,7 +189,7 @@ fn e12_the_holder_chosen_last_remains_after_a_partition() {
 }
 
 #[test]
-fn e12_a_thawed_holder_answers_no_waiting_request() {
+fn resumed_holder_does_not_answer_queued_requests() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.run(1000);
@@ -207,7 +207,7 @@ fn e12_a_thawed_holder_answers_no_waiting_request() {
 }
 
 #[test]
-fn e12_announcements_of_a_deaf_former_holder_are_corrected() {
+fn announcements_of_an_unresponsive_former_holder_are_corrected() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.run(1000);
@@ -222,7 +222,7 @@ fn e12_announcements_of_a_deaf_former_holder_are_corrected() {
 }
 
 #[test]
-fn e12_a_superseded_holder_returns_when_its_successor_is_gone() {
+fn a_superseded_holder_returns_when_its_successor_is_gone() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.assign(1, Some(2));
@@ -251,7 +251,7 @@ fn the_address_of_a_foreign_host_is_not_taken_until_it_is_free() {
 }
 
 #[test]
-fn e12_a_holder_yields_to_a_host_that_announces_and_answers() {
+fn a_holder_yields_to_a_host_that_announces_and_answers() {
     for (answers, expected) in [(true, State::Conflict(FOREIGN)), (false, State::Holding)] {
         for mut lan in lans() {
             lan.assign(0, Some(1));
@@ -278,7 +278,7 @@ fn a_holder_of_another_cluster_is_a_foreign_host() {
 }
 
 #[test]
-fn e12_random_faults_end_with_the_holder_chosen_last() {
+fn random_faults_converge_on_the_last_chosen_holder() {
     for seed in 0..200_u64 {
         let mut random = seed;
         let mut draw = |count: u64| {

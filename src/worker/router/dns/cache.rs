@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_used_longest_ago_goes_first() {
+    fn least_recently_used_entry_is_evicted_first() {
         let now = Instant::now();
         let (key, life) = (|name: u8| Key::from([name]), Duration::from_secs(10));
         let answer = |length: usize| Arc::<[u8]>::from(vec![0; length]);

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn no_client_takes_all_places() {
+    fn one_client_cannot_take_all_slots() {
         let client = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
         let places = Places::new(2, 3);
         let first = places.take(client(1));

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_are_no_questions_are_refused_or_dropped() {
+    fn non_query_messages_are_refused_or_dropped() {
         let good = question(None).to_vec().unwrap();
         let changed = |change: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = good.clone();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_is_no_longer_than_the_client_and_the_link_take() {
+    fn udp_response_fits_the_client_limit_and_the_mtu() {
         for (payload, most) in [(None, 512), (Some(100), 512), (Some(800), 800), (Some(4096), 1232)] {
             let bytes = request(payload).datagram(addresses(200));
             let answer = Message::from_vec(&bytes).unwrap();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic() {
+    fn decoder_never_panics_on_arbitrary_bytes() {
         let mut state: u64 = 0x5eed;
         let mut draw = |limit: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

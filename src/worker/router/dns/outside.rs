@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn expired_answers_are_given_while_name_servers_are_silent() {
+    async fn stale_answers_are_served_while_upstream_servers_are_silent() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("resolv.conf");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_hold_as_long_as_their_shortest_record_says() {
+    fn answers_are_cached_for_their_shortest_ttl() {
         let question = Query::query(Name::from_ascii("a.example.").unwrap(), RecordType::A);
         let soa = |ttl, minimum| {
             let soa = SOA::new(Name::root(), Name::root(), 1, 1, 1, 1, minimum);

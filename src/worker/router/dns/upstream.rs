@@ -265,7 +265,7 @@ mod tests {
     use hickory_proto::rr::{Name, RecordType};
 
     #[test]
-    fn name_servers_are_read_as_the_c_library_reads_them() {
+    fn resolv_conf_is_parsed_like_libc() {
         let text = "# nameserver 1.1.1.1\nsearch a b\nnameserver 192.0.2.1 # first\n\tnameserver\t2001:db8::1\n\
                     nameserver 192.0.2.1\nnameserver\nnameserver 0.0.0.0\nnameserver x\nnameserver 192.0.2.2:5353\n";
         let servers: Vec<String> = servers_in(text).iter().map(ToString::to_string).collect();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_needs_the_id_and_the_question() {
+    fn response_must_match_query_id_and_question() {
         let question = |name: &str| Query::query(Name::from_ascii(name).unwrap(), RecordType::A);
         let asked = question("a.example.");
         let (id, request) = request(&asked).unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn servers_are_asked_in_turn_as_the_file_says_now() {
+    async fn servers_are_tried_in_order_from_the_current_resolv_conf() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("resolv.conf");
         let upstream = Upstream::new(file.clone());

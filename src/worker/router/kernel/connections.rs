@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_ends_and_the_listener_stays() {
+    fn killing_a_connection_keeps_the_listener() {
         testkit::require!(testkit::precondition::is_root(), "root");
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

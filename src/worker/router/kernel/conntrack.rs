@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_unknown_rules_only_impossible_connections_are_forgotten() {
+    fn after_unknown_rules_only_stale_conntrack_entries_are_flushed() {
         let known = addresses(
             "elements = { 10.96.3.4 . udp . 53 : 10.1.2.7 . 5353, 10.96.3.5 . udp . 1 : drop }\n\
              elements = { fd02::4 . udp . 53 : goto x }\nmeta l4proto udp dnat ip6 to [fd01::7]:5353",
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_that_is_left_has_the_addresses_that_it_knows() {
+    fn surviving_end_of_a_connection_is_identified_by_its_own_addresses() {
         let socket = |text: &str| text.parse::<SocketAddrV4>().unwrap();
         let way = |protocol, from, to| Direction { protocol, from: socket(from).into(), to: socket(to).into() };
         let gone = BTreeSet::from([Ipv4Addr::new(10, 1, 3, 7)]);

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_differ_by_cluster_and_node_and_fit_a_link() {
+    fn interface_names_are_unique_per_cluster_and_node_and_fit_the_limit() {
         let names = Names::new("c", "a");
         assert_eq!(names, Names::new("c", "a"));
         for other in [Names::new("c", "b"), Names::new("d", "a")] {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_tells_the_address_of_its_pod() {
+    fn interface_name_encodes_the_pod_address() {
         let address = Ipv4Addr::new(10, 1, 2, 254);
         assert_eq!(pod_link(address), "p02fe");
         assert_eq!(pod_address("p02fe", Ipv4Addr::new(10, 1, 2, 0)), Some(address));

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routers_on_this_host_are_told_by_their_links() {
+    fn routers_on_this_host_are_identified_by_their_interfaces() {
         let table = "Inter-|   Receive  |  Transmit\n face |bytes packets|bytes\n    lo: 1 2 3\nbq00aa11bb22: 4 5 6\n";
         assert_eq!(uplinks_in(table), BTreeSet::from(["bq00aa11bb22".to_owned()]));
     }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_missing_or_wrong_is_made() {
+    fn plan_changes_only_missing_or_wrong_state() {
         let setup = setup("a", 2, Ipv4Addr::new(192, 0, 2, 11));
         let names = Names::new(&setup.cluster, &setup.node);
         let mut host = State { links: vec![link(&names.uplink, 5, 2)], ..State::default() };
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_the_world_tells_the_mtu() {
+    fn mtu_comes_from_the_default_route_interface() {
         let address = Ipv4Addr::new(192, 0, 2, 11);
         let mut host = State { links: vec![link("eth0", 2, 3)], ..State::default() };
         assert_eq!(plain_mtu(&host, address), 1500);

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_kernels_are_told_by_their_release() {
+    fn old_kernels_are_detected_by_release_string() {
         let old = ["5.15.0-91-generic", "6.0.9", "6.1.0-18-amd64", "6.18.44-fc", "7.0", ""].map(resets_by_window);
         assert_eq!(old, [true, true, false, false, false, false]);
     }

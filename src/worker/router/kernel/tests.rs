@@ -242,7 +242,7 @@ fn only_a_file_without_a_namespace_is_replaced() {
 }
 
 #[test]
-fn a_router_that_is_opened_again_stays_as_it_is() {
+fn reopening_a_router_changes_nothing() {
     testkit::require!(can_route(), "root, ip and nft");
     let (host, pod_place) = (Place::new("again"), Place::new("pod-again"));
     let _cleanup = Cleanup(&host, &["again"]);
@@ -290,7 +290,7 @@ fn a_router_that_is_opened_again_stays_as_it_is() {
 }
 
 #[test]
-fn what_a_firewall_wipes_comes_back_and_nothing_stays_after_removal() {
+fn rules_are_restored_after_a_firewall_flush_and_removed_on_cleanup() {
     testkit::require!(can_route(), "root, ip and nft");
     let host = Place::new("wiped");
     let _cleanup = Cleanup(&host, &["wiped"]);

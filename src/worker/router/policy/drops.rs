@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e16_drops_are_read_from_a_listing() {
+    fn drops_are_parsed_from_an_nft_listing() {
         let listing = br#"{"nftables": [{"metainfo": {"version": "1.0.6"}}, {"set": {"name": "d", "elem": [
             {"elem": {"val": {"concat": ["fd00::1", "fd00::2", 58, 0]}, "expires": 299, "counter": {"packets": 2}}},
             {"elem": {"val": {"concat": ["10.0.0.1", "10.0.0.2", 17, 53]}, "expires": 9, "counter": {"packets": 1}}}

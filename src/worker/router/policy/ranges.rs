@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn n30_exceptions_are_cut_out_of_their_block() {
+    fn exceptions_are_cut_out_of_their_block() {
         let cases: [(&str, &[&str], &[Range]); 7] = [
             ("0.0.0.9/24", &[], &[(0, 255)]),
             ("0.0.0.0/24", &["0.0.0.16/28", "0.0.0.20/30"], &[(0, 15), (32, 255)]),

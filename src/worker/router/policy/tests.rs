@@ -46,7 +46,7 @@ fn there_is_no_table_without_isolated_pods() {
 }
 
 #[test]
-fn p11_a_changed_peer_is_one_element() {
+fn changed_peer_updates_one_set_element() {
     let old = many();
     assert_eq!(commands(&old, &many()), Vec::<String>::new());
     for (count, verb, element) in [(11, "add element", "{ 11.0.0.20 }"), (9, "delete element", "{ 11.0.0.18 }")] {
@@ -56,7 +56,7 @@ fn p11_a_changed_peer_is_one_element() {
 }
 
 #[test]
-fn p11_a_pod_with_known_policies_changes_elements_only() {
+fn a_pod_with_known_policies_changes_elements_only() {
     let (old, mut new) = (many(), many());
     Arc::make_mut(&mut new.pods).insert(Ipv4Addr::new(10, 1, 2, 253), old.pods[&pod(0)].clone());
     let commands = commands(&old, &new);
@@ -64,7 +64,7 @@ fn p11_a_pod_with_known_policies_changes_elements_only() {
 }
 
 #[test]
-fn p11_a_changed_policy_rewrites_its_own_chain_only() {
+fn a_changed_policy_rewrites_its_own_chain_only() {
     let old = many();
     let new = old.clone().with_policy("n/7", pod(7), Ingress, &[rule(&[group("n/7")], &[])]);
     let (old, new) = (plan(&old), plan(&new));
@@ -75,7 +75,7 @@ fn p11_a_changed_policy_rewrites_its_own_chain_only() {
 }
 
 #[test]
-fn p11_a_connection_meets_only_the_policies_of_its_pod() {
+fn connection_is_checked_only_against_the_policies_of_its_pod() {
     let one = plan(&Enforcement::default().with_policy("n/0", pod(0), Ingress, &[]));
     let all = plan(&many());
     for (name, chain) in &all.chains {
@@ -88,7 +88,7 @@ fn p11_a_connection_meets_only_the_policies_of_its_pod() {
 }
 
 #[test]
-fn p11_many_policies_of_one_pod_share_their_lookups() {
+fn many_policies_of_one_pod_share_their_lookups() {
     for different_ports in [1, 500] {
         let all = (0..500).fold(Enforcement::default(), |all, number| {
             let (key, port) = (format!("n/{number}"), 1000 + number % different_ports);
@@ -113,7 +113,7 @@ fn a_large_policy_is_not_copied_for_each_set_of_policies() {
 }
 
 #[test]
-fn names_never_become_syntax() {
+fn names_cannot_inject_nft_syntax() {
     let key = "x\" } ; flush ruleset\n";
     let rules = [rule(&[group(key)], &[Ports::Named(key.to_owned())])];
     let text = plan(&Enforcement::default().with_policy(key, pod(0), Egress, &rules)).create("t");
@@ -121,7 +121,7 @@ fn names_never_become_syntax() {
 }
 
 #[test]
-fn n30_overlapping_ranges_and_rules_are_merged() {
+fn overlapping_ranges_and_rules_are_merged() {
     let web = [ports(Tcp, 80, 90), ports(Tcp, 85, 100), ports(Udp, 53, 53)];
     let rules = [rule(&[block("10.0.0.0/8", &["10.128.0.0/9"])], &web), rule(&[block("10.128.0.0/24", &[])], &web)];
     let text = plan(&Enforcement::default().with_policy("p", pod(0), Egress, &rules)).create("t");
@@ -131,7 +131,7 @@ fn n30_overlapping_ranges_and_rules_are_merged() {
 }
 
 #[test]
-fn n30_empty_lists_allow_nothing() {
+fn empty_lists_allow_nothing() {
     let rules = [Rule { peers: Some(Vec::new()), ports: None }, Rule { peers: None, ports: Some(Vec::new()) }];
     let with = |rules: &[Rule]| plan(&Enforcement::default().with_policy("p", pod(0), Ingress, rules));
     assert_eq!(with(&rules), with(&[]));
@@ -151,7 +151,7 @@ fn huge_rules_need_few_sets_and_linear_text() {
 }
 
 #[test]
-fn united_sets_do_not_multiply_large_groups() {
+fn merged_sets_do_not_duplicate_large_groups() {
     let (keys, members) = (Vec::from_iter((0..30).map(|key| key.to_string())), Vec::from_iter(scattered(1000)));
     let sets = keys.iter().fold(Enforcement::default(), |all, key| {
         all.with_group(key, members.clone()).with_named_port(key, &members, Tcp, 80)
@@ -197,7 +197,7 @@ fn only_connections_that_a_former_peer_may_not_open_are_revoked() {
 }
 
 #[test]
-fn an_enforcement_survives_json() {
+fn enforcement_round_trips_through_json() {
     let rules = [rule(&[group("g"), block("fd00::/8", &["fd00::/64"])], &[Ports::Named("http".to_owned())])];
     let enforcement = many().with_policy("p", pod(0), Egress, &rules).with_builtins("p", &[Builtin::Api]);
     let enforcement = enforcement.with_named_port("http", &[address("fd00::7")], Tcp, 80);

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_ready_nodes_stand_in() {
+    fn next_ready_nodes_are_chosen_as_fallbacks() {
         let own = Own { node: "c".to_owned(), gone: [Ipv4Addr::new(10, 1, 8, 1)].into(), ..own() };
         let all = [
             ("a", "10.1.3.0/24", true),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_elsewhere_without_other_nodes_or_a_way_to_see_sockets() {
+    fn fallback_needs_other_nodes_and_socket_matching_support() {
         let (alone, two) = (view(&[("a", "10.1.2.0/24", true)]), view(&[("b", "10.1.3.0/24", true)]));
         for (view, sees_sockets, wanted) in [(&alone, true, false), (&two, false, false), (&two, true, true)] {
             let mut rules = Rules::new(Family::Ipv4, "t");

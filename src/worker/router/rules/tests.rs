@@ -154,7 +154,7 @@ fn ready_endpoints_are_used_else_terminating_ones_that_serve() {
 }
 
 #[test]
-fn hints_yield_to_dead_nodes_and_to_the_policy_local() {
+fn dead_nodes_and_local_traffic_policy_override_topology_hints() {
     let zoned = |address, zone: &str| Endpoint { for_zones: Some(vec![zone.to_owned()]), ..pod(address) };
     let (here, near, far) = (zoned("10.1.2.2", "y"), zoned("10.1.3.2", "z"), zoned("10.1.4.2", "y"));
     let unready = Endpoint { ready: false, ..pod("10.1.4.3") };
@@ -181,7 +181,7 @@ fn hints_yield_to_dead_nodes_and_to_the_policy_local() {
 }
 
 #[test]
-fn cluster_ips_lead_to_endpoints_and_everything_else_is_refused() {
+fn cluster_ips_route_to_endpoints_and_everything_else_is_refused() {
     let foreign = Service { foreign: true, ..service("foreign", "10.96.0.22") };
     let both = Service {
         ports: vec![port("", Protocol::Tcp, 53, None), port("", Protocol::Udp, 53, None)],
@@ -216,7 +216,7 @@ fn cluster_ips_lead_to_endpoints_and_everything_else_is_refused() {
 }
 
 #[test]
-fn slices_add_up_and_may_name_different_ports() {
+fn slices_are_merged_and_may_have_different_ports() {
     let mut one = service("s", "10.96.0.20");
     one.ports = vec![port("web", Protocol::Tcp, 80, None), port("admin", Protocol::Tcp, 81, None)];
     let named = |address, ports: &[(&str, u16)]| Slice {
@@ -235,7 +235,7 @@ fn slices_add_up_and_may_name_different_ports() {
 }
 
 #[test]
-fn a_local_policy_binds_clients_from_outside_only() {
+fn local_external_traffic_policy_applies_only_to_external_clients() {
     let exposed = |name, address, node_port, external_local| Service {
         ports: vec![port("", Protocol::Tcp, 80, Some(node_port))],
         external_local,
@@ -351,7 +351,7 @@ fn a_load_balancers_address_serves_allowed_clients_without_node_ports_too() {
 }
 
 #[test]
-fn clients_are_remembered_over_all_addresses_of_a_service() {
+fn session_affinity_spans_all_addresses_of_a_service() {
     let sticky = Service {
         affinity: Some(Duration::from_secs(7)),
         ports: vec![port("", Protocol::Tcp, 80, Some(30080))],

@@ -17,7 +17,7 @@ const LONG: Duration = Duration::from_secs(30);
 /// Runs until it is stopped, and stops at once.
 const SERVER: &str = "trap 'exit 5' TERM; echo ready; sleep 1000 & wait";
 
-pub async fn the_engine_describes_itself(fixture: &Fixture) {
+pub async fn engine_reports_its_info(fixture: &Fixture) {
     let range = fixture.runtime.ensure_network().await.unwrap();
     fixture.runtime.ensure_sandbox_image().await.unwrap();
     let info = fixture.runtime.info().await.unwrap();
@@ -27,7 +27,7 @@ pub async fn the_engine_describes_itself(fixture: &Fixture) {
     assert_eq!(info.address_range, Some(range));
 }
 
-pub async fn a_container_lives_and_leaves_its_exit(fixture: &Fixture) {
+pub async fn container_runs_and_keeps_its_exit_status(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     assert!(sandbox.state.is_running() && sandbox.address.is_some(), "{sandbox:?}");
     let mut spec = fixture.spec(&sandbox, "echo hello $WHO; exit 3");
@@ -52,7 +52,7 @@ pub async fn a_container_lives_and_leaves_its_exit(fixture: &Fixture) {
     assert_eq!(fixture.runtime.list_pod("another").await.unwrap(), crate::Listing::default());
 }
 
-pub async fn a_new_handle_finds_everything(fixture: &Fixture) {
+pub async fn new_runtime_handle_sees_existing_containers(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     let before = fixture.runtime.list().await.unwrap();
     let other = fixture.node("n1");
@@ -60,7 +60,7 @@ pub async fn a_new_handle_finds_everything(fixture: &Fixture) {
     other.stop_container(&id, LONG).await.unwrap();
 }
 
-pub async fn others_containers_do_not_exist(fixture: &Fixture) {
+pub async fn containers_of_other_nodes_are_invisible(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     let sandbox = fixture.find(&id).await.unwrap().sandbox_id;
     let other = fixture.node("n2");
@@ -83,7 +83,7 @@ pub async fn others_containers_do_not_exist(fixture: &Fixture) {
     assert!(fixture.find(&id).await.unwrap().state.is_running(), "another node must not touch it");
 }
 
-pub async fn a_repeated_create_is_noticed(fixture: &Fixture) {
+pub async fn repeated_create_returns_a_name_conflict(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     match fixture.runtime.run_sandbox(sandbox_spec("web")).await {
         Err(Error::NameConflict { id: Some(id), .. }) => assert_eq!(id, sandbox.id),
@@ -100,7 +100,7 @@ pub async fn a_repeated_create_is_noticed(fixture: &Fixture) {
     assert_ne!(fixture.runtime.create_container(next).await.unwrap(), id);
 }
 
-pub async fn a_container_joins_another_one(fixture: &Fixture) {
+pub async fn container_joins_the_pid_namespace_of_another(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let first = fixture.start(fixture.spec(&sandbox, SERVER)).await;
     let mut second = fixture.spec(&sandbox, SERVER);
@@ -112,7 +112,7 @@ pub async fn a_container_joins_another_one(fixture: &Fixture) {
     fixture.printed(&id, "ready").await;
 }
 
-pub async fn limits_change_while_it_runs(fixture: &Fixture) {
+pub async fn limits_of_a_running_container_can_be_changed(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let mut spec = fixture.spec(&sandbox, SERVER);
     let limits = |cores: i64, mebibytes: i64| Resources {
@@ -133,7 +133,7 @@ pub async fn limits_change_while_it_runs(fixture: &Fixture) {
     assert!(not_found(&fixture.runtime.resize_container("0123456789abcdef", limits(1, 32)).await.unwrap_err()));
 }
 
-pub async fn a_missing_image_is_told_apart(fixture: &Fixture) {
+pub async fn missing_image_has_a_distinct_error(fixture: &Fixture) {
     // A registry that is not there, on a port that is this test's.
     let [port] = base::ports::for_process().unwrap();
     let missing = &*format!("127.0.0.1:{port}/barque-test/missing:1");
@@ -154,7 +154,7 @@ pub async fn a_missing_image_is_told_apart(fixture: &Fixture) {
     assert!(image.id.starts_with("sha256:"), "{image:?}");
 }
 
-pub async fn a_stop_asks_first_and_kills_after_the_grace(fixture: &Fixture) {
+pub async fn stop_signals_first_and_kills_after_the_grace_period(fixture: &Fixture) {
     let polite = fixture.run(SERVER).await;
     fixture.printed(&polite, "ready").await;
     let before = tokio::time::Instant::now();
@@ -178,7 +178,7 @@ pub async fn signals_reach_the_program(fixture: &Fixture) {
     assert_fails!(fixture.runtime.kill(&id, "SIGTERM").await, Error::NotRunning { .. });
 }
 
-pub async fn a_program_that_cannot_start_is_told(fixture: &Fixture) {
+pub async fn start_failure_is_reported(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let mut spec = fixture.spec(&sandbox, "");
     spec.command = vec!["/nonexistent/program".to_owned()];
@@ -192,7 +192,7 @@ pub async fn a_program_that_cannot_start_is_told(fixture: &Fixture) {
     assert!(exit.code != 0 && exit.started.is_none() && !exit.message.is_empty(), "{exit:?}");
 }
 
-pub async fn out_of_memory_is_told(fixture: &Fixture) {
+pub async fn oom_kill_is_reported(fixture: &Fixture) {
     let neighbour = fixture.run("trap 'exit 137' TERM; echo ready; sleep 1000 & wait").await;
     fixture.printed(&neighbour, "ready").await;
     let sandbox = fixture.sandbox("web").await;
@@ -212,7 +212,7 @@ pub async fn out_of_memory_is_told(fixture: &Fixture) {
     assert_eq!((exit.code, exit.oom_killed), (137, false), "neither the code tells, nor another container's event");
 }
 
-pub async fn logs_keep_streams_apart_and_can_be_cut(fixture: &Fixture) {
+pub async fn logs_separate_streams_and_can_be_limited(fixture: &Fixture) {
     let id = fixture.run("echo one; echo two; echo bad >&2; echo three").await;
     fixture.exit(&id).await;
     let logs = async |options| read(fixture.runtime.logs(&id, options).await.unwrap()).await;
@@ -244,7 +244,7 @@ pub async fn a_followed_log_ends_with_its_container(fixture: &Fixture) {
     assert_eq!(pieces.iter().sum::<usize>(), 4);
 }
 
-pub async fn exec_runs_beside_the_program(fixture: &Fixture) {
+pub async fn exec_runs_in_a_running_container(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     let exec = async |script: &str| {
         let command = ["/bin/sh", "-c", script].map(str::to_owned).into();
@@ -282,7 +282,7 @@ pub async fn exec_can_be_killed(fixture: &Fixture) {
     assert!(!absent.control.started().await.unwrap());
 }
 
-pub async fn exec_has_an_input_and_an_end_of_it(fixture: &Fixture) {
+pub async fn exec_receives_stdin_and_eof(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     let spec = ExecSpec { command: vec!["cat".to_owned()], stdin: true, ..Default::default() };
     let mut session = fixture.runtime.exec(&id, spec).await.unwrap();
@@ -316,7 +316,7 @@ pub async fn exec_with_a_terminal_can_be_resized(fixture: &Fixture) {
     }
 }
 
-pub async fn attach_joins_the_program(fixture: &Fixture) {
+pub async fn attach_connects_to_the_main_process(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let mut spec = fixture.spec(&sandbox, "");
     spec.command = vec!["cat".to_owned()];
@@ -331,7 +331,7 @@ pub async fn attach_joins_the_program(fixture: &Fixture) {
     assert_fails!(fixture.runtime.attach(&id, AttachSpec::default()).await, Error::NotRunning { .. });
 }
 
-pub async fn events_tell_what_happens(fixture: &Fixture) {
+pub async fn events_report_container_lifecycle(fixture: &Fixture) {
     let mut events = fixture.runtime.events();
     assert_eq!(in_time("the first event", events.next()).await, Some(Event::Resync));
     let sandbox = fixture.sandbox("web").await;
@@ -361,7 +361,7 @@ pub async fn events_tell_what_happens(fixture: &Fixture) {
     assert_eq!(seen, expected);
 }
 
-pub async fn a_busy_port_is_told(fixture: &Fixture) {
+pub async fn host_port_conflict_is_reported(fixture: &Fixture) {
     let [host_port] = base::ports::for_process().unwrap();
     let with_port = |name: &str, host_port| {
         let host_ip = Some("127.0.0.1".parse().unwrap());
@@ -429,7 +429,7 @@ pub async fn a_port_of_a_pod_can_be_dialed(fixture: &Fixture) {
     assert!(fixture.runtime.dial(&sandbox, 80).await.is_err());
 }
 
-pub async fn stopping_and_removing_may_be_repeated(fixture: &Fixture) {
+pub async fn stop_and_remove_are_idempotent(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let id = fixture.start(fixture.spec(&sandbox, SERVER)).await;
     for _ in 0..2 {
@@ -455,7 +455,7 @@ pub async fn stopping_and_removing_may_be_repeated(fixture: &Fixture) {
     assert_eq!(fixture.runtime.list().await.unwrap(), crate::Listing::default());
 }
 
-pub async fn a_sweep_takes_all_nodes_of_one_cluster(fixture: &Fixture) {
+pub async fn cluster_removal_covers_all_nodes_of_only_that_cluster(fixture: &Fixture) {
     fixture.run(SERVER).await;
     fixture.node("n2").run_sandbox(sandbox_spec("other")).await.unwrap();
     let remove_cluster =

@@ -129,7 +129,7 @@ pub async fn a_killed_exec_leaves_no_children(fixture: &Fixture) {
     .await;
 }
 
-pub async fn mounts_and_limits_arrive(fixture: &Fixture) {
+pub async fn mounts_and_limits_are_applied(fixture: &Fixture) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("fact"), "42\n").unwrap();
     let host = |container_path: &str, read_only| Mount {
@@ -258,7 +258,7 @@ pub async fn nodes_that_start_together_agree_on_one_network(fixture: &Fixture) {
     }
 }
 
-pub async fn a_mapped_port_leads_into_the_pod(fixture: &Fixture) {
+pub async fn host_port_reaches_the_pod(fixture: &Fixture) {
     let [host_port] = base::ports::for_process().unwrap();
     let host_ip = Some("127.0.0.1".parse().unwrap());
     let port = PortMapping { host_ip, host_port, container_port: 80, protocol: Protocol::Tcp };
@@ -277,7 +277,7 @@ pub async fn a_mapped_port_leads_into_the_pod(fixture: &Fixture) {
 /// What looks like the head of a frame that promises two gigabytes, as any binary may begin.
 const BINARY: &str = "\u{1}\0\0\0\u{7f}\u{7f}\u{7f}\u{7f}\r\n";
 
-pub async fn terminals_show_any_bytes_at_once(fixture: &Fixture) {
+pub async fn tty_passes_binary_output_without_delay(fixture: &Fixture) {
     let print = format!(r"printf '{}'", r"\001\000\000\000\177\177\177\177\n");
     let sandbox = fixture.sandbox("web").await;
     // Once somebody listens, and then the program goes on.
@@ -308,7 +308,7 @@ pub async fn terminals_show_any_bytes_at_once(fixture: &Fixture) {
     assert!([126, 127].contains(&code), "{code}");
 }
 
-pub async fn a_long_line_has_one_time(fixture: &Fixture) {
+pub async fn long_log_line_has_one_timestamp(fixture: &Fixture) {
     for tty in [false, true] {
         let sandbox = fixture.sandbox(if tty { "tty" } else { "plain" }).await;
         let line = "a=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do a=$a$a; done; echo $a; echo end";
@@ -345,7 +345,7 @@ pub async fn a_followed_log_has_its_last_line_without_a_line_feed(fixture: &Fixt
     }
 }
 
-pub async fn processor_limits_may_be_any(fixture: &Fixture) {
+pub async fn very_large_and_very_small_cpu_limits_are_accepted(fixture: &Fixture) {
     let sandbox = fixture.sandbox("web").await;
     let cores = |nanos| Resources { cpu_limit_nanos: Some(nanos), ..Default::default() };
     let mut spec = fixture.spec(&sandbox, "sleep 1000");
@@ -362,7 +362,7 @@ pub async fn processor_limits_may_be_any(fixture: &Fixture) {
     assert!(!after.resources.differ_from(&few) && after.resources.differ_from(&many), "{after:?}");
 }
 
-pub async fn packets_are_as_long_as_the_machine_sends_them(fixture: &Fixture) {
+pub async fn pod_mtu_matches_the_host(fixture: &Fixture) {
     // Without a default route, the engine's default.
     let mtu = crate::docker::link_mtu().unwrap_or(1500);
     let id = fixture.run("sleep 1000").await;
@@ -389,7 +389,7 @@ pub async fn a_port_forward_reaches_the_pods_own_loopback_address(fixture: &Fixt
     }
 }
 
-pub async fn a_sandbox_started_again_shows_that_its_links_are_gone(fixture: &Fixture) {
+pub async fn restarted_sandbox_reports_that_its_interfaces_are_gone(fixture: &Fixture) {
     let spec = SandboxSpec { address: Some(CHOSEN), ..sandbox_spec("web") };
     let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
     let id = fixture.start(fixture.spec(&sandbox, "sleep 1000")).await;
@@ -412,7 +412,7 @@ impl Drop for SharedMount {
     }
 }
 
-pub async fn w19_what_a_driver_mounts_reaches_its_node(fixture: &Fixture) {
+pub async fn bidirectional_mount_propagates_to_the_host(fixture: &Fixture) {
     let folder = SharedMount(tempfile::tempdir().unwrap());
     let mut mount = std::process::Command::new("mount");
     assert!(mount.args(["-t", "tmpfs", "--make-shared", "shared"]).arg(folder.0.path()).status().unwrap().success());

@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chosen_address_outlives_the_agent_and_each_start_has_a_namespace() {
+    fn assigned_address_survives_agent_restart_and_each_start_has_a_netns() {
         let port = PortMapping { host_ip: None, host_port: 8080, container_port: 80, protocol: Protocol::Tcp };
         let (chosen, ipv6) = (Some([10, 1, 2, 3].into()), "fd00::3".parse().ok());
         let spec = SandboxSpec { pod: pod(), address: chosen, ipv6, ports: vec![port], ..Default::default() };
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn processor_limits_go_beyond_the_machine_and_below_what_the_engine_counts_in() {
+    fn extreme_cpu_limits_are_converted_to_a_valid_cfs_quota() {
         for (nanos, quota) in [(500_000_000, 50_000), (1_000_000_000_000, 100_000_000), (1_000_000, 1000)] {
             let resources = Resources { cpu_limit_nanos: Some(nanos), ..Default::default() };
             let spec = ContainerSpec { pod: pod(), resources: resources.clone(), ..Default::default() };

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_carry_the_version_and_a_readable_login() {
+    fn requests_carry_the_api_version_and_decodable_registry_auth() {
         let request = http::Request::builder().uri("unix://2f/info?a=b").header("X-Registry-Auth", "a+b/c").body(());
         let request = adjust("/v1.41", request.unwrap());
         assert_eq!(request.uri().to_string(), "unix://2f/v1.41/info?a=b");
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_names_the_engine_unless_told_otherwise() {
+    fn docker_host_variable_selects_the_engine_unless_overridden() {
         let said = |text: &str| Some(text.to_owned());
         assert_eq!(choose_host(None, None), DEFAULT_SOCKET);
         assert_eq!(choose_host(None, said("")), DEFAULT_SOCKET);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounding_set_tells_whether_scores_may_be_lowered() {
+    fn capability_bounding_set_determines_if_oom_scores_can_be_lowered() {
         assert!(may_lower_oom_score("Name:\tx\nCapBnd:\t000001ffffffffff\n"));
         assert!(!may_lower_oom_score("Name:\tx\nCapBnd:\t000001fffeffffff\n"));
         assert!(!may_lower_oom_score("Name:\tx\n"));

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_become_kinds() {
+    fn error_messages_map_to_error_kinds() {
         let error = fault(404, "No such image: example/none:1");
         assert!(matches!(&error, Error::ImageMissing { reference } if reference == "example/none:1"), "{error}");
         let taken =
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_read() {
+    fn engine_error_responses_are_parsed() {
         for (body, said) in [(r#"{"message":"no such exec"}"#, "no such exec"), ("page not found\n", "page not found")]
         {
             assert_eq!(message_of(body.as_bytes()), said);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_faults_say_what_to_do() {
+    fn connection_errors_suggest_a_fix() {
         let denied = Bollard::IOError { err: ErrorKind::PermissionDenied.into() };
         assert!(translate("/s", "x", denied).to_string().contains("group docker"));
         let refused = Bollard::IOError { err: ErrorKind::ConnectionRefused.into() };

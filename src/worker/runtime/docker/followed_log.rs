@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_message_comes_once() {
+    async fn each_log_message_is_delivered_once() {
         for (case, followed, end, floor, expected) in [
             ("nothing was lost", "1:oA 2:eB", "1:oA 2:eB", 0, "AB"),
             ("the last lines were", "1:oA", "1:oA 2:oB 3:eC", 0, "ABC"),

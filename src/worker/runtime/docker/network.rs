@@ -194,7 +194,7 @@ mod tests {
     use super::{MTU, default_link, network_request};
 
     #[test]
-    fn packets_are_no_longer_than_the_machine_sends_them() {
+    fn network_mtu_does_not_exceed_the_host_mtu() {
         for (mtu, option) in [(Some(1400), Some("1400")), (Some(9000), Some("9000")), (None, None)] {
             let options = network_request("c", mtu).options.unwrap();
             assert_eq!(options.get(MTU).map(String::as_str), option);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_route_names_the_link() {
+    fn default_route_determines_the_interface() {
         let head = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n";
         let routes = |lines: &str| format!("{head}{lines}");
         for (lines, link) in [

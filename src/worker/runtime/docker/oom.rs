@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_decide_about_a_container_that_ended_by_sigkill() {
+    async fn events_decide_whether_a_sigkill_was_an_oom_kill() {
         let cases: [(&[_], bool); 5] = [
             (&[("oom", "")], true),
             (&[("kill", "15"), ("oom", "")], true),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_cause_outlasts_the_engines_events() {
+    async fn oom_cause_is_kept_after_engine_events_expire() {
         let engine = engine(&[("oom", "")]);
         assert!(lists_oom_killed(&engine).await);
         engine.facts.lock().unwrap().events.clear();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_inherited_extremes_are_replaced() {
+    fn only_extreme_inherited_nofile_limits_are_replaced() {
         for (values, expected) in [
             ("1024 524288", Some(524_288)),
             ("1024 4096", Some(4096)),

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_and_usage_are_read_in_both_versions() {
+    fn limits_and_usage_are_read_from_cgroup_v1_and_v2() {
         assert_eq!(["4096\n", "max\n", "9223372036854771712\n"].map(limit), [Some(4096), None, None]);
         assert_eq!(unreclaimable("anon 5\nfile 100\nshmem 2\nanon_thp 4\n"), 7);
         assert_eq!(unreclaimable("rss 0\nshmem 0\ntotal_cache 100\ntotal_rss 5\ntotal_shmem 2\n"), 7);

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_has_one_time_however_long_it_is_and_however_it_comes() {
+    fn each_line_has_one_timestamp_for_any_length_and_chunking() {
         let long = "x".repeat(MESSAGE_BYTES_MAX);
         let engine = format!("T1 short one\nT2 {long}T3 {long}T4 end 1\nT5 {long}T6 \nT7 \nT8 last");
         let wanted = format!("T1 short one\nT2 {long}{long}end 1\nT5 {long}\nT7 \nT8 last");

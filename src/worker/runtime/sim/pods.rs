@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_go_round_and_run_out() {
+    fn addresses_wrap_around_and_can_be_exhausted() {
         let first = Ipv4Addr::new(10, 128, 4, 0);
         let (address, next) = free_address(first, 2, &[]).unwrap();
         assert_eq!((address.to_string().as_str(), next), ("10.128.4.2", 3));

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_end_as_their_words_say() {
+    fn simulated_programs_exit_according_to_their_command() {
         assert_eq!(end(&["true"]), Some((0, 0, false)));
         assert_eq!(end(&["/bin/false"]), Some((0, 1, false)));
         assert_eq!(end(&["exit", "300"]), Some((0, 44, false)));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_open_from_its_time_on() {
+    fn port_opens_at_its_scheduled_time() {
         let port = |words: &[&str]| timeline(words).listens.map(|port| (port.at.as_secs(), port.number, port.http));
         assert_eq!(port(&["listen", "80"]), Some((0, 80, false)));
         assert_eq!(port(&["sh", "-c", "sleep 2; exec web 7"]), Some((2, 7, true)));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_at_their_time_and_place() {
+    fn log_lines_have_their_scheduled_time_and_stream() {
         let timeline = timeline(&["/bin/sh", "-c", "echo hello  $WHO; sleep 1; echo 'a  b' >&2; hostname"]);
         let lines: Vec<(u64, Source, &str)> =
             timeline.lines.iter().map(|(at, source, line)| (at.as_secs(), *source, line.as_str())).collect();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn stops_do_what_the_trap_says() {
+    fn stop_behavior_follows_the_trap() {
         let environment = Environment { hostname: "", env: &[], has_memory_limit: false };
         let on_term = |script: &str| {
             let words = ["sh", "-c", script].map(str::to_owned);

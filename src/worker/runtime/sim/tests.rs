@@ -32,7 +32,7 @@ async fn state(sim: &Sim, id: &str) -> State {
 }
 
 #[tokio::test(start_paused = true)]
-async fn time_and_a_start_delay_pass_as_told() {
+async fn start_delay_and_run_time_follow_the_simulated_clock() {
     let options = SimOptions { start_delay: Duration::from_secs(7), ..Default::default() };
     let sim = Sim::open(scope(), options).unwrap();
     let before = Instant::now();
@@ -46,7 +46,7 @@ async fn time_and_a_start_delay_pass_as_told() {
 }
 
 #[tokio::test]
-async fn containers_outlive_the_process_and_a_sweep_ends_them() {
+async fn containers_outlive_the_process_until_the_cluster_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let options = SimOptions { folder: Some(folder.path().to_owned()), ..Default::default() };
     let first = Sim::open(scope(), options.clone()).unwrap();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_does_not_know_is_taken_for_changed() {
+    fn extents_with_unknown_location_count_as_changed() {
         let unclear = [Extent { start: 0, length: 8, place: None }];
         assert_eq!(changed(&unclear, &unclear), vec![0..8]);
         assert_eq!(changed(&[], &unclear), vec![0..8]);

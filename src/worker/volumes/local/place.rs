@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_is_not_mounted_is_not_taken_for_an_empty_one() {
+    fn unmounted_disk_is_not_mistaken_for_an_empty_one() {
         let (disk, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let open = || Place::on_disk(disk.path(), "c", "n", data.path());
         open().check().unwrap();

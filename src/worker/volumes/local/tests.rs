@@ -53,7 +53,7 @@ impl Drop for World {
 }
 
 #[tokio::test]
-async fn a_volume_is_as_large_as_it_says_and_is_made_once() {
+async fn volume_has_the_requested_size_and_is_created_once() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, one) = (&world.volumes, volume("one", 32, true));
@@ -105,7 +105,7 @@ async fn a_volume_grows_before_a_pod_starts_with_it_and_keeps_its_data() {
 }
 
 #[tokio::test]
-async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
+async fn volume_expands_once_its_last_container_releases_it() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let volumes = &world.volumes;
@@ -125,7 +125,7 @@ async fn a_volume_grows_once_its_last_container_has_let_go_of_it() {
 }
 
 #[tokio::test]
-async fn a_device_that_frees_itself_is_not_detached_by_its_number() {
+async fn autoclear_loop_device_is_not_detached_by_number() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, folder) = (&world.volumes, world.volumes.place.path());
@@ -159,7 +159,7 @@ async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
 }
 
 #[tokio::test]
-async fn a_deleted_volume_can_be_had_back() {
+async fn deleted_volume_can_be_restored() {
     require!(has_loop_devices(), "root and loop devices");
     for shares_mounts in [true, false] {
         let world = World::new(shares_mounts).await;
@@ -187,7 +187,7 @@ async fn a_deleted_volume_can_be_had_back() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_says_why_and_leaves_nothing() {
+async fn failed_creation_reports_the_reason_and_leaves_nothing() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     for (wanted, words) in [
@@ -227,7 +227,7 @@ impl Drop for Xfs {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_of_one_moment_and_volumes_are_made_from_it() {
+async fn snapshot_is_point_in_time_and_can_be_restored_to_volumes() {
     let used = || Ok(["one".to_owned()].into());
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
@@ -271,7 +271,7 @@ async fn a_snapshot_is_of_one_moment_and_volumes_are_made_from_it() {
 }
 
 #[tokio::test]
-async fn a_volume_gets_to_another_node_whole_with_what_changed_meanwhile() {
+async fn moved_volume_arrives_complete_with_concurrent_changes() {
     require!(has_loop_devices(), "root and loop devices");
     let (plain, target) = (World::new(true).await, World::new(true).await);
     require!(let Some(disk) = Xfs::new(), "root, loop devices and XFS");

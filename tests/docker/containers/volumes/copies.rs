@@ -62,7 +62,7 @@ fn restore(cluster: &Cluster, snapshot: &str, size: &str) {
 }
 
 #[test]
-fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
+fn copy_has_the_size_of_its_claim_and_a_truncated_source_is_rejected() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     starts(&cluster, 1);
@@ -90,7 +90,7 @@ fn w21_a_copy_is_as_large_as_its_claim_and_none_is_made_of_a_cut_file() {
 }
 
 #[test]
-fn a_volume_moves_with_its_rows_and_lives_on_in_snapshots() {
+fn volume_data_survives_a_move_and_snapshots() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     until(&cluster, "db-0", "{.status.phase}", "Running");

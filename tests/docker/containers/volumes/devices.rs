@@ -9,7 +9,7 @@ use testkit::require;
 use super::*;
 
 #[test]
-fn w8_a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
+fn a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let mut wanted = claim("disk", "32Mi");
     wanted["spec"]["volumeMode"] = json!("Block");
@@ -27,7 +27,7 @@ fn w8_a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
 }
 
 #[test]
-fn without_a_free_loop_device_a_pod_says_so_and_starts_later() {
+fn pod_without_a_free_loop_device_reports_it_and_starts_later() {
     require!(harness::engine_answers(), "a Docker engine");
     harness::ensure_image().unwrap();
     // The devices of the machine belong to others, too. So `losetup` gives its answer for that case while a file is there.

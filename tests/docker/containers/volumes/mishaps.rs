@@ -5,7 +5,7 @@ use testkit::require;
 use super::*;
 
 #[test]
-fn a_volume_is_never_made_twice() {
+fn volume_with_a_missing_image_file_is_not_recreated() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     starts(&cluster, 1);
@@ -32,7 +32,7 @@ fn a_volume_is_never_made_twice() {
 }
 
 #[test]
-fn a_namespace_goes_while_its_claims_are_filled_and_copied() {
+fn namespace_is_deleted_while_its_claims_are_being_populated_and_copied() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     ok(&cluster, &["create", "namespace", "doomed"]);

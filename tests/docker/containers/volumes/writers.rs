@@ -12,7 +12,7 @@ echo $HOSTNAME >> /data/writers
 while :; do sleep 1 & wait $!; done";
 
 #[test]
-fn one_writer_at_a_time() {
+fn volume_has_one_writer_at_a_time() {
     require!(let Some(cluster) = crate::containers::failover_cluster(), "a Docker engine");
     let shared = tempfile::tempdir().expect("a folder");
     let path = shared.path().join("data");

@@ -102,7 +102,7 @@ fn suggested(found: &Explanation) -> Vec<Value> {
 }
 
 #[test]
-fn n29_both_ends_name_their_policies() {
+fn explanation_names_the_policies_of_source_and_destination() {
     let second = policy("d", "other", json!({"podSelector": {"matchLabels": {"app": "api"}}}));
     let facts = cluster(vec![deny("d", "Egress"), deny("d", "Ingress"), second, deny("shop", "Ingress")]);
     let expected = [
@@ -116,7 +116,7 @@ fn n29_both_ends_name_their_policies() {
 }
 
 #[test]
-fn e16_the_suggested_policies_are_valid_and_allow_only_that_port() {
+fn the_suggested_policies_are_valid_and_allow_only_that_port() {
     let kind = objects::kind::by_kind("networking.k8s.io/v1", "NetworkPolicy").unwrap();
     let pods = ["10.1.3.2", "fd00:3::2", "10.1.3.4", "10.1.3.5", "fd00:3::5"];
     let others = ["192.0.2.2", "198.51.100.1", "2001:db8::1"];
@@ -176,7 +176,7 @@ fn a_partly_blocked_service_is_reported_and_the_suggestion_isolates_no_other_pod
 }
 
 #[test]
-fn e15_blocked_dns_fails_a_name_and_is_a_warning_for_an_address() {
+fn blocked_dns_fails_a_name_and_is_a_warning_for_an_address() {
     let egress = |ports: Value| {
         let mut facts =
             cluster(vec![policy("d", "out", json!({"egress": [{"ports": ports}], "policyTypes": ["Egress"]}))]);
@@ -198,7 +198,7 @@ fn e15_blocked_dns_fails_a_name_and_is_a_warning_for_an_address() {
 }
 
 #[test]
-fn e14_policies_that_are_not_enforced_are_a_warning() {
+fn policies_that_are_not_enforced_are_a_warning() {
     let open = || {
         let mut facts = cluster(vec![deny("d", "Ingress")]);
         port(&mut facts).endpoints[0].connection = Some(Probe::Micros(300));
@@ -217,7 +217,7 @@ fn e14_policies_that_are_not_enforced_are_a_warning() {
 }
 
 #[test]
-fn n32_the_pod_itself_and_its_node_are_always_allowed() {
+fn the_pod_itself_and_its_node_are_always_allowed() {
     let mut facts = cluster(vec![deny("d", "Egress"), deny("d", "Ingress")]);
     for address in ["10.1.2.2", "192.0.2.1", "10.1.2.254"] {
         aim(&mut facts, address, Protocol::Tcp, 80);
@@ -226,7 +226,7 @@ fn n32_the_pod_itself_and_its_node_are_always_allowed() {
 }
 
 #[test]
-fn n32_a_pod_with_host_network_counts_as_every_node_of_its_machine() {
+fn a_pod_with_host_network_counts_as_every_node_of_its_machine() {
     for (addresses, fails) in
         [(["192.0.2.1", "192.0.2.2"], true), (["192.0.2.1", "192.0.2.1"], false), (["10.1.2.254", "10.1.3.254"], false)]
     {
@@ -241,7 +241,7 @@ fn n32_a_pod_with_host_network_counts_as_every_node_of_its_machine() {
 }
 
 #[test]
-fn n34_a_port_of_another_node_is_judged_as_that_node_and_gets_a_warning() {
+fn port_of_another_node_is_evaluated_as_that_node_with_a_warning() {
     let to_pods = json!({"policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]});
     let mut facts = cluster(vec![policy("d", "out", to_pods)]);
     let (address, service) = ([192, 0, 2, 2].into(), Target::read("api", "d"));
@@ -267,7 +267,7 @@ fn a_probe_from_the_router_neither_hides_a_drop_nor_reports_a_false_fault() {
 }
 
 #[test]
-fn e16_recent_drops_of_the_pod_are_shown_and_reveal_outdated_rules() {
+fn recent_drops_of_the_pod_are_shown_and_reveal_outdated_rules() {
     let dropped = |source: &str, age_seconds| Dropped {
         direction: Direction::Ingress,
         source: source.parse().unwrap(),

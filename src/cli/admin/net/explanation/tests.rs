@@ -63,7 +63,7 @@ pub(super) fn port(facts: &mut Facts) -> &mut PortFindings {
 }
 
 #[test]
-fn a_way_without_faults_ends_at_the_endpoints() {
+fn healthy_path_is_traced_to_the_endpoints() {
     for port in [None, Some("80"), Some("http")] {
         let mut facts = facts();
         named(&mut facts).target.port = port.map(str::to_owned);
@@ -80,7 +80,7 @@ fn a_way_without_faults_ends_at_the_endpoints() {
 }
 
 #[test]
-fn the_first_fault_ends_the_way_and_has_the_remedy() {
+fn trace_stops_at_the_first_fault_and_suggests_a_fix() {
     type Change = fn(&mut Facts);
     let rows: [(Change, usize, &str, &str); 14] = [
         (|facts| facts.exists = false, 1, "Pod d/web was not found", "kubectl get pods"),
@@ -134,7 +134,7 @@ fn the_first_fault_ends_the_way_and_has_the_remedy() {
 }
 
 #[test]
-fn another_name_has_no_endpoints_and_is_no_fault() {
+fn external_name_service_without_endpoints_is_not_a_fault() {
     let mut facts = facts();
     named(&mut facts).object = Some(json!({"spec": {"type": "ExternalName", "externalName": "db.example"}}));
     let found = explain(&facts);

@@ -108,7 +108,7 @@ fn other_clusters_are_named() {
 }
 
 #[test]
-fn masters_that_do_not_keep_up_are_named() {
+fn lagging_masters_are_reported() {
     check(&with(&[1], "members.1.lag", json!(40)), &[], &[]);
     check(&with(&[1], "members.1.lag", json!(6_000)), &["master-lags"], &["m2 is 6000 entries behind"]);
     check(&with(&[2], "last_applied", json!(10)), &["master-lags"], &["m2 is 8990 entries behind"]);
@@ -222,7 +222,7 @@ fn an_unfinished_upgrade_is_named_once_all_masters_support_the_next_level() {
 }
 
 #[test]
-fn nodes_in_trouble_are_named() {
+fn unhealthy_nodes_are_reported() {
     check(&with(ALL, "nodes.0.ready", json!(false)), &["node-not-ready"], &["Node n1 is not Ready."]);
     check(&with(ALL, "nodes.0.disk_pressure", json!("3% are free")), &["node-disk-pressure"], &["3% are free"]);
     check(&with(ALL, "nodes.0.unknown_pods", json!("2 pods run")), &["unknown-pods"], &["Node n1: 2 pods run."]);

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_large_entry_is_kept() {
+    fn large_entry_is_truncated_to_its_tail() {
         let text = render(Content::Text("é".repeat(ENTRY_MAX / 2) + "end"));
         assert!(text.starts_with("[3 bytes omitted]\né") && text.ends_with("end") && text.len() < ENTRY_MAX + 30);
     }

@@ -314,7 +314,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn fields_lie_where_gnostic_looks_for_them() {
+    fn protobuf_field_numbers_match_gnostic() {
         let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         for (message, value, expected) in [
             // Schema{description: "a", type: {value: ["object"]}}

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_of_the_table_is_described_with_how_it_merges() {
+    fn every_field_is_described_with_its_merge_strategy() {
         let mut lacking = Vec::new();
         let mut keys = 0;
         for (_, _, path) in group_versions() {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_kind_of_its_own_has_a_path_too() {
+    fn subresources_have_openapi_paths() {
         let pod = "/api/v1/namespaces/{namespace}/pods/{name}";
         for (document, path, methods, kind, content) in [
             ("api/v1", format!("{pod}/binding"), &["post"][..], "Binding", "application/json"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_discovery_names_has_a_path() {
+    fn every_discovered_resource_has_an_openapi_path() {
         let mut resources = 0;
         for (group, version, path) in group_versions() {
             let list = discovery::answer(&format!("/{path}"), None, &[], &[])
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_ids_of_their_own_and_their_paths_parameters() {
+    fn operation_ids_are_unique_and_path_parameters_are_declared() {
         for (_, _, path) in group_versions() {
             let document = body(&format!("/openapi/v3/{path}"));
             let mut ids = Vec::new();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere() {
+    fn every_schema_reference_resolves() {
         fn references(value: &Value, found: &mut Vec<String>) {
             match value {
                 Value::Object(map) => {

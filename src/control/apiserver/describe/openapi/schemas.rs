@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn custom_resources_are_described_in_upstreams_words() {
+    fn custom_resource_descriptions_match_upstream() {
         let common = || json!({"apiVersion": {}, "kind": {}, "metadata": {"$ref": "#/m"}});
         let own =
             json!({"type": "object", "properties": {"metadata": {"type": "string"}, "kind": {"description": "Mine."}}});

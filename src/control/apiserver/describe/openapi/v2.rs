@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_are_what_clients_ask_for() {
+    fn format_follows_the_accept_header() {
         for (accept, form) in [
             ("", Some(Form::Json)),
             ("application/json, */*", Some(Form::Json)),
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn schemas_say_what_v2_can_say() {
+    fn schemas_are_reduced_to_openapi_v2_features() {
         for (before, after) in [
             (
                 json!({"description": "a", "allOf": [{"$ref": "#/components/schemas/b"}]}),
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_holds_every_kind_and_leads_nowhere_else() {
+    fn document_has_every_kind_and_no_dangling_references() {
         let text = String::from_utf8(unpacked(Form::Json)).unwrap();
         // What upstream's own test script looks for.
         for words in ["list of returned", "List of services", "Watch for changes to the described resources"] {
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_on_the_way_to_protobuf() {
+    fn protobuf_conversion_is_lossless() {
         let document: Value = serde_json::from_slice(&unpacked(Form::Json)).unwrap();
         let mut unknown = Vec::new();
         for item in document["paths"].as_object().unwrap().values() {

@@ -13,7 +13,7 @@ fn said(text: &str) -> String {
 
 /// Each word as a value.
 #[test]
-fn words_mean_what_they_mean_to_kubectl() {
+fn scalars_are_parsed_like_kubectl() {
     let table = [
         ("0644", "420"),
         ("-0644", "-420"),
@@ -76,7 +76,7 @@ fn words_mean_what_they_mean_to_kubectl() {
 }
 
 #[test]
-fn documents_mean_what_they_mean_to_kubectl() {
+fn documents_are_parsed_like_kubectl() {
     let table = [
         // Keys are text, whatever they look like.
         ("yes: 1\n'no': 2\n", json!({"true": 1, "no": 2})),
@@ -133,7 +133,7 @@ fn documents_mean_what_they_mean_to_kubectl() {
 }
 
 #[test]
-fn what_json_cannot_say_is_refused() {
+fn yaml_without_a_json_equivalent_is_rejected() {
     for (text, wanted) in [
         ("a: .nan\n", "line 1: infinity and NaN cannot be represented in JSON"),
         ("a: 1\n~: 1\n", "line 2: null, a list or a map cannot be a key"),
@@ -174,7 +174,7 @@ fn repeated_keys_are_reported_by_their_line() {
 }
 
 #[test]
-fn anchors_make_no_large_document_of_a_small_one() {
+fn alias_expansion_is_bounded() {
     // Each value holds the one before, 200 levels down.
     let (open, close) = ("[".repeat(200), "]".repeat(200));
     let mut deep = "a0: &a0 []\n".to_owned();

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_is_named_whole_or_not_at_all() {
+    fn identity_headers_carry_the_complete_caller_or_are_rejected() {
         let mut caller = Caller::authenticated("jo", ["a".to_owned(), "b".to_owned()]);
         caller.uid = Some("7".into());
         caller.extra.insert("example.org/Scopes%".into(), vec!["x".into(), "y".into()]);

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_read_as_upstream_reads_them() {
+    fn request_info_is_parsed_like_upstream() {
         let below = "/apis/g.io/v1";
         for (method, path, expected) in [
             ("GET", "", "get /apis/g.io/v1"),

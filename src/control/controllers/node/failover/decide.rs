@@ -155,7 +155,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_pod_is_handed_over_only_after_the_time_that_its_agent_promised_for_it() {
+    fn pod_fails_over_only_after_the_stop_deadline_declared_by_its_agent() {
         // The annotations, the Lease's renewTime, and the seconds since this leader saw it.
         for ((pods, after, renewed), renew_time, seconds, expected) in [
             (("a,u", "51000", "t1"), "t1", 0, Verdict::Wait(Duration::from_secs(51))),

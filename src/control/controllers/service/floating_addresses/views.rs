@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e12_a_node_is_available_unless_it_has_failed_or_announced_a_stop() {
+    fn a_node_is_available_unless_it_has_failed_or_announced_a_stop() {
         let too_old = (policy_enforcement::CONDITION, "True", policy_enforcement::AGENT_TOO_OLD);
         let ready = ("Ready", "True", "KubeletReady");
         for (conditions, stopping, is_available, announces) in [

@@ -54,7 +54,7 @@ impl Scene {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_is_replaced_when_the_promised_time_has_passed_since_the_last_renewal() {
+async fn pod_is_replaced_once_the_stop_deadline_after_the_last_renewal_passes() {
     let scene = Scene::start().await;
     let (pod, uid) = scene.leased("db", json!({})).await;
     assert!(scene.is_requested(&pod));
@@ -95,7 +95,7 @@ async fn a_handover_requires_the_lease_to_be_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_promise_for_it_a_pod_waits_until_its_node_is_out_of_service() {
+async fn pod_without_a_stop_deadline_waits_until_its_node_is_out_of_service() {
     let scene = Scene::start().await;
     let (downgraded, uid) = scene.leased("downgraded", json!({})).await;
     let late = scene.pod_of("StatefulSet", "late", json!({})).await;
@@ -133,7 +133,7 @@ async fn a_ready_node_keeps_its_pod_and_a_pod_can_opt_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_class_opts_in_its_shared_volumes_and_a_handover_frees_them() {
+async fn storage_class_opts_in_shared_volumes_and_failover_releases_them() {
     let scene = Scene::start().await;
     let specs = [scene.claim("nfs", false), scene.claim("disk", true), scene.claim("other", false)];
     pass(1).await;

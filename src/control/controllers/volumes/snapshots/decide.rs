@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_asks_for_its_data_or_says_why_not() {
+    fn snapshot_creates_its_content_or_reports_why_not() {
         let asked = content();
         assert_eq!(asked["metadata"]["name"], "snapcontent-u");
         assert_eq!(asked["metadata"]["annotations"]["volumes.barque/snapshot-room"], (1_i64 << 30).to_string());
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_reports_its_data_and_takes_them_along() {
+    fn snapshot_mirrors_its_content_and_follows_the_deletion_policy() {
         let mut content = content();
         content["status"] = json!({"readyToUse": true, "restoreSize": 1_i64 << 30, "creationTime": 1_000_000_000});
         let with = |content: &Value, is_copied: bool| Facts { content: Some(content.clone()), is_copied, ..facts() };

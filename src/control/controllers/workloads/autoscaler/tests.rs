@@ -104,7 +104,7 @@ fn assert_proposals(given: Value, cases: &[(i64, &str, i64)]) {
 }
 
 #[test]
-fn w23_replicas_follow_the_ratio_outside_the_tolerance() {
+fn replicas_follow_the_ratio_outside_the_tolerance() {
     let cases = [
         (2, "150 150", 6),
         (2, "55 55", 2),
@@ -124,7 +124,7 @@ fn w23_replicas_follow_the_ratio_outside_the_tolerance() {
 }
 
 #[test]
-fn w23_requests_are_those_of_containers_sidecars_or_the_pod() {
+fn requests_come_from_containers_sidecars_or_pod_level_resources() {
     let sidecar = |pod: &mut Value, requests: Value| {
         pod["spec"]["initContainers"] = json!([{"name": "once"}, {"name": "proxy", "restartPolicy": "Always", "resources": {"requests": requests}}]);
     };
@@ -150,7 +150,7 @@ fn w23_requests_are_those_of_containers_sidecars_or_the_pod() {
 }
 
 #[test]
-fn w23_object_and_external_metrics_are_totals() {
+fn object_and_external_metrics_are_totals() {
     for (field, current, pods, total, expected) in [
         ("value", 2, "- -", 30, 6),
         ("value", 2, "- -", 11, 2),
@@ -173,7 +173,7 @@ fn w23_object_and_external_metrics_are_totals() {
 }
 
 #[test]
-fn w24_pods_without_a_usable_sample_speak_against_a_change() {
+fn pods_without_usable_samples_dampen_scaling() {
     let cases = [
         (2, "100 100 failed:900 done:900 deleted:900", 4),
         (3, "100 100 pending:-", 4),
@@ -197,7 +197,7 @@ fn w24_pods_without_a_usable_sample_speak_against_a_change() {
 }
 
 #[test]
-fn w24_surplus_and_absent_pods_of_a_rollout_are_no_demand() {
+fn surge_and_missing_pods_of_a_rollout_do_not_count_as_demand() {
     let cases = [
         // The same load on more pods, and on fewer.
         (4, "40 40 40 40 40", 4),
@@ -213,7 +213,7 @@ fn w24_surplus_and_absent_pods_of_a_rollout_are_no_demand() {
 }
 
 #[test]
-fn w24_a_rollout_lasts_until_its_pods_have_settled_or_it_is_stuck() {
+fn a_rollout_lasts_until_its_pods_have_settled_or_it_is_stuck() {
     let new = |age: i64, ready: &str| {
         pod("new", |pod| {
             aged(pod, age, ready, age);
@@ -254,7 +254,7 @@ fn judge(evidence: Evidence<'_>) -> Option<Verdict> {
 }
 
 #[test]
-fn w25_the_largest_proposal_wins_and_a_failure_prevents_scaling_down() {
+fn the_largest_proposal_wins_and_a_failure_prevents_scaling_down() {
     let spec = spec(json!({"metrics": [cpu(), named("External", "value")]}));
     for (proposals, expected, reason, warnings) in [
         ([6, 3], Some(6), "ValidMetricFound", 0),
@@ -275,7 +275,7 @@ fn w25_the_largest_proposal_wins_and_a_failure_prevents_scaling_down() {
 }
 
 #[test]
-fn w25_a_rollout_and_a_new_leader_do_not_scale_down() {
+fn a_rollout_and_a_new_leader_do_not_scale_down() {
     let (spec, now) = (spec(json!({"metrics": [cpu()]})), Instant::now());
     let partial = |replicas| [Some(Ok(Proposal { replicas, shown: Value::Null, is_partial: true }))];
     for (is_rolling, is_new_leader, proposed, expected) in
@@ -317,7 +317,7 @@ const UP: &str = "ScaleUpLimit";
 const DOWN: &str = "ScaleDownLimit";
 
 #[test]
-fn w26_without_behavior_replicas_double_in_15_seconds_and_fall_after_five_minutes() {
+fn without_behavior_replicas_double_in_15_seconds_and_fall_after_five_minutes() {
     let steps = [
         (0, 50, 4, UP),
         (3, 50, 4, UP),
@@ -338,14 +338,14 @@ fn w26_without_behavior_replicas_double_in_15_seconds_and_fall_after_five_minute
 }
 
 #[test]
-fn w26_samples_from_before_a_scale_down_cause_no_second_one() {
+fn samples_from_before_a_scale_down_cause_no_second_one() {
     let eager = || json!({"behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}}});
     assert_course(eager(), 8, None, &[(0, 4, 4, FREE), (3, 2, 4, FREE), (14, 2, 4, FREE), (15, 2, 2, FREE)]);
     assert_course(eager(), 8, None, &[(0, 4, 4, FREE), (3, 6, 6, FREE)]);
 }
 
 #[test]
-fn w26_windows_and_policies_bound_changes() {
+fn windows_and_policies_bound_changes() {
     let policies = json!([{"type": "Pods", "value": 4, "periodSeconds": 60}, {"type": "Percent", "value": 10, "periodSeconds": 60}]);
     let behavior = |side: &str, select: &str, window: i64| json!({"behavior": {side: {"selectPolicy": select, "policies": policies, "stabilizationWindowSeconds": window}}});
     assert_course(behavior("scaleDown", "Max", 0), 80, None, &[(0, 1, 72, DOWN), (59, 1, 72, DOWN), (60, 1, 64, DOWN)]);
@@ -363,7 +363,7 @@ fn w26_windows_and_policies_bound_changes() {
 }
 
 #[test]
-fn w27_zero_replicas_switch_an_autoscaler_off_unless_it_chose_them() {
+fn zero_replicas_disable_an_autoscaler_unless_it_scaled_to_zero_itself() {
     let chosen = Verdict::about(1).scaled(0).status(&Value::Null, 1, ago(0));
     assert!(conditions::is_true(&chosen, AT_ZERO));
     for (min, status, current, expected) in [
@@ -382,7 +382,7 @@ fn w27_zero_replicas_switch_an_autoscaler_off_unless_it_chose_them() {
 }
 
 #[test]
-fn w27_only_faults_and_replicas_are_written_at_once() {
+fn only_errors_and_replica_changes_are_written_immediately() {
     let spec = spec(json!({"metrics": [cpu()]}));
     let after = |old: &Value, proposed: i64| {
         let (now, outcomes) = (Instant::now(), [outcome(proposed)]);
@@ -399,7 +399,7 @@ fn w27_only_faults_and_replicas_are_written_at_once() {
 }
 
 #[test]
-fn w28_the_table_has_samples_of_pods_and_containers() {
+fn usage_table_provides_pod_and_container_samples() {
     let usage = |name: &str, uid: &str, memory_bytes: u64| {
         let container = |name: &str| ContainerUsage { name: name.into(), cpu_nanocores: 20_000_000, memory_bytes };
         let (namespace, containers) = ("d".into(), vec![container("app"), container("proxy")]);
@@ -424,7 +424,7 @@ fn values(reading: Reading) -> Vec<i64> {
 }
 
 #[test]
-fn w28_metrics_apis_are_asked_as_upstream_asks_them() {
+fn metrics_apis_are_queried_like_upstream() {
     let series = "metricLabelSelector=queue%3Da";
     for (metric, resource, expected) in [
         (cpu(), "", "pods?labelSelector=app%3Dweb".to_owned()),
@@ -444,7 +444,7 @@ fn w28_metrics_apis_are_asked_as_upstream_asks_them() {
 }
 
 #[test]
-fn w28_stale_and_absurd_values_are_not_used() {
+fn stale_and_absurd_values_are_not_used() {
     let item = |name: &str, value: &str, age: i64| json!({"describedObject": {"name": name}, "value": value, "timestamp": time::format(ago(age))});
     let usage = json!({"metadata": {"name": "p0"}, "timestamp": time::format(ago(0)), "window": "15.2s",
         "containers": [{"name": "app", "usage": {"cpu": "5000000n"}}, {"name": "proxy", "usage": {"cpu": "2m"}}]});

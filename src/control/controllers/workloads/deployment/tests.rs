@@ -387,7 +387,7 @@ fn a_pause_stops_the_rollout_but_not_the_scaling() {
 }
 
 #[test]
-fn a_taken_name_leads_to_another_hash() {
+fn replica_set_name_collision_changes_the_hash() {
     let wanted = Deployment::of(&deployment(1, json!({}), "a"));
     let name = format!("web-{}", crate::workloads::revisions::template_hash(&wanted.template, None));
     let taken = HashSet::from([name]);

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_read_and_written() {
+    fn index_lists_are_parsed_and_formatted() {
         for (text, limit, shown) in [
             ("", 10, ""),
             ("0", 10, "0"),

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn enough_successes_are_enough() {
+    fn success_policy_rules_match_succeeded_indexes() {
         let first = Some("Matched rules at index 0");
         for (rules, succeeded, expected) in [
             (json!([{"succeededIndexes": "0,2-3"}]), "0,2,3", first),

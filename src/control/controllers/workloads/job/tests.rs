@@ -79,7 +79,7 @@ fn shown(plan: &Plan) -> String {
 }
 
 #[test]
-fn pods_are_made_until_enough_have_succeeded() {
+fn pods_are_created_until_enough_have_succeeded() {
     let queue = json!({"completions": null});
     let waits = json!({"podReplacementPolicy": "Failed"});
     let rows: Vec<(Value, Value, &str, &str)> = vec![
@@ -237,7 +237,7 @@ fn each_index_runs_until_it_has_succeeded_once() {
 }
 
 #[test]
-fn each_index_has_its_own_limit() {
+fn backoff_limit_applies_per_index() {
     let limited = |more: Value| {
         let mut spec = indexed(json!({"backoffLimitPerIndex": 1, "backoffLimit": i32::MAX, "parallelism": 5}));
         more.as_object().unwrap().iter().for_each(|(key, value)| spec[key] = value.clone());
@@ -278,7 +278,7 @@ fn each_index_has_its_own_limit() {
 }
 
 #[test]
-fn a_policy_decides_what_a_failure_means() {
+fn pod_failure_policy_decides_how_a_failure_is_handled() {
     let judged = |action: FailureAction, index: i64| {
         let mut pod = numbered(&format!("F{index}")).remove(0);
         (pod.action, pod.tracked) = (action, true);
@@ -301,7 +301,7 @@ fn a_policy_decides_what_a_failure_means() {
 }
 
 #[test]
-fn a_job_may_succeed_before_all_have() {
+fn success_policy_completes_a_job_before_all_indexes_succeed() {
     let spec = indexed(json!({"successPolicy": {"rules": [{"succeededIndexes": "0-1", "succeededCount": 1}]}}));
     let status = json!({"completedIndexes": "1"});
     let found = plan(&spec, &status, &numbered("R0 R2"), now());
@@ -313,7 +313,7 @@ fn a_job_may_succeed_before_all_have() {
 }
 
 #[test]
-fn a_numbered_pod_knows_its_index() {
+fn indexed_pod_gets_its_completion_index() {
     let plain = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [
         {"name": "c"}, {"name": "d", "env": [{"name": "X", "value": "1"}]},
         {"name": "e", "env": [{"name": "JOB_COMPLETION_INDEX", "value": "mine"}]}]}});

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_pods_and_the_next_is_available_in_time() {
+    fn status_counts_pods_and_requeues_for_the_next_available_one() {
         let labels = json!({"app": "web"});
         let meta = |labels: &[(&str, &str)]| IndexedMeta {
             labels: labels.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn ordered_pods_follow_one_another() {
+    fn ordered_ready_pods_are_handled_one_at_a_time() {
         let rolling = |partition: i64, unavailable: Value| json!({"updateStrategy": {"rollingUpdate": {"partition": partition, "maxUnavailable": unavailable}}});
         let by_hand = json!({"updateStrategy": {"type": "OnDelete"}});
         for (spec, seen, expected) in [
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinals_begin_at_their_start() {
+    fn ordinals_begin_at_the_configured_start() {
         let wanted = set(json!({"ordinals": {"start": 5}, "updateStrategy": {"rollingUpdate": {"partition": 1}}}));
         assert_eq!(shown(&step(&wanted, &pods(4, "RRR"), at(NOW))), "+7 -");
         assert_eq!(shown(&step(&wanted, &pods(4, "RRRR"), at(NOW))), "+ -4");
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_and_ends_an_update() {
+    fn status_counts_pods_and_completes_an_update() {
         let shown = |wanted: &Spec, seen: &str| {
             let (status, wait) = status(wanted, &json!({"collisionCount": 0}), 3, &pods(0, seen), at(NOW));
             let number = |field: &str| status[field].to_string();

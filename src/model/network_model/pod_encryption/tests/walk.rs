@@ -168,7 +168,7 @@ impl Cluster {
 }
 
 #[test]
-fn e17_no_node_sends_what_its_peer_does_not_accept() {
+fn no_node_sends_what_its_peer_does_not_accept() {
     let mut visited = BTreeSet::new();
     for seed in 0..SEEDS {
         let mut random = StdRng::seed_from_u64(seed);
@@ -196,7 +196,7 @@ fn e17_no_node_sends_what_its_peer_does_not_accept() {
 }
 
 #[test]
-fn e17_nodes_stay_encrypted_when_the_switch_is_lost() {
+fn nodes_stay_encrypted_when_the_encryption_setting_is_lost() {
     for enabled in [true, false] {
         let mut cluster = Cluster::new(None);
         cluster.turn(true);
@@ -215,7 +215,7 @@ fn e17_nodes_stay_encrypted_when_the_switch_is_lost() {
 }
 
 #[test]
-fn e17_turning_on_right_after_a_restore_sends_nothing_in_the_clear() {
+fn enabling_right_after_a_restore_sends_no_plaintext() {
     let mut cluster = Cluster::new(None);
     cluster.turn(true);
     cluster.settle(0);
@@ -234,7 +234,7 @@ fn e17_turning_on_right_after_a_restore_sends_nothing_in_the_clear() {
 }
 
 #[test]
-fn e17_the_model_finds_a_leader_that_does_not_wait() {
+fn model_check_detects_a_leader_that_does_not_wait() {
     let mut cluster = Cluster::new(None);
     cluster.switches.push(Switch { enabled: true, phase: Phase::Required, step: 1 });
     cluster.hear(0, 0);

@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selectors_follow_the_labels_that_a_pod_is_created_with() {
+    fn label_keys_are_merged_into_selectors_at_pod_creation() {
         let keys = json!({"labelSelector": {"matchLabels": {"app": "a"}}, "matchLabelKeys": ["hash", "absent"],
             "mismatchLabelKeys": ["tenant"]});
         let mut pod = json!({"metadata": {"labels": {"hash": "1", "tenant": "t"}}, "spec": {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_in_one_place() {
+    fn conflicting_match_label_keys_are_rejected() {
         let found = |term: Value| {
             let mut faults = Faults::default();
             label_keys(&mut faults, "t", &term);

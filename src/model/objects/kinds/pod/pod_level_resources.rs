@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pod_does_not_say_follows_from_its_containers() {
+    fn pod_level_resources_default_from_containers() {
         let asking = |requests: Value| json!({"resources": {"requests": requests}});
         let both = |amounts: Value| json!({"resources": {"requests": amounts, "limits": amounts}});
         let (none, silent) = (json!([]), json!([{}]));

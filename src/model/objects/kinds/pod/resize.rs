@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resize_changes_only_amounts() {
+    fn resize_changes_only_resource_quantities() {
         let old = pod(one(json!({"requests": {"cpu": "1"}})), json!({}));
         let mut given = old.clone();
         given["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("2");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_not_change_is_refused() {
+    fn disallowed_resize_is_rejected() {
         let running = |resources: Value| json!({"qosClass": "Burstable", "containerStatuses": [{"name": "c", "state": {"running": {}}, "resources": resources}]});
         let old = pod(
             one(json!({"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"memory": "2Gi"}})),

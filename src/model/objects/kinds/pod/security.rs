@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn kernel_parameters_have_names_and_are_the_pods_own() {
+    fn sysctl_names_are_validated_and_checked_against_host_namespaces() {
         let all = ["kernel.shmmax", "safe-and-unsafe", "net/ipv4/conf.eth0", "foo-", "bar..", "", "kernel.shmmax"];
         let sysctls = json!(all.map(|name| json!({"name": name, "value": "1"})));
         let at = |index: usize, fault: &str| format!("spec.securityContext.sysctls[{index}].name: {fault}");
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_named_where_it_is_the_nodes_own() {
+    fn localhost_profile_is_required_only_for_type_localhost() {
         for (wrap, path) in [(pod as fn(Value) -> Value, "spec"), (container, "spec.containers[0]")] {
             for (field, what) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
                 let name = format!("{path}.securityContext.{field}.localhostProfile");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused() {
+    fn contradictory_security_context_is_rejected() {
         let own = "spec.containers[0].securityContext";
         check(container(json!({"procMount": "Unmasked"})), &[&format!("{own}.procMount: Invalid value: \"Unmasked\"")]);
         check(container(json!({"procMount": "Some"})), &[&format!("{own}.procMount: Unsupported value: \"Some\"")]);

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_and_then_the_account_decide_about_mounting() {
+    fn pod_automount_setting_overrides_the_service_account() {
         let rows = [
             (json!(null), json!(null), true),
             (json!(null), json!(false), false),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_stays_for_validation_to_refuse() {
+    fn malformed_values_are_left_for_validation_to_reject() {
         for spec in [
             json!(null),
             json!("x"),

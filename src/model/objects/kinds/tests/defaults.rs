@@ -204,7 +204,7 @@ fn absent_fields_get_upstreams_values() {
 }
 
 #[test]
-fn filling_twice_changes_nothing() {
+fn defaulting_is_idempotent() {
     for sample in super::samples::samples() {
         let name = sample["kind"].as_str().unwrap();
         let once = created(name, json!({}));

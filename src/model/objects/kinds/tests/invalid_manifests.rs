@@ -353,7 +353,7 @@ fn bad_objects_are_refused() {
 }
 
 #[test]
-fn traffic_is_sent_to_no_address_that_means_something_else_elsewhere() {
+fn loopback_and_link_local_endpoint_addresses_are_rejected() {
     let loopback = "may not be in the loopback range (127.0.0.0/8, ::1/128)";
     let near = "may not be in the link-local range (169.254.0.0/16, fe80::/10)";
     let group = "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)";
@@ -407,7 +407,7 @@ fn traffic_is_sent_to_no_address_that_means_something_else_elsewhere() {
 }
 
 #[test]
-fn what_is_settled_stays() {
+fn immutable_fields_cannot_change() {
     let ip = json!({"spec": {"clusterIP": "10.0.0.5"}});
     let bound = json!({"spec": {"volumeName": "v"}});
     let rows: Vec<(&str, Value, Value, &[&str])> = vec![

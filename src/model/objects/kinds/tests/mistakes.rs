@@ -93,7 +93,7 @@ fn host_ports_are_filled_in_when_pods_are_made() {
 }
 
 #[test]
-fn what_pods_could_not_do_is_refused() {
+fn invalid_pod_settings_are_rejected() {
     let at = "spec.dnsConfig";
     for (config, expected) in [
         (
@@ -156,7 +156,7 @@ fn what_pods_could_not_do_is_refused() {
 }
 
 #[test]
-fn what_containers_could_not_do_is_refused() {
+fn invalid_container_settings_are_rejected() {
     for (part, expected) in [
         (
             json!({"readinessProbe": {"httpGet": {"path": "/healthz"}}}),
@@ -230,7 +230,7 @@ fn what_containers_could_not_do_is_refused() {
 }
 
 #[test]
-fn volumes_of_nothing_are_refused() {
+fn invalid_volume_sources_are_rejected() {
     let items = |reference: Value| json!({"downwardAPI": {"items": [{"path": "p", "fieldRef": reference}]}});
     let both = json!([{"configMap": {"name": "a", "items": [{"key": "k", "path": "p"}]}},
         {"secret": {"name": "b", "items": [{"key": "k", "path": "p"}]}}]);
@@ -277,7 +277,7 @@ fn volumes_of_nothing_are_refused() {
 }
 
 #[test]
-fn limits_of_what_there_is_not_are_refused() {
+fn quotas_and_limits_on_unknown_resources_are_rejected() {
     let quota = |hard: Value, scopes: Value| json!({"spec": {"hard": hard, "scopes": scopes}});
     for (patch, expected) in [
         (
@@ -337,7 +337,7 @@ fn limits_of_what_there_is_not_are_refused() {
 }
 
 #[test]
-fn secrets_without_what_their_type_says_are_refused() {
+fn secrets_without_the_keys_their_type_requires_are_rejected() {
     let registry = |key: &str, kind: &str, text: &str| json!({"type": format!("kubernetes.io/{kind}"), "data": null, "stringData": {key: text}});
     let (key, kind) = (".dockerconfigjson", "dockerconfigjson");
     check("Secret", registry(key, kind, "{\"auths\": {}}"), &[]);
@@ -414,7 +414,7 @@ fn a_stateful_set_whose_pods_could_have_no_host_name_is_refused() {
 }
 
 #[test]
-fn other_slips_are_refused() {
+fn miscellaneous_invalid_fields_are_rejected() {
     for (path, expected) in [
         ("", &[][..]),
         ("/", &[]),
@@ -434,7 +434,7 @@ fn other_slips_are_refused() {
 }
 
 #[test]
-fn an_empty_list_of_policies_reaches_the_rules() {
+fn empty_scaling_policy_list_fails_validation() {
     // As the API server has it: in canonical form first, then with its defaults.
     let kind = of("HorizontalPodAutoscaler");
     let patch = json!({"spec": {"behavior": {"scaleUp": {"policies": []}}}});
@@ -448,7 +448,7 @@ fn an_empty_list_of_policies_reaches_the_rules() {
 }
 
 #[test]
-fn what_was_let_through_before_does_not_hold_its_owner() {
+fn existing_invalid_values_do_not_block_updates() {
     let old = json!({"metadata": {"finalizers": ["cleanup"]}, "spec": {"limits": [{"type": "container", "max": {"cpu": "1"}}]}});
     for (patch, expected) in [
         (json!({"metadata": {"labels": {"a": "b"}}}), &[][..]),

@@ -21,13 +21,13 @@ fn assert_errors(found: &[String], expected: &[&str]) {
 }
 
 #[test]
-fn n29_a_policy_without_a_spec_isolates_all_pods_for_ingress() {
+fn a_policy_without_a_spec_isolates_all_pods_for_ingress() {
     let policy = created(KIND, json!({"spec": null}));
     assert_eq!(policy["spec"], json!({"podSelector": {}, "policyTypes": ["Ingress"]}));
 }
 
 #[test]
-fn n30_ip_blocks_are_validated_strictly() {
+fn ip_blocks_are_validated_strictly() {
     let subset = "must be a strict subset of `cidr`";
     let rows: [(&str, &[&str], &[&str]); 12] = [
         ("0.0.0.0/0", &["10.0.0.0/8", "192.0.2.1/32"], &[]),
@@ -49,7 +49,7 @@ fn n30_ip_blocks_are_validated_strictly() {
 }
 
 #[test]
-fn n31_ports_are_validated_as_upstream() {
+fn ports_are_validated_as_upstream() {
     let rows: [(Value, &[&str]); 7] = [
         (json!({"protocol": "SCTP"}), &[]),
         (json!({"port": 1, "endPort": 65535}), &[]),

@@ -8,7 +8,7 @@ use crate::selector::Fields;
 use crate::{IndexedMeta, Key, canonical, kind, validation};
 
 #[test]
-fn a_service_keeps_what_was_allotted() {
+fn service_update_keeps_allocated_ips_and_ports() {
     let mut old = created("Service", json!({}));
     old["spec"]["clusterIP"] = json!("10.0.0.5");
     old["spec"]["clusterIPs"] = json!(["10.0.0.5"]);
@@ -31,7 +31,7 @@ fn a_service_keeps_what_was_allotted() {
 }
 
 #[test]
-fn a_status_write_approves_nothing() {
+fn status_write_cannot_approve_a_csr() {
     let old = created("CertificateSigningRequest", json!({"spec": {"username": "somebody else"}}));
     assert_eq!((old["spec"].get("username"), old["spec"].get("extra")), (None, None));
     let approval = json!({"type": "Approved", "status": "True"});
@@ -48,7 +48,7 @@ fn a_status_write_approves_nothing() {
 }
 
 #[test]
-fn a_request_stays_what_it_was() {
+fn csr_spec_is_preserved_on_update() {
     let mut old = created("CertificateSigningRequest", json!({}));
     old["spec"]["username"] = json!("somebody");
     old["spec"]["groups"] = json!(["system:authenticated"]);
@@ -58,7 +58,7 @@ fn a_request_stays_what_it_was() {
 }
 
 #[test]
-fn a_pod_that_is_written_again_goes_on_tolerating_failing_nodes() {
+fn pod_update_keeps_default_node_failure_tolerations() {
     let kind = of("Pod");
     let mut old = created("Pod", json!({"spec": {"tolerations": null}}));
     crate::defaulting::admission_defaults(kind, &mut old);
@@ -79,7 +79,7 @@ fn a_pod_that_is_written_again_goes_on_tolerating_failing_nodes() {
 }
 
 #[test]
-fn some_kinds_let_their_dependents_live() {
+fn jobs_and_replication_controllers_orphan_dependents_by_default() {
     for (name, held) in [("Job", true), ("ReplicationController", true), ("CronJob", false), ("StatefulSet", false)] {
         let mut object = created(name, json!({}));
         object["metadata"].as_object_mut().unwrap().remove("finalizers");
@@ -99,7 +99,7 @@ const COUNTED: &str = "Pod PodTemplate ReplicationController Deployment ReplicaS
                        DeviceTaintRule CustomResourceDefinition";
 
 #[test]
-fn generations_count_where_upstream_counts_them() {
+fn generation_increments_for_the_same_kinds_as_upstream() {
     let mut counted: Vec<String> = Vec::new();
     for sample in super::samples::samples() {
         let name = sample["kind"].as_str().unwrap();
@@ -114,20 +114,20 @@ fn generations_count_where_upstream_counts_them() {
 }
 
 #[test]
-fn a_pod_keeps_what_it_asks_for_as_a_whole() {
+fn pod_update_keeps_pod_level_resources() {
     let old = created("Pod", json!({"spec": {"resources": {"limits": {"cpu": "2"}}}}));
     assert_eq!(updated("Pod", &old, json!({"spec": {"resources": null}}), None), old);
 }
 
 #[test]
-fn a_taint_is_as_old_as_its_rule() {
+fn device_taint_rule_update_keeps_time_added() {
     let old = created("DeviceTaintRule", json!({"spec": {"taint": {"timeAdded": null}}}));
     let again = json!({"spec": {"taint": {"value": "v", "timeAdded": null}}});
     assert_eq!(updated("DeviceTaintRule", &old, again, None)["spec"]["taint"]["timeAdded"], NOW);
 }
 
 #[test]
-fn other_forms_come_back_as_they_were() {
+fn non_storage_versions_round_trip() {
     let others: Vec<_> = kind::all().iter().filter(|kind| !kind.is_stored()).collect();
     assert_eq!(others.len(), 2);
     for other in others {
@@ -145,7 +145,7 @@ fn other_forms_come_back_as_they_were() {
 }
 
 #[test]
-fn both_groups_of_events_select_the_same() {
+fn field_selectors_agree_across_both_event_api_groups() {
     let event = created("Event", json!({"involvedObject": {"name": "p"}}));
     let meta = IndexedMeta::of(of("Event"), &event);
     let key = Key::new("events", "n", "a");
@@ -165,7 +165,7 @@ fn both_groups_of_events_select_the_same() {
 }
 
 #[test]
-fn doors_for_parts_exist() {
+fn kinds_have_the_expected_subresources() {
     let names = |name: &str| of(name).subresources.iter().map(|one| one.name).collect::<Vec<_>>();
     assert_eq!(
         names("Pod"),
@@ -181,7 +181,7 @@ fn doors_for_parts_exist() {
 }
 
 #[test]
-fn schemas_may_be_flags_and_lists() {
+fn crd_schema_fields_accept_booleans_and_lists() {
     let schema = |part: Value| {
         let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": part}});
         canonical::decode_value(

@@ -19,7 +19,7 @@ fn table(name: &str, patch: Value) -> (String, String) {
 }
 
 #[test]
-fn tables_are_upstreams() {
+fn tables_match_upstream() {
     let lb = json!({"spec": {"type": "LoadBalancer"}});
     let rows: Vec<(&str, Value, &str, &str)> = vec![
         (

@@ -10,7 +10,7 @@ fn told(kind: &str, patch: Value) -> Vec<String> {
 }
 
 #[test]
-fn samples_are_nothing_to_talk_about() {
+fn sample_objects_produce_no_warnings() {
     for sample in super::samples::samples() {
         let name = sample["kind"].as_str().unwrap();
         assert_eq!(told(name, json!({})), Vec::<String>::new(), "{name}");
@@ -18,7 +18,7 @@ fn samples_are_nothing_to_talk_about() {
 }
 
 #[test]
-fn what_does_not_do_what_it_seems_to_is_told() {
+fn ineffective_fields_produce_warnings() {
     let headless = json!({"type": "ClusterIP", "clusterIP": "None", "sessionAffinity": "ClientIP", "loadBalancerIP": "1.2.3.4",
         "externalIPs": ["1.2.3.4"]});
     for (kind, patch, expected) in [
@@ -67,7 +67,7 @@ fn what_does_not_do_what_it_seems_to_is_told() {
 }
 
 #[test]
-fn pods_are_told_what_hides_and_what_is_old() {
+fn shadowed_and_deprecated_pod_fields_produce_warnings() {
     let port = |name: &str, host: i64| json!({"name": name, "containerPort": 80, "hostPort": host, "protocol": "TCP"});
     let spec = json!({
         "nodeSelector": {"beta.kubernetes.io/os": "linux"},

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_text_carry_the_same_bytes() {
+    fn base64_text_messages_round_trip() {
         for name in PROTOCOLS {
             let protocol = Subprotocol::of(name);
             let bytes = b"\x01\x00\xffhi".to_vec();

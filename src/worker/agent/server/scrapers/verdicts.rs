@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verdict_is_for_one_token_and_subresource_and_expires() {
+    fn auth_decision_is_cached_per_token_and_subresource_and_expires() {
         let (mut verdicts, now) = (Verdicts::default(), Instant::now());
         let (good, bad) = (Key::new("good", "metrics"), Key::new("bad", "metrics"));
         verdicts.insert(good, Verdict::Allowed, now);
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_is_bounded_and_refusals_displace_no_permission() {
+    fn cache_is_bounded_and_denials_evict_no_allowed_entry() {
         let (mut verdicts, start) = (Verdicts::default(), Instant::now());
         let good = Key::new("good", "metrics");
         verdicts.insert(good, Verdict::Allowed, start);

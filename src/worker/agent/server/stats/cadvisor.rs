@@ -153,7 +153,7 @@ mod tests {
     use crate::server::stats::fixtures;
 
     #[test]
-    fn w29_cadvisor_metrics_have_the_series_and_labels_that_dashboards_select() {
+    fn cadvisor_metrics_have_the_series_and_labels_that_dashboards_select() {
         let (summary, details) = fixtures::sample();
         let text = encode(&summary, &details)
             .replace(r#"container="main",id="/c1",image="nginx:1",name="c1",namespace="ns",pod="web""#, "MAIN")

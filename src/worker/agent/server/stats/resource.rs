@@ -47,7 +47,7 @@ mod tests {
     use crate::server::stats::fixtures::{sample, series};
 
     #[test]
-    fn w29_resource_metrics_have_the_names_and_labels_of_the_kubelet() {
+    fn resource_metrics_have_the_names_and_labels_of_the_kubelet() {
         let (mut summary, details) = sample();
         // Prometheus rejects a second series with the same labels.
         let mut replaced = PodStats { started: None, ..summary.pods[0].clone() };

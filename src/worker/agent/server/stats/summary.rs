@@ -167,7 +167,7 @@ mod tests {
     use crate::server::stats::fixtures::sample;
 
     #[test]
-    fn w29_the_summary_has_the_fields_of_the_kubelet() {
+    fn the_summary_has_the_fields_of_the_kubelet() {
         let (mut summary, details) = sample();
         summary.pods.push(PodStats::default());
         let text = encode(&summary, &details);

@@ -31,7 +31,7 @@ fn ask(index: &Index, name: &str, kind: RecordType, turn: usize) -> String {
 }
 
 #[test]
-fn names_have_the_answers_of_the_specification() {
+fn records_match_the_kubernetes_dns_specification() {
     use RecordType::{A, AAAA, CNAME, MX, PTR, SRV, TXT};
     let index = index();
     for (name, kind, expected) in [
@@ -118,14 +118,14 @@ fn names_have_the_answers_of_the_specification() {
 }
 
 #[test]
-fn addresses_take_turns() {
+fn a_records_are_rotated_round_robin() {
     let index = index();
     let first: Vec<String> = (0..3).map(|turn| ask(&index, "db.shop.svc.~", RecordType::A, turn)).collect();
     assert_eq!(first, ["A 10.1.0.1, A 10.1.0.2", "A 10.1.0.2, A 10.1.0.1", "A 10.1.0.1, A 10.1.0.2"]);
 }
 
 #[test]
-fn a_port_comes_with_the_addresses_of_its_hosts() {
+fn srv_answer_includes_the_addresses_of_its_targets() {
     let name = Name::from_ascii("_Main._tcp.DB.shop.svc.cluster.local.").unwrap();
     let Answer::Found { answers, additional } = answer(&index(), &Query::query(name, RecordType::SRV), 0) else {
         panic!("no answer");

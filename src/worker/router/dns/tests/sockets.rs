@@ -112,7 +112,7 @@ fn shown(message: &Message) -> String {
 }
 
 #[tokio::test]
-async fn clients_that_ask_the_same_share_one_answer() {
+async fn identical_concurrent_queries_share_one_upstream_answer() {
     let node = Node::start(Some(cluster())).await;
     let serve = async {
         let (question, from) = node.asked().await;
@@ -143,7 +143,7 @@ async fn clients_that_ask_the_same_share_one_answer() {
 }
 
 #[tokio::test]
-async fn long_answers_come_whole_over_tcp() {
+async fn long_answers_are_complete_over_tcp() {
     let node = Node::start(Some(cluster())).await;
     let serve = async {
         let (question, from) = node.asked().await;
@@ -179,7 +179,7 @@ async fn receive(stream: &mut TcpStream) -> Message {
 }
 
 #[tokio::test]
-async fn names_of_the_cluster_follow_the_view() {
+async fn cluster_records_follow_state_changes() {
     let node = Node::start(None).await;
     assert_eq!(node.ask("web.shop.svc.cluster.local.").await.response_code, ResponseCode::ServFail);
     assert_eq!(node.ask("7.0.96.10.in-addr.arpa.").await.response_code, ResponseCode::ServFail);

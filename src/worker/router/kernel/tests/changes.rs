@@ -6,7 +6,7 @@ use super::super::programs::bridge;
 use super::*;
 
 #[test]
-fn the_kernel_tells_of_changes_and_of_nothing_else() {
+fn kernel_notifications_fire_only_on_changes() {
     testkit::require!(can_route(), "root, ip and nft");
     let place = Place::new("changes");
     let pod = Place::new("changes-pod");

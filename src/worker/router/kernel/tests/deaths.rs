@@ -82,7 +82,7 @@ fn asks(client: &UdpSocket, server: &UdpSocket, word: &[u8]) {
 }
 
 #[test]
-fn another_node_answers_while_an_agent_is_away() {
+fn another_node_answers_while_an_agent_is_down() {
     testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("away");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));
@@ -115,7 +115,7 @@ fn another_node_answers_while_an_agent_is_away() {
 }
 
 #[test]
-fn clients_that_only_wait_learn_that_a_machine_is_dead() {
+fn idle_clients_are_notified_when_a_machine_dies() {
     testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("waits");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));
@@ -154,7 +154,7 @@ fn clients_that_only_wait_learn_that_a_machine_is_dead() {
 }
 
 #[test]
-fn only_the_clients_router_tells_direct_connections_from_those_to_a_service() {
+fn only_the_clients_router_distinguishes_direct_from_service_connections() {
     testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("clients");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));

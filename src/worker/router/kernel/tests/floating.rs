@@ -164,7 +164,7 @@ fn answers(from: &Place, host: u8) -> [BTreeSet<Mac>; 2] {
 }
 
 #[test]
-fn e12_a_floating_address_leads_to_its_service_and_moves() {
+fn floating_address_routes_to_its_service_and_can_move() {
     testkit::require!(can_route(), "root, ip and nft");
     let [lan, east, west, foreign] = ["float-lan", "float-east", "float-west", "float-foreign"].map(Place::new);
     let _cleanup = (Cleanup(&east, &["float-a"]), Cleanup(&west, &["float-b"]));

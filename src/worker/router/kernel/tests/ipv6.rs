@@ -112,7 +112,7 @@ fn can_route_ipv6() -> bool {
 }
 
 #[test]
-fn services_and_the_world_are_reached_or_refused_over_ipv6() {
+fn services_and_external_hosts_are_reached_or_refused_over_ipv6() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -197,7 +197,7 @@ fn datagrams_over_ipv6_follow_their_endpoint() {
 }
 
 #[test]
-fn changes_of_elements_lead_to_what_nft_makes_of_the_whole() {
+fn incremental_element_updates_equal_a_full_nft_load() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -231,7 +231,7 @@ fn changes_of_elements_lead_to_what_nft_makes_of_the_whole() {
 }
 
 #[test]
-fn a_client_that_got_no_answer_is_led_to_another_endpoint() {
+fn unanswered_client_is_redirected_to_another_endpoint() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -257,7 +257,7 @@ fn a_client_that_got_no_answer_is_led_to_another_endpoint() {
 }
 
 #[test]
-fn a_pod_sends_under_its_own_ipv6_address_only() {
+fn pod_cannot_spoof_its_ipv6_source_address() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -277,7 +277,7 @@ fn a_pod_sends_under_its_own_ipv6_address_only() {
 }
 
 #[test]
-fn a_router_gains_ipv6_and_gets_it_back() {
+fn router_enables_ipv6_and_repairs_lost_ipv6_state() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);

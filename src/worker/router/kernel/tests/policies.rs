@@ -32,7 +32,7 @@ fn deny_all(pod: Ipv4Addr) -> Enforcement {
 }
 
 #[test]
-fn n29_to_n31_peers_and_ports_of_all_policies_add_up() {
+fn peers_and_ports_of_all_policies_are_additive() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("rules");
     let Scene { east, web, client, far, .. } = &scene;
@@ -81,7 +81,7 @@ fn n29_to_n31_peers_and_ports_of_all_policies_add_up() {
 }
 
 #[test]
-fn n29_many_policies_of_one_pod_allow_what_each_would() {
+fn many_policies_of_one_pod_allow_what_each_would() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("many");
     let Scene { east, web, client, far, .. } = &scene;
@@ -110,7 +110,7 @@ fn n29_many_policies_of_one_pod_allow_what_each_would() {
 }
 
 #[test]
-fn n32_only_the_pod_itself_and_its_node_pass_deny_all() {
+fn only_the_pod_itself_and_its_node_pass_deny_all() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("exempt");
     let Scene { east, west, web, client, far } = &scene;
@@ -198,7 +198,7 @@ fn a_pod_cannot_claim_another_source_address() {
 }
 
 #[test]
-fn e15_dns_and_the_api_are_checked_also_while_another_node_serves_them() {
+fn dns_and_the_api_are_checked_also_while_another_node_serves_them() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("builtin");
     let Scene { east, west, web, .. } = &scene;

@@ -43,7 +43,7 @@ impl Numbers {
 }
 
 #[test]
-fn steps_lead_to_the_new_content_and_no_packet_to_a_wrong_pod() {
+fn incremental_updates_converge_without_misrouting_packets() {
     for seed in 0..300 {
         let mut numbers = Numbers(seed);
         let (a, b) = (numbers.view(), numbers.view());
@@ -86,7 +86,7 @@ fn steps_lead_to_the_new_content_and_no_packet_to_a_wrong_pod() {
 }
 
 #[test]
-fn a_planner_that_goes_on_decides_as_if_it_knew_nothing() {
+fn incremental_planner_agrees_with_a_fresh_one() {
     let mut disputed = 0;
     for seed in 0..40 {
         let (mut numbers, mut planner, mut view) = (Numbers(seed), Planner::default(), View::default());
@@ -158,7 +158,7 @@ fn a_change_among_thousands_of_services_is_a_few_elements() {
 }
 
 #[test]
-fn udp_connections_end_with_their_endpoint_and_begin_anew_with_the_first() {
+fn udp_conntrack_is_flushed_on_endpoint_removal_and_on_the_first_endpoint() {
     let with = |pods: &[&str]| {
         let both = vec![port("", Protocol::Udp, 53, None), port("", Protocol::Tcp, 53, None)];
         let one = Service { ports: both, ..service("s", "10.96.0.20") };

@@ -21,7 +21,7 @@ fn from_api(annotations: &serde_json::Value, mode: &str) -> LocalVolume {
 }
 
 #[tokio::test]
-async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_volumes() {
+async fn move_that_runs_out_of_space_resends_all_data_and_spares_deleted_volumes() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 300, true)).await.unwrap();
@@ -37,7 +37,7 @@ async fn a_move_whose_disk_runs_short_sends_all_data_again_and_spares_deleted_vo
 }
 
 #[tokio::test]
-async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
+async fn incoming_volume_reserves_space_once_and_purges_deleted_volumes() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old, new) = (&both.0.volumes, volume("old", 600, true), volume("new", 600, true));
     volumes.make(&old).await.unwrap();
@@ -48,7 +48,7 @@ async fn a_volume_that_arrives_needs_its_room_once_and_deleted_ones_make_way() {
 }
 
 #[tokio::test]
-async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
+async fn deleted_volumes_are_purged_for_a_snapshot_only_if_it_can_fit() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let (volumes, old) = (&both.0.volumes, volume("old", 500, true));
     volumes.make(&old).await.unwrap();
@@ -61,7 +61,7 @@ async fn deleted_volumes_make_way_for_a_snapshot_but_not_for_what_cannot_fit() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_cut_is_not_used() {
+async fn truncated_image_file_is_not_used() {
     require!(has_loop_devices(), "root and loop devices");
     for mode in ["Block", "Filesystem"] {
         let world = World::new(true).await;
@@ -91,7 +91,7 @@ async fn a_volume_whose_file_was_removed_stays_mounted_until_it_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
+async fn manually_created_volume_is_restored_from_its_handle_or_rejected() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, rescued) = (&world.volumes, from_api(&json!({}), "Filesystem"));
@@ -103,7 +103,7 @@ async fn a_volume_that_is_written_by_hand_gets_its_data_or_none() {
 }
 
 #[tokio::test]
-async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
+async fn discard_on_a_block_device_keeps_its_space_reserved() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, disk) = (&world.volumes, LocalVolume { is_block: true, ..volume("disk", 32, true) });
@@ -118,7 +118,7 @@ async fn w8_a_pod_that_discards_its_block_device_keeps_its_room() {
 }
 
 #[tokio::test]
-async fn a_copy_without_its_room_is_refused_at_every_attempt() {
+async fn copy_without_enough_space_fails_on_every_attempt() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 600, true)).await.unwrap();
@@ -129,7 +129,7 @@ async fn a_copy_without_its_room_is_refused_at_every_attempt() {
 }
 
 #[tokio::test]
-async fn a_volume_that_is_being_copied_delays_the_end_of_no_other_pod() {
+async fn volume_copy_does_not_delay_termination_of_other_pods() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let mut paths = Vec::new();
@@ -145,7 +145,7 @@ async fn a_volume_that_is_being_copied_delays_the_end_of_no_other_pod() {
 }
 
 #[tokio::test]
-async fn a_volume_that_stays_after_all_can_be_had_back() {
+async fn volume_used_again_after_a_move_can_be_restored_after_deletion() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, one) = (&world.volumes, volume("one", 16, false));
@@ -158,7 +158,7 @@ async fn a_volume_that_stays_after_all_can_be_had_back() {
 }
 
 #[tokio::test]
-async fn w11_a_plain_folder_grows_at_once_and_is_measured() {
+async fn directory_volume_expands_at_once_and_reports_usage() {
     require!(is_root(), "root");
     let world = World::new(false).await;
     let (volumes, one) = (&world.volumes, volume("one", 16, true));

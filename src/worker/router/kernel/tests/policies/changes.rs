@@ -85,7 +85,7 @@ fn incremental_changes_give_the_fresh_table_and_the_expected_verdicts() {
 }
 
 #[test]
-fn e14_rules_outlast_the_agent_and_come_back_after_a_flush() {
+fn rules_outlast_the_agent_and_come_back_after_a_flush() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let mut scene = Scene::new("lasting");
     let tables = |east: &Machine| [true, false].map(|in_router| east.nft(in_router, &["list", "tables"]));
@@ -136,7 +136,7 @@ fn e14_rules_outlast_the_agent_and_come_back_after_a_flush() {
 }
 
 #[test]
-fn n33_connections_outlast_a_new_policy_but_not_their_pod() {
+fn connections_outlast_a_new_policy_but_not_their_pod() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("tracked");
     let Scene { east, web, client, far, .. } = &scene;
@@ -166,7 +166,7 @@ fn n33_connections_outlast_a_new_policy_but_not_their_pod() {
 }
 
 #[test]
-fn e16_recent_drops_are_bounded_and_a_full_set_still_drops() {
+fn recent_drops_are_bounded_and_a_full_set_still_drops() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("bounded");
     let Scene { east, web, client, .. } = &scene;
@@ -224,7 +224,7 @@ fn is_cut(machine: &Machine, [mut client, mut server]: [TcpStream; 2]) {
 }
 
 #[test]
-fn n33_a_server_cannot_revive_a_revoked_connection() {
+fn a_server_cannot_revive_a_revoked_connection() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("revived");
     let Scene { east, web, far, .. } = &scene;
@@ -265,7 +265,7 @@ fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
 }
 
 #[test]
-fn n33_a_peer_that_left_while_the_agent_was_away_is_revoked() {
+fn a_peer_that_left_while_the_agent_was_away_is_revoked() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let mut scene = Scene::new("away");
     let Scene { east, web, client, far, .. } = &mut scene;
