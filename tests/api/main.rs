@@ -8,4 +8,5 @@ mod deployed;
 mod insight;
 mod kubectl;
 mod overload;
+mod streams;
 mod workloads;

@@ -210,7 +210,7 @@ fn certificates_are_granted_and_an_agent_renews_its_own() {
     assert_eq!(own(holding(&dir, CANARY)), Vec::<String>::new());
     // Its pods were not ended, and have their volumes in this machine's memory.
     let record: Value = serde_json::from_slice(&std::fs::read(dir.join("node.json")).expect("a file")).expect("JSON");
-    agent::delete_memory_volumes(record["cluster"].as_str().expect("a cluster")).expect("they can be deleted");
+    volumes::delete_memory_volumes(record["cluster"].as_str().expect("a cluster")).expect("they can be deleted");
 }
 
 /// One pod takes a Secret in every way; one asks for an entry that it does not have.

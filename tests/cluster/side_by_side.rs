@@ -268,7 +268,7 @@ fn cloned_disk_cannot_run_as_a_second_node() {
     // Its pod was not ended, and has its volumes in this machine's memory.
     let record = std::fs::read(disk("clone").join("node.json")).expect("a file");
     let record: Value = serde_json::from_slice(&record).expect("JSON");
-    agent::delete_memory_volumes(record["cluster"].as_str().expect("a cluster")).expect("they can be deleted");
+    volumes::delete_memory_volumes(record["cluster"].as_str().expect("a cluster")).expect("they can be deleted");
 }
 
 #[test]
