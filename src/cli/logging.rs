@@ -16,13 +16,12 @@ const FORMAT_VARIABLE: &str = "BARQUE_LOG_FORMAT";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The crates that `debug` and `trace` apply to. Libraries stay at `info` unless they are named: below that they log
 /// request bodies, which contain Secrets.
-const OWN_CRATES: &str = "admission agent apiserver audit barque base claims client configuration consensus controllers \
-    dashboard dns_config events explain expressions fit floating hollow identity master network node objects \
-    pod_encryption pod_network pods policies policy_feed rbac \
-    registry runtime scheduler schemas simulation spdy state storage store usage volumes";
+const OWN_CRATES: &str = "admission agent apiserver barque base cel client configuration consensus controllers \
+    crd dashboard database explain identity master network_model node objects placement plan pod_network pods \
+    policy_feed rbac registry router runtime scheduler spdy state store views volumes";
 /// Modules of a component that are in another crate: their names as part of the component, and their targets. So a level
 /// for `agent` applies to all of the agent.
-const ALIASES: [(&str, &str); 9] = [
+const ALIASES: &[(&str, &str)] = &[
     ("agent::config", "pods::config"),
     ("agent::events", "pods::events"),
     ("agent::pod_network", "pod_network"),
@@ -32,6 +31,22 @@ const ALIASES: [(&str, &str); 9] = [
     ("agent::mounts", "volumes::mounts"),
     ("barque::config", "configuration"),
     ("barque::node", "node"),
+    // The names in release 0.3.0, which configuration files may still have.
+    ("audit", "apiserver::audit"),
+    ("events", "registry::events"),
+    ("hollow", "node::hollow"),
+    ("network", "router"),
+    ("simulation", "plan"),
+    ("storage", "database"),
+    ("barque::gateway", "barque::daemons::gateway"),
+    ("barque::master", "barque::daemons::master"),
+    ("barque::notify", "barque::daemons::notify"),
+    ("controllers::runner", "controllers::framework::runner"),
+    ("controllers::bootstrap_policy", "controllers::access::bootstrap_policy"),
+    ("controllers::certificates", "controllers::access::certificates"),
+    ("controllers::data_keys", "controllers::access::data_keys"),
+    ("controllers::signing_keys", "controllers::access::signing_keys"),
+    ("controllers::token_cleaner", "controllers::access::token_cleaner"),
 ];
 
 /// The format of this process's log, once it has one.
@@ -144,7 +159,7 @@ fn aliased<'a>(named: &[(&str, &'a str)]) -> BTreeMap<String, &'a str> {
     named.sort_by_key(|(module, _)| module.len());
     let mut levels = BTreeMap::new();
     for (module, level) in named {
-        for (alias, target) in ALIASES {
+        for &(alias, target) in ALIASES {
             if let Some(rest) = module.strip_prefix(alias) {
                 levels.insert(format!("{target}{rest}"), level);
             } else if alias.starts_with(module) {
@@ -157,6 +172,8 @@ fn aliased<'a>(named: &[(&str, &'a str)]) -> BTreeMap<String, &'a str> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     fn resolved(flag: Option<&str>, variable: Option<&str>, key: Option<&str>) -> Result<String, String> {
@@ -205,10 +222,18 @@ mod tests {
     }
 
     #[test]
-    fn every_crate_is_listed() {
-        for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap() {
-            let name = entry.unwrap().file_name();
-            assert!(OWN_CRATES.split(' ').any(|own| name == own), "add {name:?} to OWN_CRATES");
+    fn component_names_of_release_0_3_0_still_select_their_modules() {
+        let filter = filter("storage=debug,network::dns=trace,controllers::runner=off").unwrap();
+        for part in ["database=debug", "router::dns=trace", "controllers::framework::runner=off"] {
+            assert!(filter.split(',').any(|it| it == part), "{filter}");
         }
+    }
+
+    #[test]
+    fn every_crate_is_listed() {
+        let paths = include_str!("../../Cargo.toml").lines().filter_map(|line| line.split_once(" = { path = \"src/"));
+        // The library of `cli` is named `barque`.
+        let names: Vec<&str> = paths.map(|(name, _)| if name == "cli" { "barque" } else { name }).collect();
+        assert_eq!(BTreeSet::from_iter(OWN_CRATES.split(' ')), BTreeSet::from_iter(names), "update OWN_CRATES");
     }
 }
