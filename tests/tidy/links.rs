@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use crate::{read, root};
 
 fn pages() -> Vec<PathBuf> {
-    let entries =
-        [root().to_owned(), root().join("docs")].into_iter().flat_map(|path| path.read_dir().expect("a directory"));
+    let entries = [root().to_owned(), root().join("docs"), root().join("docs/design")]
+        .into_iter()
+        .flat_map(|path| path.read_dir().expect("a directory"));
     let paths = entries.map(|entry| entry.expect("an entry").path());
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
@@ -46,11 +47,13 @@ fn links_and_anchors_resolve() {
 
 #[test]
 fn the_readme_links_to_every_page() {
-    let readme = read("README.md");
-    let linked: Vec<PathBuf> = links(&readme).iter().map(|link| root().join(link)).collect();
-    let missing: Vec<PathBuf> =
-        pages().into_iter().filter(|page| page.starts_with(root().join("docs")) && !linked.contains(page)).collect();
-    assert!(missing.is_empty(), "add these pages to the README's index: {missing:#?}");
+    for (index, dir) in [("README.md", "docs"), ("docs/design/README.md", "docs/design")] {
+        let (index, dir) = (root().join(index), root().join(dir));
+        let linked: Vec<PathBuf> = links(&read(&index)).iter().map(|link| index.with_file_name(link)).collect();
+        let is_missing = |page: &PathBuf| page.parent() == Some(&dir) && *page != index && !linked.contains(page);
+        let missing: Vec<PathBuf> = pages().into_iter().filter(is_missing).collect();
+        assert!(missing.is_empty(), "add these pages to {}: {missing:#?}", index.display());
+    }
 }
 
 #[test]
