@@ -10,6 +10,7 @@ mod hollow;
 mod keys;
 mod mistakes;
 mod operations;
+mod program;
 mod quorum;
 mod releases;
 mod setup;
