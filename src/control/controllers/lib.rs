@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use base::{Stopping, TaskGroup};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use registry::events::{Note, Recorder, Regarding};
 use registry::{Registry, events};
 use state::Stored;
@@ -84,44 +85,47 @@ impl EventText {
 ///
 /// To be called once in a tenure, after the tenure's first entry is applied here: from then on the state holds all that
 /// was committed before. `liveness` is renewed: a new leader has seen no heartbeats yet.
-pub async fn run(
+pub fn run(
     store: FencedStore,
     registry: Arc<Registry>,
     liveness: Arc<Liveness>,
     options: Options,
     stopping: Stopping,
-) {
-    liveness.reset();
-    let Some(options) = network::settle(&store, options, &stopping).await else { return };
-    let tenure = stopping.child();
-    let recorder = events::recorder(store.clone(), tenure.stopping());
-    let context = Context { store, registry, recorder, options: Arc::new(options) };
-    let group = TaskGroup::new("controllers");
-    let dependencies = catalog::Dependencies::new(context, liveness);
-    let controllers = catalog::starting(catalog::Start::AtOnce, &dependencies);
-    let indexed = catalog::starting(catalog::Start::AfterIndexes, &dependencies);
-    let catalog::Dependencies { context, health, indexes, .. } = dependencies;
-    let activities = framework::backlog::Activities::new(context.store.clone());
-    for controller in controllers {
-        let reporter = activities.add(controller.name());
-        group.spawn(
-            controller.name(),
-            framework::runner::supervise(controller, context.clone(), reporter, tenure.clone()),
-        );
-    }
-    // These start once the index is built, so that no lookup blocks an async worker meanwhile.
-    let building = framework::reads::scan(context.store.current(), move |state| indexes.update(state));
-    // After a panic they start all the same, and their supervisors retry.
-    let built = std::panic::AssertUnwindSafe(building).catch_unwind().map(drop).boxed().shared();
-    for controller in indexed {
-        let (name, built) = (controller.name(), built.clone());
-        let running = framework::runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
-        group.spawn(name, built.then(|()| running));
-    }
-    drop(built);
-    context.options.status.set_activities(&activities);
-    group.spawn("suspension-detector", node::detect_suspensions(health, tenure.stopping()));
-    group.spawn("retention", retention::supervise(context, tenure.clone()));
-    tenure.stopping().stopped().await;
-    group.abort_and_join().await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        liveness.reset();
+        let Some(options) = network::settle(&store, options, &stopping).await else { return };
+        let tenure = stopping.child();
+        let recorder = events::recorder(store.clone(), tenure.stopping());
+        let context = Context { store, registry, recorder, options: Arc::new(options) };
+        let group = TaskGroup::new("controllers");
+        let dependencies = catalog::Dependencies::new(context, liveness);
+        let controllers = catalog::starting(catalog::Start::AtOnce, &dependencies);
+        let indexed = catalog::starting(catalog::Start::AfterIndexes, &dependencies);
+        let catalog::Dependencies { context, health, indexes, .. } = dependencies;
+        let activities = framework::backlog::Activities::new(context.store.clone());
+        for controller in controllers {
+            let reporter = activities.add(controller.name());
+            group.spawn(
+                controller.name(),
+                framework::runner::supervise(controller, context.clone(), reporter, tenure.clone()),
+            );
+        }
+        // These start once the index is built, so that no lookup blocks an async worker meanwhile.
+        let building = framework::reads::scan(context.store.current(), move |state| indexes.update(state));
+        // After a panic they start all the same, and their supervisors retry.
+        let built = std::panic::AssertUnwindSafe(building).catch_unwind().map(drop).boxed().shared();
+        for controller in indexed {
+            let (name, built) = (controller.name(), built.clone());
+            let running =
+                framework::runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
+            group.spawn(name, built.then(|()| running));
+        }
+        drop(built);
+        context.options.status.set_activities(&activities);
+        group.spawn("suspension-detector", node::detect_suspensions(health, tenure.stopping()));
+        group.spawn("retention", retention::supervise(context, tenure.clone()));
+        tenure.stopping().stopped().await;
+        group.abort_and_join().await;
+    })
 }
