@@ -1,7 +1,9 @@
-//! The checkout's own tools: `tests/tools/install.sh` on machines that lack something, and the programs of `make fields` and
-//! `make stress`.
+//! The scripts that `make` runs: `install.sh` on machines that lack something, and those of `make fields` and `make stress`.
 //!
 //! What such a machine has is replaced by programs of the same names that come first on the PATH.
+
+mod build_tree;
+mod running;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
