@@ -125,7 +125,7 @@ pub enum Error {
     Base(#[from] base::Error),
     /// Talking to the cluster.
     #[error(transparent)]
-    Client(#[from] ::client::Error),
+    Client(#[from] client::Error),
     /// Certificates and tokens.
     #[error(transparent)]
     Identity(#[from] identity::Error),
@@ -134,19 +134,19 @@ pub enum Error {
     Master(master::Error),
     /// The container runtime.
     #[error(transparent)]
-    Runtime(#[from] ::runtime::Error),
+    Runtime(#[from] runtime::Error),
     /// Hollow nodes.
     #[error(transparent)]
-    Hollow(#[from] ::node::hollow::Error),
+    Hollow(#[from] node::hollow::Error),
     /// A node agent.
     #[error(transparent)]
-    Agent(#[from] ::agent::Error),
+    Agent(#[from] agent::Error),
     /// A configuration.
     #[error(transparent)]
     Configuration(configuration::Error),
     /// The start of a node.
     #[error(transparent)]
-    Node(::node::Error),
+    Node(node::Error),
 }
 
 impl From<DiskError> for Error {
@@ -176,11 +176,11 @@ impl From<master::Error> for Error {
 }
 
 /// As for the errors of a configuration.
-impl From<::node::Error> for Error {
-    fn from(error: ::node::Error) -> Self {
+impl From<node::Error> for Error {
+    fn from(error: node::Error) -> Self {
         match error {
-            ::node::Error::Configuration(error) => error.into(),
-            ::node::Error::Client(error) => Self::Client(error),
+            node::Error::Configuration(error) => error.into(),
+            node::Error::Client(error) => Self::Client(error),
             other => Self::Node(other),
         }
     }

@@ -12,7 +12,7 @@ pub enum Error {
     /// The stored bytes do not decode into the typed view of their kind.
     #[error("failed to decode the stored {resource} {name} as {view}: {reason}")]
     Untyped {
-        /// Resource of the object, as `deployments.apps`.
+        /// Kind of the object.
         resource: String,
         /// Namespace and name.
         name: String,

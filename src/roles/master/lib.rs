@@ -46,9 +46,9 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-pub use ::apiserver::audit;
 pub use api_address::check_new_api_address;
 pub use apiserver::api_level as kubernetes_version;
+pub use apiserver::audit;
 pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;

@@ -55,6 +55,9 @@ impl<'a> OneNodeVolume<'a> {
 
     async fn check_others(&self, context: &Context) -> Result<(), String> {
         let nodes = context.client.get("/api/v1/nodes").await.map_err(|error| error.to_string())?;
+        if !nodes["items"].is_array() {
+            return Err("failed to list nodes: the response has no items".into());
+        }
         let nodes: Vec<Node> = views::items(&nodes).map_err(|error| error.to_string())?;
         // Drivers whose volumes lie on the nodes may have the same name on each.
         let uses = |node: &&Node| {

@@ -2,7 +2,6 @@
 
 use std::sync::LazyLock;
 
-use ::placement::claims::{COPY_OF, MADE, SNAPSHOTS, UsedClaim};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -10,6 +9,7 @@ use network_model::floating;
 use network_model::floating::{RECORDS, Record};
 use objects::allocation::{POD_RANGES, POD_RANGES_IPV6, PodRanges};
 use objects::{Key, Resource};
+use placement::claims::{COPY_OF, MADE, SNAPSHOTS, UsedClaim};
 use serde::Deserialize;
 use serde_json::Value;
 use state::Stored;
@@ -84,12 +84,12 @@ pub(crate) fn of(stored: &Stored) -> Vec<Relation> {
         RECORDS => stored.decode::<Record>().ok().map(of_floating_address),
         CLAIMS => stored.typed::<PersistentVolumeClaim>().ok().map(|claim| {
             vec![
-                ::placement::claims::bound_volume(&claim)
+                placement::claims::bound_volume(&claim)
                     .map_or(Relation::Unbound, |name| Relation::BoundTo(name.to_owned())),
             ]
         }),
         VOLUMES => stored.typed::<PersistentVolume>().ok().map(|volume| {
-            let moving = ::placement::claims::move_of(&volume).map(|_| Relation::Moving);
+            let moving = placement::claims::move_of(&volume).map(|_| Relation::Moving);
             let claim = reserved_for(&volume).map_or(Relation::Free, Relation::ReservedFor);
             [claim].into_iter().chain(moving).chain(copy_of(&volume).map(Relation::CopyOf)).collect()
         }),
@@ -143,7 +143,7 @@ pub(crate) fn claims_of(pod: &Stored) -> Vec<UsedClaim> {
     if !std::str::from_utf8(pod.object.bytes()).is_ok_and(may_have) {
         return Vec::new();
     }
-    pod.typed::<Pod>().map(|pod| ::placement::claims::of_pod(&pod).collect()).unwrap_or_default()
+    pod.typed::<Pod>().map(|pod| placement::claims::of_pod(&pod).collect()).unwrap_or_default()
 }
 
 /// The number of a Node's ranges of pod addresses.

@@ -49,14 +49,14 @@ pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> 
     let (spec, namespace) = (pod.spec.as_ref()?, pod.metadata.namespace.as_deref()?);
     let own = spec.node_name.as_deref().unwrap_or_default();
     // A replacement gets new ephemeral volumes.
-    for used in ::placement::claims::of_pod(pod).filter(|used| !used.is_ephemeral) {
+    for used in placement::claims::of_pod(pod).filter(|used| !used.is_ephemeral) {
         let claim = state.get(&Key::new("persistentvolumeclaims", namespace, used.name.as_str()));
         let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
-        let name = claim.as_deref().and_then(::placement::claims::bound_volume);
+        let name = claim.as_deref().and_then(placement::claims::bound_volume);
         let volume = name.and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
         let Some(volume) = volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()) else { continue };
         let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
-        if !any_other_node(state, own, &[], required, |node| ::placement::claims::reaches(&volume, node)) {
+        if !any_other_node(state, own, &[], required, |node| placement::claims::reaches(&volume, node)) {
             return Some(Irreplaceable::LocalVolume(used.name));
         }
     }

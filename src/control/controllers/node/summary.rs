@@ -50,8 +50,8 @@ impl NodeSummary {
                 && conditions::field(&node["status"], CONDITION, "reason") != AGENT_TOO_OLD,
             has_returned: decide::has_returned(node),
             has_no_execute: taints.iter().any(|taint| taint["effect"] == "NoExecute"),
-            is_out_of_service: taints.iter().any(|taint| taint["key"] == ::placement::claims::OUT_OF_SERVICE)
-                && stored.typed::<Node>().is_ok_and(|node| ::placement::claims::is_out_of_service(&node)),
+            is_out_of_service: taints.iter().any(|taint| taint["key"] == placement::claims::OUT_OF_SERVICE)
+                && stored.typed::<Node>().is_ok_and(|node| placement::claims::is_out_of_service(&node)),
         }
     }
 }

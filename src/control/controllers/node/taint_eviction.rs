@@ -158,7 +158,7 @@ impl TaintEviction {
     /// Records why a pod on a node that is down is not replaced.
     fn explain(&self, pod: &Stored, node: &Node, obstacle: &Irreplaceable, is_deferred: bool) {
         if let Irreplaceable::LocalVolume(claim) = obstacle
-            && let Some(message) = ::placement::claims::data_on_silent_node(claim, node)
+            && let Some(message) = placement::claims::data_on_silent_node(claim, node)
         {
             self.context.record_event(COMPONENT, pod, true, "VolumeNodeUnreachable", message);
         }

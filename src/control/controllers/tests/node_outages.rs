@@ -190,8 +190,8 @@ async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
     let scene = Scene::start().await;
     let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "data"},
         "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "data",
-            "csi": {"driver": ::placement::claims::DRIVER, "volumeHandle": "data"}}});
-    ::placement::claims::give_to(&mut volume, "n1");
+            "csi": {"driver": placement::claims::DRIVER, "volumeHandle": "data"}}});
+    placement::claims::give_to(&mut volume, "n1");
     scene.world.create(volume);
     scene.world.create(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data", "namespace": "default"}, "spec": {"volumeName": "data", "storageClassName": "data",

@@ -124,7 +124,7 @@ async fn csi_volume_is_attached_to_the_pods_node_and_detached_afterwards() {
     let attachments = |world: &World| world.list("volumeattachments.storage.k8s.io", "");
     world.until("attached", |world| attachments(world).len() == 1).await;
     let attachment = attachments(&world).remove(0);
-    assert_eq!(attachment["metadata"]["name"], ::placement::claims::attachment_name("d.example.com", "handle", "n1"));
+    assert_eq!(attachment["metadata"]["name"], placement::claims::attachment_name("d.example.com", "handle", "n1"));
     assert_eq!(
         attachment["spec"],
         json!({"attacher": "d.example.com", "nodeName": "n1", "source": {"persistentVolumeName": "disk"}})
@@ -163,8 +163,8 @@ async fn pod_with_local_volumes(world: &World, names: &[&str]) -> Key {
     for name in names {
         let mut local = volume(name, name, "Retain");
         local["spec"].as_object_mut().unwrap().remove("hostPath");
-        local["spec"]["csi"] = json!({"driver": ::placement::claims::DRIVER, "volumeHandle": name});
-        ::placement::claims::give_to(&mut local, "n1");
+        local["spec"]["csi"] = json!({"driver": placement::claims::DRIVER, "volumeHandle": name});
+        placement::claims::give_to(&mut local, "n1");
         world.create(local);
         let wanted = world.create(claim(name, Some(name)));
         world.until("bound", |world| phase(&world.value(&wanted)) == "Bound").await;
@@ -183,11 +183,10 @@ async fn the_volumes_of_a_pod_stay_together_when_a_move_is_cancelled() {
     let world = World::start(&["n1", "n2"]).await;
     pod_with_local_volumes(&world, &["data", "wal"]).await;
     let volumes = ["data", "wal"].map(|name| Key::new("persistentvolumes", "", name));
-    volumes.iter().for_each(|key| world.edit(key, |value| ::placement::claims::begin_move(value, "n2")));
+    volumes.iter().for_each(|key| world.edit(key, |value| placement::claims::begin_move(value, "n2")));
     let data = Key::new("persistentvolumeclaims", "default", "data");
-    world.edit(&data, |value| value["metadata"]["annotations"][::placement::claims::MOVE_TO] = json!("n1"));
-    let stays =
-        |key: &Key| world.value(key).unwrap()["metadata"]["annotations"][::placement::claims::MOVES_TO].is_null();
+    world.edit(&data, |value| value["metadata"]["annotations"][placement::claims::MOVE_TO] = json!("n1"));
+    let stays = |key: &Key| world.value(key).unwrap()["metadata"]["annotations"][placement::claims::MOVES_TO].is_null();
     world.until("the end of the move", |_| stays(&volumes[0])).await;
     assert!(stays(&volumes[1]));
     world.stop().await;
@@ -202,7 +201,7 @@ async fn pod_on_unreachable_node_reports_its_volume_location_until_out_of_servic
     let tells = |event: &Value| event["message"].to_string().contains("only on n1, which has been unreachable since");
     world.until("a word about its data", |world| world.list("events", "default").iter().any(tells)).await;
     assert!(world.value(&pod).is_some(), "it may still run");
-    let taint = json!({"key": ::placement::claims::OUT_OF_SERVICE, "effect": "NoExecute"});
+    let taint = json!({"key": placement::claims::OUT_OF_SERVICE, "effect": "NoExecute"});
     world.edit(&node, |value| value["spec"]["taints"].as_array_mut().unwrap().push(taint.clone()));
     world.until("the pod is gone", |world| world.value(&pod).is_none()).await;
     world.stop().await;

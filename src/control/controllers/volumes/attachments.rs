@@ -141,13 +141,12 @@ fn wanted(state: &State, node: &str) -> BTreeMap<String, Wanted> {
         for used in claims_of(stored) {
             let claim = state.get(&Key::new(CLAIMS, &stored.key.namespace, &used.name));
             let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
-            let volume = claim.and_then(|claim| {
-                state.get(&Key::new(VOLUMES, "", ::placement::claims::bound_volume(&claim)?)).cloned()
-            });
+            let volume = claim
+                .and_then(|claim| state.get(&Key::new(VOLUMES, "", placement::claims::bound_volume(&claim)?)).cloned());
             let Some(volume) = volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()) else { continue };
             let spec = volume.spec.as_ref();
             let Some(source) =
-                spec.and_then(|spec| spec.csi.as_ref()).filter(|_| !::placement::claims::is_local(&volume))
+                spec.and_then(|spec| spec.csi.as_ref()).filter(|_| !placement::claims::is_local(&volume))
             else {
                 continue;
             };
@@ -161,7 +160,7 @@ fn wanted(state: &State, node: &str) -> BTreeMap<String, Wanted> {
                 shared: modes.any(|mode| mode.ends_with("Many")),
                 pod: stored.key.clone(),
             };
-            wanted.insert(::placement::claims::attachment_name(&source.driver, &source.volume_handle, node), one);
+            wanted.insert(placement::claims::attachment_name(&source.driver, &source.volume_handle, node), one);
         }
     }
     wanted
@@ -213,7 +212,7 @@ fn held(
     let status = known.status.as_ref();
     let silent = status.iter().flat_map(|status| status.conditions.iter().flatten()).find(|one| one.type_ == "Ready");
     let silent = silent.filter(|ready| ready.status == "Unknown").and_then(|ready| ready.last_transition_time.as_ref());
-    let is_out = silent.is_some() && ::placement::claims::is_out_of_service(&known);
+    let is_out = silent.is_some() && placement::claims::is_out_of_service(&known);
     let left = silent.map(|since| UNREACHABLE.saturating_sub(Duration::try_from(now - since.0).unwrap_or_default()));
     if is_out || left == Some(Duration::ZERO) {
         return (BTreeSet::new(), None);
@@ -222,7 +221,7 @@ fn held(
     let volumes = existing.values().filter_map(|one| {
         let stored = state.get(&Key::new(VOLUMES, "", &one.volume))?;
         let volume = stored.typed::<PersistentVolume>().ok()?;
-        listed.contains(&::placement::claims::volume_in_use(&volume)?).then(|| stored.key.name.to_string())
+        listed.contains(&placement::claims::volume_in_use(&volume)?).then(|| stored.key.name.to_string())
     });
     (volumes.collect(), left)
 }

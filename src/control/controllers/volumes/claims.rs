@@ -5,11 +5,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ::placement::claims::Classes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, conditions};
+use placement::claims::Classes;
 use registry::{Draft, value_of};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
@@ -117,19 +117,19 @@ impl Claims {
         let now = base::clock::now();
         if let Some(volume) = volume {
             let claim = value_of(stored)?;
-            draft.edit(volume, |value| ::placement::claims::bind_volume(value, &claim))?;
+            draft.edit(volume, |value| placement::claims::bind_volume(value, &claim))?;
         }
         draft.edit(stored, |value| {
             finalizers::add(value, PROTECTION);
             match &step {
                 Step::Bind(_) => {
                     if let Some(volume) = &bound {
-                        ::placement::claims::bind_claim(value, volume);
+                        placement::claims::bind_claim(value, volume);
                     }
                 }
                 Step::Lose => value["status"]["phase"] = json!("Lost"),
                 Step::AssignClass(class) => value["spec"]["storageClassName"] = json!(class),
-                Step::Request(provisioner) => ::placement::claims::request_volume(value, provisioner),
+                Step::Request(provisioner) => placement::claims::request_volume(value, provisioner),
                 Step::Grown => {
                     value["status"]["capacity"] = json!(capacity);
                     conditions::remove(&mut value["status"], GROWS);
@@ -176,8 +176,7 @@ fn read_volumes(
         return state.get(&Key::new(VOLUMES, "", name)).and_then(read).into_iter().collect();
     }
     let mut volumes = indexes.find(state, &Relation::ReservedFor(key.clone()));
-    if ::placement::claims::class_of(claim).and_then(|name| classes.get(name)).is_none_or(|class| !class.waits_for_pod)
-    {
+    if placement::claims::class_of(claim).and_then(|name| classes.get(name)).is_none_or(|class| !class.waits_for_pod) {
         volumes.extend(indexes.find(state, &Relation::Free));
     }
     volumes.into_iter().filter_map(read).collect()
@@ -199,8 +198,8 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
     if let Some(name) = named_volume(claim) {
         let annotations = claim.metadata.annotations.as_ref();
         let was_bound = phase == "Bound" || annotations.is_some_and(|all| all.contains_key(BIND_COMPLETED));
-        return match volumes.get(name).map(|volume| (::placement::claims::named_volume_fits(claim, volume), volume)) {
-            Some((_, volume)) if was_bound && ::placement::claims::is_reserved_for(volume, claim) => match phase {
+        return match volumes.get(name).map(|volume| (placement::claims::named_volume_fits(claim, volume), volume)) {
+            Some((_, volume)) if was_bound && placement::claims::is_reserved_for(volume, claim) => match phase {
                 "Bound" => growth(claim, volume),
                 _ => Step::Bind(name.to_owned()),
             },
@@ -210,16 +209,16 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
             None => tell("FailedBinding", format!("volume {name:?} not found")),
         };
     }
-    let class = match (::placement::claims::class_of(claim), classes.default_name()) {
+    let class = match (placement::claims::class_of(claim), classes.default_name()) {
         (None, Some(default)) => return Step::AssignClass(default.to_owned()),
         (class, _) => class.unwrap_or_default(),
     };
     let known = classes.get(class);
     // A claim that waits for its pod takes no other volume beforehand than one that is kept for it.
     let usable = |volume: &PersistentVolume| {
-        known.is_none_or(|class| !class.waits_for_pod) || ::placement::claims::is_reserved_for(volume, claim)
+        known.is_none_or(|class| !class.waits_for_pod) || placement::claims::is_reserved_for(volume, claim)
     };
-    if let Some(volume) = ::placement::claims::best(claim, volumes.values(), usable) {
+    if let Some(volume) = placement::claims::best(claim, volumes.values(), usable) {
         return Step::Bind(volume.metadata.name.clone().unwrap_or_default());
     }
     match known {
@@ -242,8 +241,8 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
 fn growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
     let known = claim.status.as_ref().and_then(|status| status.capacity.as_ref());
     let offered = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref());
-    match ::placement::claims::is_local(volume) && known != offered {
-        true if ::placement::claims::is_growing(volume) => Step::Growing,
+    match placement::claims::is_local(volume) && known != offered {
+        true if placement::claims::is_growing(volume) => Step::Growing,
         true => Step::Grown,
         false => unlimited(claim, volume),
     }
@@ -251,9 +250,9 @@ fn growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
 
 /// What a claim says of a volume that is a plain folder.
 fn unlimited(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
-    let used = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(::placement::claims::USED));
+    let used = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(placement::claims::USED));
     let Some(used) = used.and_then(|used| used.parse::<i64>().ok()) else { return Step::Nothing };
-    let (wanted, used) = (::placement::claims::requested_bytes(claim), used >> 20 << 20);
+    let (wanted, used) = (placement::claims::requested_bytes(claim), used >> 20 << 20);
     let more = if used > wanted { ", more than requested" } else { "" };
     let message = format!(
         "The volume is a plain directory, so its size limit is not enforced. It uses {}{more}",

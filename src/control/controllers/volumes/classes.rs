@@ -1,10 +1,10 @@
 //! The class of local volumes and the description of their driver: created at the start of a tenure, and again after a
 //! deletion.
 
-use ::placement::claims::{DRIVER, LOCAL_CLASS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use placement::claims::{DRIVER, LOCAL_CLASS};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State};

@@ -22,8 +22,8 @@ pub(crate) use snapshots::{SnapshotKinds, Snapshots};
 
 use std::sync::Arc;
 
-use ::placement::claims::Classes;
 use k8s_openapi::api::storage::v1::StorageClass;
+use placement::claims::Classes;
 use state::State;
 
 use crate::framework::relations::{CLAIMS, VOLUMES};

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ::placement::claims::{MOVE_TO, MoveState};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Object, Resource};
+use placement::claims::{MOVE_TO, MoveState};
 use registry::{Draft, kind_of, value_of};
 use state::{Event, EventKind, State, Stored};
 
@@ -36,8 +36,8 @@ enum Step {
 
 /// Decides about the move of a volume. `wanted` is the node that its claim names, `exists` says whether a node does.
 fn decide(volume: &PersistentVolume, wanted: Option<&str>, exists: impl Fn(&str) -> bool) -> Step {
-    let Some((to, state)) = ::placement::claims::move_of(volume) else { return Step::Nothing };
-    let own = ::placement::claims::local_node(volume);
+    let Some((to, state)) = placement::claims::move_of(volume) else { return Step::Nothing };
+    let own = placement::claims::local_node(volume);
     match state {
         // All data are there, and pods may have been told so.
         MoveState::Copied if exists(to) => Step::Give(to.to_owned()),
@@ -70,7 +70,7 @@ impl VolumeMoves {
         let wanted = metadata.as_ref().and_then(|claim| claim["metadata"]["annotations"][MOVE_TO].as_str());
         let others = claim.map(|claim| companions(&claim.key, &state, &self.indexes)).unwrap_or_default();
         // Once one of them has arrived, all follow it. The claim's wish then brings them back together.
-        let to = ::placement::claims::move_of(&volume).map(|(to, _)| to);
+        let to = placement::claims::move_of(&volume).map(|(to, _)| to);
         let is_too_late = to.is_some_and(|to| others.iter().any(|other| has_arrived(other, to)));
         let step =
             decide(&volume, wanted.filter(|_| !is_too_late), |node| state.get(&Key::new("nodes", "", node)).is_some());
@@ -79,7 +79,7 @@ impl VolumeMoves {
             Step::Nothing => return Ok(Requeue::Never),
             Step::End(reason) => {
                 for moving in others.into_iter().filter(|other| is_moving(other)).chain([stored]) {
-                    draft.edit(moving, ::placement::claims::end_move)?;
+                    draft.edit(moving, placement::claims::end_move)?;
                 }
                 EventText::new(true, "VolumeMoveEnded", format!("The volume stays on its node: {reason}"))
             }
@@ -90,7 +90,7 @@ impl VolumeMoves {
             Step::Give(to) => {
                 // The data of a volume have one node, which clients cannot change: that is why nothing validates this write.
                 let mut value = value_of(stored)?;
-                ::placement::claims::give_to(&mut value, &to);
+                placement::claims::give_to(&mut value, &to);
                 draft.replace(stored, Object::new(&*kind_of(stored)?, &value)?);
                 if let Some(claim) = claim.filter(|_| wanted == Some(to.as_str())) {
                     draft.edit(claim, |value| {
@@ -135,7 +135,7 @@ fn companions<'a>(claim: &Key, state: &'a State, indexes: &Indexes) -> Vec<&'a A
     let names: BTreeSet<String> = pods.into_iter().flat_map(|pod| claims_of(pod)).map(|used| used.name).collect();
     let volume = |name: &String| {
         let other = state.get(&Key::new(CLAIMS, &claim.namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
-        state.get(&Key::new(VOLUMES, "", ::placement::claims::bound_volume(&other)?))
+        state.get(&Key::new(VOLUMES, "", placement::claims::bound_volume(&other)?))
     };
     names.iter().filter(|name| ***name != *claim.name).filter_map(volume).collect()
 }
@@ -143,20 +143,20 @@ fn companions<'a>(claim: &Key, state: &'a State, indexes: &Indexes) -> Vec<&'a A
 /// Whether a node has all data of a volume.
 fn has_arrived(stored: &Stored, node: &str) -> bool {
     stored.typed::<PersistentVolume>().is_ok_and(|volume| {
-        ::placement::claims::local_node(&volume) == Some(node)
-            || ::placement::claims::move_of(&volume) == Some((node, MoveState::Copied))
+        placement::claims::local_node(&volume) == Some(node)
+            || placement::claims::move_of(&volume) == Some((node, MoveState::Copied))
     })
 }
 
 /// The volume of a claim, if it is being moved.
 fn volume_of(claim: &Arc<Stored>, state: &State) -> Option<Key> {
     let claim = claim.typed::<PersistentVolumeClaim>().ok()?;
-    let key = Key::new(VOLUMES, "", ::placement::claims::bound_volume(&claim)?);
+    let key = Key::new(VOLUMES, "", placement::claims::bound_volume(&claim)?);
     state.get(&key).is_some_and(is_moving).then_some(key)
 }
 
 fn is_moving(stored: &Arc<Stored>) -> bool {
-    stored.typed::<PersistentVolume>().is_ok_and(|volume| ::placement::claims::move_of(&volume).is_some())
+    stored.typed::<PersistentVolume>().is_ok_and(|volume| placement::claims::move_of(&volume).is_some())
 }
 
 impl Controller for VolumeMoves {

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use ::placement::claims::DATA_FINALIZER;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource, time};
+use placement::claims::DATA_FINALIZER;
 use registry::Draft;
 use serde_json::json;
 use state::{Event, EventKind, State, Stored, Term};
@@ -57,7 +57,7 @@ impl Volumes {
         let mut draft = Draft::new();
         if stored.meta().deleting {
             // A node that has left the cluster cannot put the data away.
-            let node = ::placement::claims::local_node(&volume);
+            let node = placement::claims::local_node(&volume);
             let abandoned = node.is_some_and(|node| state.get(&Key::new("nodes", "", node)).is_none());
             draft.edit(stored, |value| {
                 if usage != Use::Bound {
@@ -72,7 +72,7 @@ impl Volumes {
         }
         let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
         let deletes = usage == Use::Released && policy == Some("Delete");
-        if deletes && ::placement::claims::is_local(&volume) {
+        if deletes && placement::claims::is_local(&volume) {
             draft.delete(stored, &background(), base::clock::now())?;
             draft.commit(&self.context.store).await?;
             return Ok(Requeue::Never);
@@ -114,10 +114,10 @@ fn usage(state: &State, volume: &PersistentVolume) -> Use {
     let claim = state.get(&Key::new(CLAIMS, namespace, name));
     let claim = claim.and_then(|stored| stored.typed::<PersistentVolumeClaim>().ok());
     let was_bound = kept.uid.as_ref().is_some_and(|uid| !uid.is_empty());
-    match claim.filter(|claim| ::placement::claims::is_reserved_for(volume, claim)) {
-        Some(claim) if ::placement::claims::bound_volume(&claim) == volume.metadata.name.as_deref() => Use::Bound,
+    match claim.filter(|claim| placement::claims::is_reserved_for(volume, claim)) {
+        Some(claim) if placement::claims::bound_volume(&claim) == volume.metadata.name.as_deref() => Use::Bound,
         // Another volume has become the claim's.
-        Some(claim) if was_bound && ::placement::claims::bound_volume(&claim).is_some() => Use::Released,
+        Some(claim) if was_bound && placement::claims::bound_volume(&claim).is_some() => Use::Released,
         None if was_bound => Use::Released,
         _ => Use::Free,
     }
@@ -127,7 +127,7 @@ fn usage(state: &State, volume: &PersistentVolume) -> Use {
 fn changes_binding(event: &Event) -> bool {
     let volume = |stored: &Arc<Stored>| {
         let claim = stored.typed::<PersistentVolumeClaim>().ok()?;
-        ::placement::claims::bound_volume(&claim).map(str::to_owned)
+        placement::claims::bound_volume(&claim).map(str::to_owned)
     };
     event.kind != EventKind::Updated || event.previous.as_ref().and_then(volume) != volume(&event.current)
 }
@@ -148,7 +148,7 @@ impl Controller for Volumes {
             CLAIMS if !changes_binding(event) => Vec::new(),
             CLAIMS => keys_of(self.indexes.find(state, &Relation::ReservedFor(key.clone()))),
             _ if event.kind == EventKind::Deleted => {
-                let local = state.find(&VOLUMES.into(), "", Term::Label(::placement::claims::NODE_LABEL, &key.name));
+                let local = state.find(&VOLUMES.into(), "", Term::Label(placement::claims::NODE_LABEL, &key.name));
                 keys_of(local.filter(|volume| volume.meta().deleting))
             }
             _ => Vec::new(),

@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use crate::pod_resources::HUGE_PAGES;
 use crate::quantity::Quantity;
 use crate::validation::{Faults, names};
 
@@ -43,7 +44,6 @@ const PIECES: [&str; 9] = [
     "services.nodeports",
 ];
 
-const HUGE_PAGES: &str = "hugepages-";
 const REQUESTS: &str = "requests.";
 
 /// Whether quotas count a resource without a domain.

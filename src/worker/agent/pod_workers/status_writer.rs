@@ -214,7 +214,6 @@ async fn write_all(
                 .body("application/merge-patch+json", patch)
                 .deadline(STATUS_DEADLINE)
                 .repeatable();
-            // Boxed, so that an idle writer does not keep the memory of a call.
             let response = client.request(call).await;
             drop(permit);
             match response.and_then(|it| if it.status.is_success() { Ok(it.body) } else { Err(it.refusal()) }) {

@@ -107,9 +107,9 @@ pub(super) fn volumes(pod: &Pod, state: &State) -> Vec<(String, Option<std::sync
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let volume = |name: &str| {
         let claim = state.get(&Key::new(CLAIMS, namespace, name))?.typed::<PersistentVolumeClaim>().ok()?;
-        state.get(&Key::new(VOLUMES, "", ::placement::claims::bound_volume(&claim)?))?.typed::<PersistentVolume>().ok()
+        state.get(&Key::new(VOLUMES, "", placement::claims::bound_volume(&claim)?))?.typed::<PersistentVolume>().ok()
     };
-    ::placement::claims::of_pod(pod).map(|used| (used.name.clone(), volume(&used.name))).collect()
+    placement::claims::of_pod(pod).map(|used| (used.name.clone(), volume(&used.name))).collect()
 }
 
 /// Decides by the first setting that there is: of the StatefulSet, of the pod, or of the class of a volume.
@@ -144,7 +144,7 @@ pub(super) fn names_in_use(pod: &Pod, state: &State) -> Vec<String> {
     let bound = volumes(pod, state).into_iter().filter_map(|(_, volume)| volume);
     bound
         .filter_map(|volume| {
-            ::placement::claims::volume_in_use(&volume).or_else(|| ::placement::claims::nfs_volume_in_use(&volume))
+            placement::claims::volume_in_use(&volume).or_else(|| placement::claims::nfs_volume_in_use(&volume))
         })
         .collect()
 }

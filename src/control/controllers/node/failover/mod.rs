@@ -105,7 +105,7 @@ impl Failover {
                         "The pod waits for {name}, whose agent holds no failover lease for it: the agent was stopped, is \
                          not supervised, is of an older release, or was cut off before the pod opted in. If {name} is \
                          definitely powered off: kubectl taint node {name} {}=:NoExecute",
-                        ::placement::claims::OUT_OF_SERVICE
+                        placement::claims::OUT_OF_SERVICE
                     );
                     self.context.record_event(COMPONENT, stored, true, "FailoverUnavailable", message);
                 }

@@ -40,8 +40,8 @@ impl Scene {
         let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
             "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "shared"}});
         if is_local {
-            volume["spec"]["csi"] = json!({"driver": ::placement::claims::DRIVER, "volumeHandle": name});
-            ::placement::claims::give_to(&mut volume, "n1");
+            volume["spec"]["csi"] = json!({"driver": placement::claims::DRIVER, "volumeHandle": name});
+            placement::claims::give_to(&mut volume, "n1");
         } else {
             volume["spec"]["nfs"] = json!({"server": "nfs.example", "path": "/data"});
         }
@@ -110,7 +110,7 @@ async fn pod_without_a_stop_deadline_waits_until_its_node_is_out_of_service() {
     pass(600).await;
     assert_eq!(uids(), before);
     assert!(scene.has_event("FailoverUnavailable", "whose agent holds no failover lease"));
-    let taint = json!({"key": ::placement::claims::OUT_OF_SERVICE, "effect": "NoExecute"});
+    let taint = json!({"key": placement::claims::OUT_OF_SERVICE, "effect": "NoExecute"});
     scene.write(&scene.node, |node| node["spec"]["taints"].as_array_mut().unwrap().push(taint));
     pass(1).await;
     assert!(uids().iter().all(|uid| !before.contains(uid)));

@@ -1,9 +1,9 @@
 //! What a VolumeSnapshot needs next. Pure.
 
-use ::placement::claims::{DRIVER, SnapshotData, new_content};
 use jiff::Timestamp;
 use objects::quantity::Quantity;
 use objects::time;
+use placement::claims::{DRIVER, SnapshotData, new_content};
 use serde_json::{Value, json};
 
 use super::Facts;

@@ -2,10 +2,10 @@
 //! another driver applies its definitions over these. Created at the start of a tenure, and again after a deletion, with a class
 //! for local volumes.
 
-use ::placement::claims::{DRIVER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
+use placement::claims::{DRIVER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, EventKind, State};

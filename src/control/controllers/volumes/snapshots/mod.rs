@@ -11,11 +11,11 @@ pub(crate) use definitions::SnapshotKinds;
 
 use std::sync::Arc;
 
-use ::placement::claims::{DATA_FINALIZER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::{Key, Resource};
+use placement::claims::{DATA_FINALIZER, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOTS, SnapshotData};
 use registry::{Draft, value_of};
 use serde_json::Value;
 use state::{Event, EventKind, State, Stored, Term};
@@ -145,7 +145,7 @@ impl Snapshots {
         } else if data.node.is_empty()
             && let Some(volume) = data.volume.and_then(|handle| state.get(&Key::new(VOLUMES, "", &handle)))
         {
-            let own = ::placement::claims::new_content(
+            let own = placement::claims::new_content(
                 &value["spec"]["volumeSnapshotRef"],
                 &value_of(volume)?,
                 (None, "Delete"),
@@ -189,7 +189,7 @@ fn facts(snapshot: &Value, state: &State, indexes: &Indexes) -> Result<Facts, Er
     let claim = read(snapshot_source(snapshot))?;
     let bound = claim.as_ref().and_then(|claim| {
         let claim: PersistentVolumeClaim = views::from_value(claim).ok()?;
-        ::placement::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
+        placement::claims::bound_volume(&claim).map(|name| Key::new(VOLUMES, "", name))
     });
     let content = read(content_key(snapshot))?;
     let handle = content.as_ref().and_then(SnapshotData::of).map(|data| data.handle);
