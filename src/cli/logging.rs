@@ -40,6 +40,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("storage", "database"),
     ("barque::gateway", "barque::daemons::gateway"),
     ("barque::master", "barque::daemons::master"),
+    ("barque::node_stop", "barque::daemons::node_stop"),
+    ("configuration::master_file", "master::config"),
     ("barque::notify", "barque::daemons::notify"),
     ("controllers::runner", "controllers::framework::runner"),
     ("controllers::bootstrap_policy", "controllers::access::bootstrap_policy"),
@@ -162,7 +164,7 @@ fn aliased<'a>(named: &[(&str, &'a str)]) -> BTreeMap<String, &'a str> {
         for &(alias, target) in ALIASES {
             if let Some(rest) = module.strip_prefix(alias) {
                 levels.insert(format!("{target}{rest}"), level);
-            } else if alias.starts_with(module) {
+            } else if alias.starts_with(module) && !target.starts_with(module) {
                 levels.insert(target.to_owned(), level);
             }
         }
@@ -219,6 +221,12 @@ mod tests {
         assert_eq!(levels("volumes=trace,agent=warn", "volumes"), ["trace"]);
         assert_eq!(levels("agent::local_volumes::image=debug", "volumes::local::image"), ["debug"]);
         assert!(levels("agent::volumes=debug", "pod_network").is_empty());
+    }
+
+    #[test]
+    fn former_name_does_not_override_a_more_specific_level() {
+        let levels = "controllers=warn,controllers::access=debug";
+        assert_eq!(filter(levels).unwrap(), format!("info,openraft=off,{levels}"));
     }
 
     #[test]
