@@ -20,8 +20,7 @@ const ROUTES: &str = "/proc/net/route";
 const ROUTES_IPV6: &str = "/proc/net/ipv6_route";
 /// The machine's name servers, and those that systemd-resolved asks for it.
 const RESOLVERS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
-/// Where the ranges of local clusters are: apart from each other and from the default ones, 128 for pods and 64 for
-/// Services.
+/// Where the ranges of local clusters are: 128 for pods and 64 for Services.
 const LOCAL: Network = Network {
     pods: AddressRange::v4(Ipv4Addr::new(10, 128, 0, 0), 9),
     services: AddressRange::v4(Ipv4Addr::new(10, 64, 0, 0), 10),
@@ -118,7 +117,7 @@ impl Layout {
         // A machine without this file has no routes.
         let mut used = routes(&std::fs::read_to_string(ROUTES).unwrap_or_default());
         used.extend(own_name_servers());
-        let claims = std::env::temp_dir().join("barque-ranges");
+        let claims = range_claims();
         let ranges = Ranges::claim(&claims, dir, &used, base::random::u128())
             .map_err(Error::file("claim address ranges in", &claims))?;
         Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges, seccomp_default: None })
@@ -165,26 +164,29 @@ impl Ranges {
         let claims = Claims::lock(claims)?;
         let taken = claims.taken()?;
         let claimed = taken.iter().filter_map(|name| name.replace('_', "/").parse().ok());
-        let ranges = Self::draw(&claimed.chain(routes.iter().copied()).collect::<Vec<_>>(), random);
-        let exhausted = Self::default();
-        if ranges.pods == exhausted.pods || ranges.services == exhausted.services {
-            return Ok(Self::draw(routes, random));
-        }
-        [&ranges.pods, &ranges.services].iter().try_for_each(|range| claims.add(range.replace('/', "_"), owner))?;
+        let used: Vec<AddressRange> = claimed.chain(routes.iter().copied()).collect();
+        let ranges = match (free(LOCAL.pods, &used, random), free(LOCAL.services, &used, random)) {
+            (Some(pods), Some(services)) => Self::of(Network { pods, services, ipv6: None }),
+            _ => Self::draw(routes, random),
+        };
+        ranges.add_to(&claims, owner)?;
         Ok(ranges)
     }
 
-    /// Ranges of a new cluster, apart from all routes and name servers. Where a route covers all that there are, as that
-    /// of a VPN may, they are at least apart from the narrower ones.
+    /// Claims the ranges again. Claims are lost with the machine's temporary files, and when their owner is renamed.
+    pub fn restore(&self, owner: &Path) -> std::io::Result<()> {
+        self.add_to(&Claims::lock(&range_claims())?, owner)
+    }
+
+    fn add_to(&self, claims: &Claims<'_>, owner: &Path) -> std::io::Result<()> {
+        let (names, taken) = ([&self.pods, &self.services].map(|range| range.replace('/', "_")), claims.taken()?);
+        names.iter().filter(|name| !taken.contains(*name)).try_for_each(|name| claims.add(name, owner))
+    }
+
+    /// Ranges of a new cluster that avoid these routes, else the default ones.
     fn draw(routes: &[AddressRange], random: u128) -> Self {
-        let free = |within: AddressRange| {
-            let mut parts = within.parts(LOCAL_BITS, random);
-            let apart = parts.find(|part| !routes.iter().any(|route| route.overlaps(part)));
-            let narrower = |part: &AddressRange| routes.iter().any(|route| part.includes(route));
-            apart.or_else(|| within.parts(LOCAL_BITS, random).find(|part| !narrower(part)))
-        };
-        let pods = free(LOCAL.pods).unwrap_or(Network::DEFAULT.pods);
-        let services = free(LOCAL.services).unwrap_or(Network::DEFAULT.services);
+        let pods = free(LOCAL.pods, routes, random).unwrap_or(Network::DEFAULT.pods);
+        let services = free(LOCAL.services, routes, random).unwrap_or(Network::DEFAULT.services);
         Self::of(Network { pods, services, ipv6: None })
     }
 
@@ -195,6 +197,18 @@ impl Ranges {
         let ranges = draw_ipv6(&known, base::random::u128());
         self.ipv6 = Some((ranges.pods.to_string(), ranges.services.to_string()));
     }
+}
+
+/// A part of `within` that overlaps none of `routes`. Where one route covers all parts, as that of a VPN may, it avoids
+/// at least the narrower ones.
+fn free(within: AddressRange, routes: &[AddressRange], random: u128) -> Option<AddressRange> {
+    let apart = within.parts(LOCAL_BITS, random).find(|part| !routes.iter().any(|route| route.overlaps(part)));
+    let narrower = |part: &AddressRange| routes.iter().any(|route| part.includes(route));
+    apart.or_else(|| within.parts(LOCAL_BITS, random).find(|part| !narrower(part)))
+}
+
+fn range_claims() -> PathBuf {
+    std::env::temp_dir().join("barque-ranges")
 }
 
 /// Ranges of a random /48 of fd00::/8, as RFC 4193 has every site draw its own. Where a route covers all that are tried,

@@ -37,9 +37,10 @@ pub async fn relocate_if_needed(dir: &Path, layout: Layout, progress: &mut Progr
     };
     // Last: a relocation that was interrupted begins again.
     location::record_location(dir)?;
-    if let Err(error) = base::ports::restore(dir, &layout.ports()) {
+    if let Err(error) = base::ports::restore(dir, &layout.ports()).and_then(|()| layout.ranges.restore(dir)) {
         progress.note(&format!(
-            "failed to reserve this cluster's ports, so another cluster may take them while it is stopped: {error}"
+            "failed to reserve this cluster's ports and address ranges, so another cluster may take them while it is \
+             stopped: {error}"
         ));
     }
     Ok(layout)
