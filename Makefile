@@ -1,7 +1,8 @@
 # The commands of Barque. Each installs what is missing, builds, and does its job; each is safe to repeat.
 
 # Everything is compiled in a copy of the checkout below this directory, so that all checkouts share one build safely.
-export BARQUE_BUILD ?= $(HOME)/.cache/barque/build
+override BARQUE_BUILD := $(abspath $(or $(BARQUE_BUILD),$(HOME)/.cache/barque/build))
+export BARQUE_BUILD
 IN_TREE := tests/tools/in_build_tree.sh
 TARGET := $(BARQUE_BUILD)/target
 # RocksDB, built once for each version, whatever the profile or the directory: see tests/tools/rocksdb.sh.
@@ -10,9 +11,12 @@ export ROCKSDB_LIB_DIR := $(shell tests/tools/rocksdb.sh folder)
 endif
 export ROCKSDB_STATIC ?= 1
 # Where `make env` finds barque, and kubectl where the machine has none.
-export BARQUE_BIN ?= $(HOME)/.cache/barque/bin
+override BARQUE_BIN := $(abspath $(or $(BARQUE_BIN),$(HOME)/.cache/barque/bin))
+export BARQUE_BIN
 BARQUE := $(BARQUE_BIN)/barque
-CLIENTS := $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients)
+CLIENTS := $(abspath $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients))
+override BARQUE_CLIENTS := $(CLIENTS)
+export BARQUE_CLIENTS
 INSTALL := tests/tools/install.sh
 PACKAGES := $(TARGET)/package
 DIR ?= .barque
@@ -28,13 +32,15 @@ endif
 
 .PHONY: up down env build images reference test lint check stress fuzz chaos bench differential
 .PHONY: package test-package test-machines fields
+# The targets that install tools would compete for the lock of apt.
+.NOTPARALLEL:
 
 up: build tools-up
 	$(BARQUE) up --dir $(DIR) --masters $(MASTERS) --nodes $(NODES) --detach
 	@printf '  To have barque and kubectl on the PATH of this shell, and kubectl pointed to this cluster:\n\n'
 	@printf '  eval "$$(make env%s)"\n\n' '$(if $(filter-out .barque,$(DIR)), DIR=$(DIR))'
 
-down: build
+down: $(if $(wildcard $(BARQUE)),,build)
 	$(BARQUE) down --dir $(DIR)
 
 env:
@@ -65,7 +71,6 @@ lint: tools-build tools-lint
 
 # The phases of `make test`, which runs them in the build tree.
 phase-tools: tools-test
-	@tests/tools/images.sh busybox
 
 phase-tidy:
 	cargo fmt --all --check
@@ -97,25 +102,24 @@ check: tools-build tools-nextest
 
 # The tests that were added or touched since BASE (default: where this branch left main), TIMES times on loaded cores.
 stress: tools-build
-	$(IN_TREE) $(MAKE) phase-tools phase-build
-	tests/tools/stress.py --among '$(RUNNABLE)' $(if $(BASE),--base '$(BASE)') -- \
-		$(IN_TREE) $(NEXTEST) --workspace --no-tests=warn --stress-count $(or $(TIMES),20)
+	$(IN_TREE) sh -c 'make phase-tools phase-build && tests/tools/stress.py --checkout "$(CURDIR)" --among "$(RUNNABLE)" \
+		$(if $(BASE),--base "$(BASE)") -- $(NEXTEST) --workspace --no-tests=warn --stress-count $(or $(TIMES),20)'
 
 # Searches for input that breaks a decoder of untrusted bytes: seconds for each; FUZZ="600 protobuf spdy" takes ten minutes for two of them.
 fuzz: tools-build
 	$(IN_TREE) chaos/fuzz/fuzz.sh $(or $(FUZZ),60)
 
 # What is measured is the program that people install.
-RELEASE := $(IN_TREE) cargo build --locked --release --package barque --package chaos --package bench --bin barque
+# It is used under the lock of its build, because another checkout could replace it.
+RELEASE := cargo build --locked --release --package barque --package chaos --package bench --bin barque
+# Ends a script of `sh -c`: runs the arguments after the script in the checkout.
+IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
 chaos: tools-build
-	$(IN_TREE) $(INSTALL) test
-	$(RELEASE) --bin chaos --bin flawed
-	$(TARGET)/release/chaos $(CHAOS)
+	$(IN_TREE) sh -c '$(INSTALL) test && $(RELEASE) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TARGET)/release/chaos $(CHAOS)
 
 # Barque beside Kubernetes and etcd; writes docs/plots. BENCH=scale, rollout, network, volumes and more: see docs/benchmarks.md.
 bench: tools-build tools-bench
-	$(RELEASE) --bin bench
-	$(TARGET)/release/bench $(BENCH)
+	$(IN_TREE) sh -c '$(RELEASE) --bin bench && $(IN_CHECKOUT)' $(TARGET)/release/bench $(BENCH)
 
 # The scenarios of tests/kubelet on a real Kubernetes and on Barque, as root. SCENARIOS=hooks selects; RECORD=1 rewrites the answers.
 differential: tools-build tools-kubernetes tools-nextest
@@ -126,8 +130,7 @@ differential: tools-build tools-kubernetes tools-nextest
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 package: tools-build tools-package
-	$(RELEASE)
-	@tests/package/build.sh $(TARGET)/release/barque $(PACKAGES)
+	$(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque $(PACKAGES)
 
 # The packages on machines without a checkout: clean Debians in containers, with systemd.
 test-package: package tools-test-package

@@ -55,7 +55,8 @@ def main() -> int:
     if not chosen:
         sys.exit(f"check: found no test with {text!r} in its name in {crate or 'the workspace'}")
     if any(one.package == "barque" for one in chosen):
-        # Integration tests start the workspace's programs.
+        # Integration tests start clients and the workspace's programs.
+        subprocess.run(["tests/tools/install.sh", "test"], check=True)
         subprocess.run(["cargo", "build", "--locked", "--workspace", "--bins", *SHARED[2:]], check=True)
     selection = [*SHARED]
     for one in chosen:

@@ -3,9 +3,9 @@
 #   isolated.sh cargo nextest run
 set -euo pipefail
 
-# Toolchains and fetched clients stay where they are.
+# Toolchains, fetched clients and the choice of the Docker engine stay where they are.
 export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
-export BARQUE_CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
+export DOCKER_CONFIG=${DOCKER_CONFIG:-$HOME/.docker} BARQUE_CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
 
 for name in $(compgen -e); do
   case $name in

@@ -15,6 +15,7 @@ import sys
 
 FUNCTION = re.compile(r"( *)(?:pub(?:\(\w+\))? )?(?:async )?fn (\w+)")
 HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
+NEW_FILE = re.compile(r"^\+\+\+ (.+\.rs)$", re.MULTILINE)
 TEST_PATH = re.compile(r"tests(/|\.rs$)|/(scenarios|contract)/")
 # Ends with this script, however that ends.
 LOAD = "import os, sys\nwhile os.getppid() == int(sys.argv[1]): pass"
@@ -44,8 +45,11 @@ def default_base() -> str:
 def changed_lines(base: str) -> dict[pathlib.Path, set[int]]:
     """The numbers of added and changed lines in each Rust file, and of the lines before deleted ones."""
     changed = {}
-    for name in git("diff", "--name-only", "--diff-filter=d", base, "--", "*.rs").splitlines():
-        hunks = HUNK.findall(git("diff", "--unified=0", base, "--", name))
+    for diff in git("diff", "--unified=0", "--find-renames", "--no-prefix", base, "--", "*.rs").split("
+diff --git "):
+        if not (header := NEW_FILE.search(diff)):
+            continue
+        name, hunks = header[1], HUNK.findall(diff)
         changed[pathlib.Path(name)] = {int(at) + line for at, count in hunks for line in range(int(count or 1) or 1)}
     for name in git("ls-files", "--others", "--exclude-standard", "--", "*.rs").splitlines():
         path = pathlib.Path(name)
@@ -101,11 +105,13 @@ def touched(base: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--base", help=f"the revision to compare with. Default: {default_base.__doc__}")
+    parser.add_argument("--checkout", default=".", help="the repository with the change")
     parser.add_argument("--among", default="all()", help="a filter of nextest for the tests that may run")
     parser.add_argument("--print", action="store_true", help="print the filter of nextest and run nothing")
     parser.add_argument("nextest", nargs="*", help="the command that repeats tests; the filter is appended")
     arguments = parser.parse_args()
-    os.chdir(git("rev-parse", "--show-toplevel").strip())
+    here = pathlib.Path.cwd()
+    os.chdir(git("-C", arguments.checkout, "rev-parse", "--show-toplevel").strip())
     base = arguments.base or default_base()
     tests = touched(base)
     if not tests:
@@ -117,7 +123,7 @@ def main() -> int:
     nextest = [*arguments.nextest, "-E", f"({tests}) & ({arguments.among})"]
     load = [subprocess.Popen([sys.executable, "-c", LOAD, str(os.getpid())]) for _ in os.sched_getaffinity(0)]
     try:
-        return subprocess.run(nextest, check=False).returncode
+        return subprocess.run(nextest, cwd=here, check=False).returncode
     finally:
         for process in load:
             process.kill()

@@ -98,4 +98,5 @@ fn stress_selects_the_tests_that_a_change_added_or_touched() {
     run("git checkout -qb topic; sed -i /three/d lib.rs; git commit -qam third; mkdir tests");
     assert_eq!(run(r"printf '#[test]\nfn new() {}\n' >tests/new.rs; $0 --print"), selected("new|other"));
     assert_eq!(run("$0 --print --base HEAD"), selected("new"));
+    assert_eq!(run("git mv lib.rs moved.rs; $0 --print --base HEAD"), selected("new"), "a move touches no test");
 }

@@ -204,7 +204,7 @@ def main() -> int:
         print(line)
     shapes = SHAPES.read_text(encoding="utf-8")
     if missing := [short(one.name) for one in messages if one.is_atomic and f'"{one.name}"' not in shapes]:
-        print(f"atomic upstream, but not in {SHAPES.relative_to(OBJECTS.parents[1])}: {', '.join(missing)}")
+        print(f"atomic upstream, but not in {SHAPES.relative_to(OBJECTS.parents[2])}: {', '.join(missing)}")
     print(f"{path}: {len(table)} types with {sum(map(len, table.values()))} fields")
     return 0
 
