@@ -88,6 +88,9 @@ build_traefik() {
 
 [ $# -gt 0 ] || fail "usage: images.sh busybox|nginx|postgres|traefik..."
 docker version >/dev/null || fail "failed to reach the Docker engine: run 'tests/tools/install.sh engine'"
+# Tests call this side by side, and a second import would move the tag.
+exec 8<"$0"
+flock 8
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 for name; do

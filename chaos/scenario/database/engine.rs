@@ -31,6 +31,11 @@ impl Engine {
             return Err(Error::Answer("an engine of its own needs namespaces of its own".into()));
         }
         system(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?;
+        // Owners outside of these namespaces would seem to be gone, and lose their claims.
+        for claims in ["barque-ports", "barque-ranges"].map(|name| std::env::temp_dir().join(name)) {
+            base::claims::Claims::lock(&claims).map_err(Error::system("create a directory of claims"))?;
+            system(Command::new("mount").args(["-t", "tmpfs", "claims"]).arg(claims))?;
+        }
         system(Command::new("mount").args(["--make-rshared", "/"]))?;
         system(Command::new("ip").args(["link", "set", "lo", "up"]))?;
         std::fs::create_dir(DATA).map_err(Error::system("make the engine's folder"))?;

@@ -231,7 +231,7 @@ fn refused() -> (Vec<Value>, Vec<Case>) {
 }
 
 fn unscheduled() -> (Vec<Value>, Vec<Case>) {
-    let port = json!({"ports": [{"containerPort": 80, "hostPort": 28_080}]});
+    let port = json!({"ports": [{"containerPort": 80, "hostPort": 10_080}]});
     let rule = |kind: &str, app: &str| {
         let term = json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": app}}});
         merged(on("node-1"), &json!({"affinity": {kind: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}))
@@ -256,7 +256,7 @@ fn unscheduled() -> (Vec<Value>, Vec<Case>) {
         ("pod/busy", "No node has 999 CPU free"),
         ("pod/intolerant", "does not tolerate the taint team=data:NoSchedule of Node node-2"),
         ("pod/picky", "No node matches the node selector disk=ssd"),
-        ("pod/port", "Host port 28080/TCP"),
+        ("pod/port", "Host port 10080/TCP"),
         ("pod/repelled", "pod anti-affinity"),
         ("pod/lonely", "pod affinity of Pod default/lonely finds no matching pod"),
         ("pod/skewed", "The spread constraint"),
@@ -370,7 +370,7 @@ fn workloads() -> (Vec<Value>, Vec<Case>) {
 fn unreached() -> (Vec<Value>, Vec<Case>) {
     let servers = script("httpd -p 127.0.0.1:9000; httpd -p 8081; httpd -f -p 8080");
     let balanced = |name| {
-        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 28_081, "targetPort": 8080}]});
+        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 10_081, "targetPort": 8080}]});
         with(service(name, "web", &json!(8080)), &spec)
     };
     let policy = json!({"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"ports": [{"port": 8080}, {"port": 9000}]}]});
@@ -399,7 +399,7 @@ fn unreached() -> (Vec<Value>, Vec<Case>) {
         ("service/loopback", "listen on loopback only"),
         ("service/closed", "NetworkPolicy default/front lets no client reach port 8081/TCP"),
         ("service/web", "No problem found"),
-        ("service/second", "port 28081 is taken by Service default/first"),
+        ("service/second", "port 10081 is taken by Service default/first"),
         ("ingress/class", "IngressClass nginx does not exist"),
         ("ingress/backend", "Service default/absent, a backend of"),
         ("ingress/tls", "Secret default/shop-tls does not exist"),
@@ -411,7 +411,7 @@ fn unreached() -> (Vec<Value>, Vec<Case>) {
 fn preemption_and_deletions(stage: &Stage) {
     let site = &stage.site;
     let (slow, port) =
-        (json!({"terminationGracePeriodSeconds": 600}), json!({"ports": [{"containerPort": 80, "hostPort": 28_082}]}));
+        (json!({"terminationGracePeriodSeconds": 600}), json!({"ports": [{"containerPort": 80, "hostPort": 10_082}]}));
     site.apply(&[
         workload("Pod", "victim", &merged(on("node-1"), &slow), &port),
         pod("leaving", &merged(on("node-1"), &slow)),
@@ -419,7 +419,7 @@ fn preemption_and_deletions(stage: &Stage) {
             "Deployment",
             "turn",
             &merged(on("node-1"), &slow),
-            &json!({"ports": [{"containerPort": 80, "hostPort": 28_085}]}),
+            &json!({"ports": [{"containerPort": 80, "hostPort": 10_085}]}),
         ),
     ]);
     site.kubectl("wait --for=condition=Ready pod/victim pod/leaving --timeout=60s");

@@ -405,7 +405,7 @@ fn repeated_variables_and_ports_are_planned_as_kubectl_applies_them() {
 #[test]
 fn a_tenant_sees_the_pods_that_it_would_preempt_only_as_a_count() {
     let site = Site::start(1, 1, "sim");
-    let port = json!({"ports": [{"containerPort": 80, "hostPort": 28_086}]});
+    let port = json!({"ports": [{"containerPort": 80, "hostPort": 10_086}]});
     site.apply(&[
         object("Namespace", "bank", &json!({})),
         object("PriorityClass", "urgent", &json!({"apiVersion": "scheduling.k8s.io/v1", "value": 1000})),
@@ -413,7 +413,7 @@ fn a_tenant_sees_the_pods_that_it_would_preempt_only_as_a_count() {
     ]);
     site.kubectl("-n bank rollout status deployment/teller --timeout=60s");
     let tenant = site.user("tenant", "--role edit -n default");
-    for (spec, words) in [(json!({}), "Host port 28086"), (json!({"priorityClassName": "urgent"}), "1 to stop")] {
+    for (spec, words) in [(json!({}), "Host port 10086"), (json!({"priorityClassName": "urgent"}), "1 to stop")] {
         let manifest = workload("Deployment", "web", &spec, &port).to_string();
         for line in ["plan -f -", "plan -f - -o json"] {
             let [all, own] = [&site.admin, &tenant].map(|user| barque(user, line, manifest.as_bytes()).text);

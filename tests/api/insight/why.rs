@@ -10,7 +10,7 @@ fn why_ignores_rollouts_suggests_names_and_respects_tenant_access() {
     site.apply(&[object("Namespace", "shop", &json!({})), object("Namespace", "bank", &json!({}))]);
     let plain = |name| workload("Deployment", name, &json!({}), &json!({}));
     // Each new pod has to wait for the port of an old one.
-    let port = json!({"ports": [{"containerPort": 80, "hostPort": 28_084}]});
+    let port = json!({"ports": [{"containerPort": 80, "hostPort": 10_084}]});
     let strategy = json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}});
     let proxy =
         with(workload("Deployment", "shop/proxy", &json!({}), &port), &json!({"replicas": 2, "strategy": strategy}));
@@ -69,7 +69,7 @@ fn equal_causes_are_one_finding(site: &Site) {
 
 fn a_tenant_learns_nothing_of_others(site: &Site) {
     let (port, place) =
-        (json!({"ports": [{"containerPort": 80, "hostPort": 28_083}]}), json!({"kubernetes.io/hostname": "node-1"}));
+        (json!({"ports": [{"containerPort": 80, "hostPort": 10_083}]}), json!({"kubernetes.io/hostname": "node-1"}));
     site.kubectl("taint node node-2 owner=bank:NoSchedule");
     site.apply(&[
         workload("Pod", "bank/teller", &json!({"nodeName": "node-1"}), &port),

@@ -113,7 +113,11 @@ impl Site {
 
     fn start(make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>) -> Option<Self> {
         let mut site = Self { cluster: cluster(SHAPE, make)?, web: Vec::new() };
+        // Of two tests that create the same object at once, one would fail.
+        let lock = std::fs::File::create(site.cluster.dir().join("objects.lock")).expect("a file");
+        lock.lock().expect("a lock");
         site.apply(&objects());
+        drop(lock);
         site.kubectl("rollout status daemonset/web --timeout=60s");
         site.web = site.pods("app=web");
         let nodes = site.web.iter().map(|pod| &pod.node).collect::<BTreeSet<_>>().len();

@@ -258,6 +258,8 @@ impl Machines {
         let mut command = command(&Self::place(OUTSIDE), program);
         // No proxy of this machine leads there.
         command.env("NO_PROXY", "*").env("KUBECONFIG", &self.admin.kubeconfig);
+        // kubectl caches discovery by address, which is the same for all `Machines`.
+        command.env("KUBECACHEDIR", self.folder.path().join("kubectl-cache"));
         command
     }
 

@@ -21,7 +21,8 @@ pub(super) fn image(reference: &str) -> Vec<u8> {
         reference: reference.into(),
         architecture: architecture.into(),
         args: vec!["/bin/sh".into()],
-        env: vec!["PATH=/bin".into()],
+        // An ID of its own: an image goes when its last tag is removed.
+        env: vec!["PATH=/bin".into(), format!("IMAGE={reference}")],
         entries,
         ..Archive::default()
     })

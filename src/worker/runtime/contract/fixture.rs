@@ -184,7 +184,8 @@ fn busybox_image(reference: &str) -> Vec<u8> {
     tar(&Archive {
         reference: reference.to_owned(),
         architecture: architecture.to_owned(),
-        env: vec!["PATH=/bin".to_owned()],
+        // An ID of its own: an image goes when its last tag is removed.
+        env: vec!["PATH=/bin".to_owned(), format!("IMAGE={reference}")],
         args: vec!["/bin/sh".to_owned()],
         user: "0:0".to_owned(),
         entries,
