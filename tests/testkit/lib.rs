@@ -1,5 +1,6 @@
 //! What the tests of all crates share: polling for a condition, and preconditions that must hold in CI.
 
+mod child_cost;
 mod namespaces;
 mod poll;
 pub mod precondition;

@@ -3,6 +3,8 @@
 use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
 
+use crate::child_cost::ChildCost;
+
 /// The deadline for anything that must happen. It only ends tests that hang, so it is long enough for a loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -100,11 +102,12 @@ impl<'a> Wait<'a> {
     /// A poll that began after the deadline did not succeed.
     pub fn poll<O: Observation>(self, mut poll: impl FnMut() -> O) -> Result<O::Value, TimedOut> {
         let (start, mut pause) = (Instant::now(), FIRST_PAUSE.min(self.longest_pause));
+        let mut cost = ChildCost::start();
         loop {
             if let Some(result) = self.judge(start.elapsed(), poll()) {
                 return result;
             }
-            std::thread::sleep(pause);
+            std::thread::sleep(pause.max(cost.pause().min(start.elapsed())));
             pause = self.longest_pause.min(pause * 2);
         }
     }
@@ -115,11 +118,12 @@ impl<'a> Wait<'a> {
     /// A poll that began after the deadline did not succeed.
     pub async fn poll_async<O: Observation>(self, mut poll: impl AsyncFnMut() -> O) -> Result<O::Value, TimedOut> {
         let (start, mut pause) = (tokio::time::Instant::now(), FIRST_PAUSE.min(self.longest_pause));
+        let mut cost = ChildCost::start();
         loop {
             if let Some(result) = self.judge(start.elapsed(), poll().await) {
                 return result;
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pause.max(cost.pause().min(start.elapsed()))).await;
             pause = self.longest_pause.min(pause * 2);
         }
     }

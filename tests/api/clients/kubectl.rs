@@ -78,23 +78,25 @@ fn kubectl_works_through_the_leaders_death() {
     let hands = harbour.ways.each_ref().map(|way| {
         [&old, &new].map(|client| Hand { harbour: &harbour, way, name: client.0, kubectl: client.1.clone() })
     });
-    let [_, by_follower] = &hands;
+    let [by_gateway, by_follower] = &hands;
     let all = || hands.iter().flatten();
 
-    for hand in all() {
+    for hand in by_gateway {
         hand.does(&hand.applying("work", hand.long_work()), "created");
     }
+    // Streams end with the master that serves them: those of a follower go on.
+    let mut streams = by_follower.each_ref().map(|hand| {
+        hand.does(&hand.applying("work", hand.long_work()), "created");
+        // At once, because the pod is Ready only until its script ends.
+        hand.does("wait pod/MINE --for=condition=Ready --timeout=60s", "condition met");
+        (hand.starts("get configmaps --watch -o name"), hand.starts("logs --follow MINE"))
+    });
     let mut waiting: Vec<Program> = all()
         .flat_map(|hand| {
             let available = "wait deployment/MINE --for=condition=Available --timeout=60s";
             [hand.starts("rollout status deployment/MINE --timeout=60s"), hand.starts(available)]
         })
         .collect();
-    // Streams end with the master that serves them: those of a follower go on.
-    let mut streams = by_follower.each_ref().map(|hand| {
-        hand.does("wait pod/MINE --for=condition=Ready --timeout=60s", "condition met");
-        (hand.starts("get configmaps --watch -o name"), hand.starts("logs --follow MINE"))
-    });
     let mut applying: Vec<Program> = all().map(|hand| hand.starts(&hand.applying("maps", hand.maps()))).collect();
     for (hand, program) in all().zip(&mut applying) {
         program.says(&format!("configmap/{}-10 created", hand.name));
