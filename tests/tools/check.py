@@ -10,8 +10,8 @@ import shlex
 import subprocess
 import sys
 
-# With it, one package gets the features that libraries have in a build of the whole workspace, and shares that build.
-SHARED = ["--package", "barque", "--features", "barque/shared-build"]
+# With the root package, libraries get the features that they have in a build of the whole workspace, and share that build.
+SHARED = ["--package", "barque"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,10 +54,10 @@ def main() -> int:
     chosen = [one for one in programs() if crate in ("", one.package, one.name) and defines(one, text)]
     if not chosen:
         sys.exit(f"check: found no test with {text!r} in its name in {crate or 'the workspace'}")
-    if any(one.package == "barque" for one in chosen):
+    if integration := [f"--test={one.name}" for one in chosen if one.package == "barque"]:
         # Integration tests start clients and the workspace's programs.
         subprocess.run(["tests/tools/install.sh", "test"], check=True)
-        subprocess.run(["cargo", "build", "--locked", "--workspace", "--bins", *SHARED[2:]], check=True)
+        subprocess.run(["cargo", "build", "--locked", "--workspace", "--bins", *integration], check=True)
     selection = [*SHARED]
     for one in chosen:
         selection += ["--package", one.package] + ([] if one.kind == "lib" else [f"--{one.kind}", one.name])
