@@ -14,8 +14,8 @@ install "$(dirname "$0")/systemctl.py" "$dir/run/bin/systemctl"
 sed -i "1c #!$(python3 -c 'import sys; print(sys.executable)') -S" "$dir/run/bin/systemctl"
 ln -s systemctl "$dir/run/bin/journalctl"
 
-cp -a /etc "$dir/run/etc"
-rm -rf "$dir"/run/etc/{barque,resolv.conf}
+mkdir -m 755 "$dir/run/etc"
+find /etc -mindepth 1 -maxdepth 1 ! -name barque ! -name resolv.conf -exec cp -a -t "$dir/run/etc" {} +
 touch "$dir/run/etc/resolv.conf"
 sed -i "/^root:/s|:/root:|:$dir/home:|" "$dir/run/etc/passwd"
 
