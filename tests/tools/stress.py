@@ -45,8 +45,7 @@ def default_base() -> str:
 def changed_lines(base: str) -> dict[pathlib.Path, set[int]]:
     """The numbers of added and changed lines in each Rust file, and of the lines before deleted ones."""
     changed = {}
-    for diff in git("diff", "--unified=0", "--find-renames", "--no-prefix", base, "--", "*.rs").split("
-diff --git "):
+    for diff in git("diff", "--unified=0", "--find-renames", "--no-prefix", base, "--", "*.rs").split("\ndiff --git "):
         if not (header := NEW_FILE.search(diff)):
             continue
         name, hunks = header[1], HUNK.findall(diff)

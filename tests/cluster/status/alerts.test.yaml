@@ -1,5 +1,5 @@
 # Unit tests of the alerting rules, for `promtool test rules`. Each series has a sample a minute, from Unix time 0 on.
-rule_files: [../../config/alerts.yaml]
+rule_files: [../../../config/alerts.yaml]
 tests:
 - name: a healthy cluster
   input_series:
