@@ -275,7 +275,7 @@ fn watchers_must_agree_on_writes_by_other_clients() {
         ("alike", &["watch w 0-9 5:a=1 7:a=gone", "watch v 0-9 5:a=1 7:a=gone", "list 1-2 at 6 a=1@5"], &[]),
         ("one saw less", &["watch w 0-9 5:a=1 7:a=2", "watch v 0-9 5:a=1"], &["watch-gap"]),
         ("one saw it twice", &["watch w 0-9 5:a=1", "watch v 0-9 5:a=1 5:a=1"], &["watch-duplicate"]),
-        ("one had to list anew", &["watch w 0-9 5:a=1", "watch v 0-9 5:a=1 expired"], &["watch-expired"]),
+        ("one had to relist", &["watch w 0-9 5:a=1", "watch v 0-9 5:a=1 expired"], &["watch-expired"]),
         (
             "one saw something else",
             &["watch w 0-9 5:a=1", "watch v 0-9 5:a=2"],

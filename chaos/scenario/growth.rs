@@ -19,7 +19,7 @@ pub async fn measure(runs: usize) -> Result<bool, Error> {
     for _ in 0..runs {
         let cluster =
             Cluster::for_failover(&Cluster::binary_beside()?, Shape { masters: 3, nodes: 1, runtime: "sim" })?;
-        // A local cluster keeps its shape: `barque up` has those join anew that are missing.
+        // A local cluster keeps its shape: `barque up` has the missing masters join again.
         for master in &cluster.masters()?[1..] {
             held &= super::removal::remove(&cluster, &master.name)?;
             cluster.ended(master.pid)?;

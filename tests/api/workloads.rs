@@ -166,7 +166,7 @@ fn shown(cluster: &Cluster, line: &str, wanted: &str) {
     assert!(text.contains(wanted), "{line}: {wanted:?} is missing in\n{text}");
 }
 
-/// Rolls a set out, back and anew.
+/// Rolls a set out, back and out again.
 fn rolls(cluster: &Cluster, kind: &str, name: &str) {
     let set = format!("{kind}/{name}");
     let image = format!("get {set} -o jsonpath={{.spec.template.spec.containers[0].image}}");

@@ -91,7 +91,7 @@ fn all_masters_store_and_serve_the_same_state() {
     let (third, last) = agreed(&cluster, &through);
     assert!(third >= second + 21 && last != later, "{second} {third}");
 
-    // What clients ask for by tag: the one that restarted makes it anew.
+    // What clients ask for by tag: the one that restarted recreates it.
     let index = through.document("/openapi/v3", "application/json");
     let urls: Value = serde_json::from_slice(&index[0].1).unwrap();
     let mut documents: Vec<(String, &str)> = urls["paths"]

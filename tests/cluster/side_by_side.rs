@@ -229,11 +229,11 @@ fn node_name_is_reserved_until_its_machine_stops_responding() {
     assert!(last.contains("127.0.0.71") && last.contains("--name"), "{log}");
     site.ready("127.0.0.71");
 
-    // The machine is installed anew: it waits for the old agent to count as silent, and its token was not used up.
+    // The machine is reinstalled: it waits for the old agent to count as silent, and its token was not used up.
     first.kill();
-    let mut anew = site.node("anew", "127.0.0.72", &token, "60", None);
+    let mut reinstalled = site.node("reinstalled", "127.0.0.72", &token, "60", None);
     site.ready("127.0.0.72");
-    anew.stop();
+    reinstalled.stop();
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! An isolated environment for clusters: network, mounts and processes in namespaces that end with the program.
 //!
-//! The program starts itself anew under `unshare`. Whatever it then makes (bridges, namespaces, mounts, masters) is
+//! The program re-executes itself under `unshare`. Whatever it then makes (bridges, namespaces, mounts, masters) is
 //! invisible to other processes, and the kernel removes all of it when the program ends, also when it is killed.
 
 use std::net::Ipv4Addr;

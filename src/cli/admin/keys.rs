@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::{Error, kubeconfig};
 
 const PATH: &str = "/barque/v1/keys";
-/// How long sealing everything anew may take; it goes on without this command.
+/// How long re-encrypting everything may take; it goes on without this command.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the progress is asked for.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

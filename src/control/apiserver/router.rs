@@ -105,7 +105,7 @@ fn check_epoch(api: &Api, headers: &HeaderMap) -> Result<(), Status> {
     };
     let Some(wanted) = headers.get(EPOCH_HEADER) else { return Ok(()) };
     if epoch(Some(wanted)).is_after(&epoch(api.cluster.epoch().as_ref())) {
-        let reason = "the cluster was rebuilt or restored without this master: empty its folder, and join it anew";
+        let reason = "the cluster was rebuilt or restored without this master: empty its folder, and join it again";
         return Err(Status::new(421, "", reason));
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! What one node has to know to enforce NetworkPolicies, derived from the state and kept up to date. The messages are
 //! those of [`network_model::policies::feed`].
 //!
-//! The node's own pods and their policies are computed anew from one state whenever one of them changes, so a pod always
+//! The node's own pods and their policies are recomputed from one state whenever one of them changes, so a pod always
 //! comes with policies that are at least as new as the pod. Peers follow events: each group has filtered watches, and a
 //! change of a pod reaches only the nodes whose policies can name it.
 //!
@@ -71,7 +71,7 @@ struct Followed {
 #[derive(Default)]
 struct Pending {
     changes: Vec<Change>,
-    /// Whether the node's pods, policies or groups have to be computed anew.
+    /// Whether the node's pods, policies or groups have to be recomputed.
     is_outdated: bool,
     /// The namespaces that have changed.
     namespaces: BTreeSet<Key>,

@@ -138,8 +138,8 @@ mod tests {
         let old = given_up(&first, now).unwrap();
         assert!(old.meta.deleting);
         assert_eq!(read_record(&old).unwrap().0, "AAAA");
-        let anew = sealed_anew(&old, "BBBB").unwrap();
-        assert_eq!((read_record(&anew).unwrap(), anew.meta.deleting), (("BBBB".to_owned(), now), true));
+        let resealed = sealed_anew(&old, "BBBB").unwrap();
+        assert_eq!((read_record(&resealed).unwrap(), resealed.meta.deleting), (("BBBB".to_owned(), now), true));
         assert_eq!(number_of(&record_key(3)), Some(3));
         assert_eq!(number_of(&Key::new("secrets", "", "3")), None);
     }

@@ -93,7 +93,7 @@ impl Remains {
     }
 
     /// Makes `storage` that of the only master of the cluster, which goes on from here. Its revisions begin far above all that
-    /// were ever given, and history ends there: whoever watches lists anew. `seen` is the highest one that anybody else knows of.
+    /// were ever given, and history ends there: whoever watches relists. `seen` is the highest one that anybody else knows of.
     ///
     /// # Errors
     /// [`Error::Storage`] when it cannot be written.
@@ -188,7 +188,7 @@ mod tests {
             (BTreeMap::from([(1, member("a2"))]), 0, (4, 3))
         );
         assert_eq!((again.state.len(), again.state.revision().0), (2, 2 + REVISIONS_SKIPPED));
-        assert_eq!(again.state.compacted(), again.state.revision(), "every older watch has to list anew");
+        assert_eq!(again.state.compacted(), again.state.revision(), "every older watch has to relist");
     }
 
     #[test]

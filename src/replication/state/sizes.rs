@@ -1,5 +1,5 @@
 //! Sizes of the stored objects, in total and by resource: for the size limit of the state and for metrics. Counted
-//! along with each change and computed anew from the rows of a snapshot; not replicated.
+//! along with each change and recomputed from the rows of a snapshot; not replicated.
 
 use std::collections::BTreeMap;
 

@@ -18,7 +18,7 @@ pub enum Error {
     /// harm.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// The revision is older than the history that is kept: list anew.
+    /// The revision is older than the history that is kept: relist.
     #[error("revision {asked} is too old: history starts after {compacted}")]
     Compacted {
         /// What was asked for.

@@ -1,8 +1,8 @@
 //! The authorities of this master, and all that depends on them. Another generation can replace them while the cluster runs: see
 //! [`crate::key_replacement`].
 //!
-//! The leader gives the next generation to every master, and writes into the state that it takes over, with all keys sealed
-//! anew. The former one stays trusted until an administrator ends that, when agents, users and pods know the new one.
+//! The leader gives the next generation to every master, and writes into the state that it takes over, with all keys
+//! re-encrypted. The former one stays trusted until an administrator ends that, when agents, users and pods know the new one.
 //! The authorities' own keys never are in the log: whoever holds the former ones could read them there.
 //!
 //! The leader sends them over connections that it opens itself. Only the administrator can end the replacement, because

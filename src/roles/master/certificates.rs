@@ -45,7 +45,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Issues all certificates anew.
+    /// Reissues all certificates.
     pub fn issue(authority: &Authority, record: &Record, options: &Options) -> Result<Self, Error> {
         let host = |address: &str| {
             address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
@@ -84,7 +84,7 @@ impl Certificates {
         self.id
     }
 
-    /// Trusts the authorities as they are now, and issues all certificates anew. New connections use them.
+    /// Trusts the authorities as they are now, and reissues all certificates. New connections use them.
     pub fn adopt(&self, authority: &Authority) -> Result<(), identity::Error> {
         let (clients, serving) = authority.trusted_by_masters()?;
         let peers = authority.peers()?;

@@ -1,5 +1,5 @@
 //! `barque keys replace`, on the leader: has another generation of authorities take over, and later ends the trust in the former
-//! one. Both write all keys in the state anew, in one transaction with the record that every master follows.
+//! one. Both rewrite all keys in the state, in one transaction with the record that every master follows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tracing::info;
 
 use crate::authorities::{Authorities, Message, fingerprint, read};
 
-/// How often the keys are sealed anew when others change them meanwhile.
+/// How often the keys are re-encrypted when others change them meanwhile.
 const ATTEMPTS: u32 = 5;
 /// How many agents are asked at once, and how long one may take.
 const AGENTS_AT_ONCE: usize = 64;
@@ -98,7 +98,7 @@ impl Replacement {
         Ok(json!({"replacing": dry_run, "missed": missed, "serving": serving}))
     }
 
-    /// The names of nodes that are away: those among them that do not know the new generation will have to join anew.
+    /// The names of nodes that are away: those among them that do not know the new generation will have to join again.
     async fn nodes_behind(&self, newest: &Authority, state: &State) -> Result<Vec<String>, Status> {
         let tls = newest.serving().and_then(|serving| {
             let own = ReloadableCert::new(newest.master_client(self.authorities.id())?)?;

@@ -63,7 +63,7 @@ pub async fn run(mut dependencies: Dependencies) {
             tokio::select! {
                 // Consensus has logged the reason.
                 _ = dependencies.leadership.wait_for(|now| *now != Leadership::Leader { token }) => {}
-                // They begin anew with the authorities of now.
+                // They restart with the current authorities.
                 Ok(()) = dependencies.published.changed() => {}
             }
         };

@@ -349,7 +349,7 @@ impl Client {
     /// `from`, with bookmarks.
     ///
     /// # Errors
-    /// [`Error::Api`] when the cluster refuses (410: list anew), otherwise as
+    /// [`Error::Api`] when the cluster refuses (410: relist), otherwise as
     /// [`request`](Self::request).
     pub fn watch<'a>(&'a self, path: &'a str, from: Option<&'a str>) -> BoxFuture<'a, Result<Watch, Error>> {
         Box::pin(async move {

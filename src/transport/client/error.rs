@@ -110,13 +110,13 @@ impl Error {
         matches!(self, Self::Api { code: 409, reason, .. } if reason == "AlreadyExists")
     }
 
-    /// The object has changed since it was read: read again and decide anew.
+    /// The object has changed since it was read: read it again and retry.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Self::Api { code: 409, reason, .. } if reason != "AlreadyExists")
             || matches!(self, Self::JoinRefused { code: 409, .. })
     }
 
-    /// The revision is no longer kept: list anew.
+    /// The revision is no longer kept: relist.
     pub fn is_expired(&self) -> bool {
         self.code() == Some(410)
     }

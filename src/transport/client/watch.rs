@@ -76,7 +76,7 @@ impl Watch {
     /// Dropping the future loses nothing.
     ///
     /// # Errors
-    /// [`Error::Api`] when the server ends it with a Status (410: list anew), [`Error::WatchBroken`]
+    /// [`Error::Api`] when the server ends it with a Status (410: relist), [`Error::WatchBroken`]
     /// when the connection breaks or brings nothing for too long, [`Error::Answer`] for a line that is
     /// no event.
     pub async fn next(&mut self) -> Option<Result<WatchEvent, Error>> {

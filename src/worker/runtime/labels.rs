@@ -21,7 +21,7 @@ pub const POD_NAME: &str = "io.barque.pod.name";
 pub const POD_UID: &str = "io.barque.pod.uid";
 /// The container's name within its pod.
 pub const CONTAINER_NAME: &str = "io.barque.container.name";
-/// How often it was started anew before this one.
+/// How often it was restarted before this instance.
 pub const ATTEMPT: &str = "io.barque.attempt";
 /// The hash of the specification it was made from.
 pub const SPEC_HASH: &str = "io.barque.spec-hash";

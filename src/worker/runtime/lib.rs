@@ -6,7 +6,7 @@
 //!
 //! Not here: what should run (that is the agent's decision), and probes, volumes and image policies. A runtime obeys,
 //! and reports what is. It handles only what carries the labels of its own cluster and node ([`labels`]); the engine is
-//! its only memory, so an agent that starts anew finds everything by [`Runtime::list`].
+//! its only memory, so a restarted agent finds everything by [`Runtime::list`].
 
 mod connect;
 pub mod docker;

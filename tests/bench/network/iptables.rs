@@ -79,7 +79,7 @@ fn endpoint_chain(number: u32, endpoint: Ipv4Addr) -> String {
     format!("KUBE-SEP-{number:05}{:011}", endpoint.to_bits())
 }
 
-/// The chain that leads to all Services, which every change writes anew.
+/// The chain that leads to all Services, which every change rewrites.
 fn dispatch(text: &mut String, count: u32) {
     for number in 0..count {
         let (name, address) = (service_name(number), service_address(number));

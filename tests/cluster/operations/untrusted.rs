@@ -134,12 +134,12 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let rotation = testkit::Wait::new("no Secret has a key that the thief knows").every(Duration::from_millis(500));
     let rotated = rotation.poll_async(async || {
         let [opened, in_use] = data_keys(cluster, &stolen).await;
-        assert!(opened.is_empty(), "all keys are sealed anew: {opened:?}");
+        assert!(opened.is_empty(), "all keys are re-encrypted: {opened:?}");
         if in_use.is_disjoint(&known) { Ok(()) } else { Err(format!("{in_use:?}")) }
     });
     rotated.await.unwrap();
 
-    // Every Secret opens, on masters that start anew as well.
+    // Every Secret opens, on restarted masters as well.
     for master in cluster.masters().unwrap() {
         kill(cluster, &master);
     }
@@ -154,7 +154,7 @@ pub async fn what_a_removed_master_knew_is_of_no_use(cluster: &Cluster) {
     let gateway = cluster.gateway_client().unwrap();
     wait(&gateway, SECRET, "the gateway follows", |secret| secret["data"]["a"].is_string()).await;
 
-    // Another master joins, a node does so anew in its old folder, and the other one returns by itself.
+    // Another master joins, a node does so again in its old folder, and the other one returns by itself.
     running.iter_mut().for_each(crate::operations::masters::Running::kill);
     std::fs::remove_dir_all(cluster.dir().join("master-3")).unwrap();
     cluster.signal(nodes[0].pid, Signal::SIGKILL).unwrap();

@@ -11,14 +11,14 @@ use testkit::until;
 use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, chain, level, run};
 use crate::deployed::BARQUE;
 
-/// Made anew by the cluster itself as time goes by: no promise rests on those that were there.
+/// Recreated by the cluster itself as time goes by: no promise rests on those that were there.
 const PASSING: [&str; 4] = ["leases.coordination.k8s.io", "endpoints", "endpointslices.discovery.k8s.io", "pods"];
 
 /// Starts the cluster in the folder that a release has left.
 fn open_folder(release: Release) -> Cluster {
     let archive = release.file("tar.xz");
     let unpack = |dir: &Path| {
-        // Certificates of agents end some day, so these join anew; the mixed clusters open their folders.
+        // Certificates of agents end some day, so these join again; the mixed clusters open their folders.
         let members = ["--strip-components=1", "--exclude=c/node-*"];
         run(Command::new("tar").arg("-xJf").arg(archive).args(members).arg("-C").arg(dir));
         Ok(())

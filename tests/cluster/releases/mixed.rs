@@ -239,7 +239,7 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     load.end(&cluster);
 }
 
-/// Lets a follower and an agent join anew with the cluster's program, and waits until they alone have its `version`.
+/// Lets a follower and an agent join again with the cluster's program, and waits until they alone have its `version`.
 fn join_master_and_agent(cluster: &Cluster, version: &str) {
     // Not the founder, whose configuration names nobody to join.
     let master = if cluster.leader().expect("a leader").name == "master-3" { "master-2" } else { "master-3" };

@@ -138,7 +138,7 @@ async fn a_service_has_endpoints_and_allocation_records() {
     let name = slices(&world, "web")[0]["metadata"]["name"].clone();
     status(&world, &Key::new("pods", "default", "p2"), "10.1.0.2", true);
     world.until("the other is ready", |world| addresses(world, "web") == ["10.1.0.2"]).await;
-    assert_eq!(slices(&world, "web")[0]["metadata"]["name"], name, "the slice is changed, not made anew");
+    assert_eq!(slices(&world, "web")[0]["metadata"]["name"], name, "the slice is changed, not recreated");
     // A Service that is deleted with its namespace, and not through the API, is cleaned up after.
     world.delete(&key, Propagation::Background);
     world
@@ -169,7 +169,7 @@ async fn endpoints_of_users_are_mirrored() {
     });
     world.until("no longer mirrored", |world| slices(world, "db").is_empty()).await;
     world.edit(&made, |value| value["metadata"]["labels"] = json!({}));
-    world.until("mirrored anew", |world| addresses(world, "db") == ["192.0.2.2"]).await;
+    world.until("mirrored again", |world| addresses(world, "db") == ["192.0.2.2"]).await;
     world.delete(&service, Propagation::Background);
     world.until("gone with the service", |world| slices(world, "db").is_empty() && world.value(&made).is_none()).await;
     world.stop().await;

@@ -109,7 +109,7 @@ impl VolumeMoves {
         Ok(Requeue::Never)
     }
 
-    /// Deletes the pods that use a claim. One that nobody would make anew is left to its owner.
+    /// Deletes the pods that use a claim. One that nobody would recreate is left to its owner.
     async fn stop_pods(&self, claim: &Arc<Stored>, state: &State) -> Result<Requeue, Error> {
         let mut draft = Draft::new();
         let users = self.indexes.find(state, &Relation::UsesClaim(claim.key.clone()));

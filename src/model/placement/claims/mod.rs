@@ -48,7 +48,7 @@ pub const NODE_LABEL: &str = "volumes.barque/node";
 /// The finalizer of a local volume: its node has not put the data away yet.
 pub const DATA_FINALIZER: &str = "volumes.barque/data";
 
-/// The annotation of a local volume whose data exist. From then on missing data are an error, and never made anew.
+/// The annotation of a local volume whose data exist. From then on missing data are an error, and are never recreated.
 pub const MADE: &str = "volumes.barque/made";
 
 /// The annotation of a local volume with the bytes that its file system has. It lags behind the capacity while the volume grows.

@@ -1,4 +1,4 @@
-//! Elections: an election timer that is drawn anew each round, and a pre-vote, so that a master that was frozen, cut
+//! Elections: an election timer that is randomized each round, and a pre-vote, so that a master that was frozen, cut
 //! off or restarted never deposes a leader that has a quorum.
 //!
 //! On busy processors a living leader may send nothing for a while. So a silent leader is probed, time in which this

@@ -49,7 +49,7 @@ fn full_cluster_restart_loses_no_data() {
     assert_eq!(cluster.nodes[1].read("k19"), Some("1".into()));
     let after = cluster.settle();
     assert_eq!((after.revision(), after.chain()), (before.revision(), before.chain()));
-    wait_until("a restarted leader leads anew", || {
+    wait_until("a restarted leader leads again", || {
         cluster.settle().tenure().unwrap().token > before.tenure().unwrap().token
     });
 }

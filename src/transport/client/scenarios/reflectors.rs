@@ -49,7 +49,7 @@ impl Cluster {
         world.watches.retain(|watch| watch.send(Bytes::from(format!("{event}\n"))).is_ok());
     }
 
-    /// Forgets history and ends all watches, so that clients must list anew.
+    /// Forgets history and ends all watches, so that clients must relist.
     fn compact(&self) {
         let mut world = self.0.lock().unwrap();
         world.revision += 1;

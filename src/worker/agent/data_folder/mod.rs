@@ -216,7 +216,7 @@ pub fn read_authorities(dir: &Path) -> Option<Authorities> {
     fs::read(dir.join(AUTHORITIES)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok())
 }
 
-/// Forgets the authorities that were saved: the node joins anew.
+/// Forgets the authorities that were saved: the node joins again.
 ///
 /// # Errors
 /// [`Error::Disk`] when the file cannot be removed.

@@ -177,19 +177,19 @@ fn a_running_container_gets_the_allocated_resources() {
              "resizePolicy": [{"resourceName": "cpu", "restartPolicy": restarts}]}]}))
     };
     let seen = observed(up(), vec![container("a", 0, 0, running(1))]);
-    let (live, anew) = (resized("Always", "NotRequired"), resized("OnFailure", "RestartContainer"));
+    let (live, restarting) = (resized("Always", "NotRequired"), resized("OnFailure", "RestartContainer"));
     assert_eq!(short(&decide(Some(&live), false, &seen, &admitted(), 5)), ["resize:a0"]);
     let mut record = admitted();
     record.container_mut("a").resize_retry = Some(RetryState::after(None, "Error", "no".into(), at(5), (10, 20)));
     let plan = decide(Some(&live), false, &seen, &record, 6);
     assert_eq!((short(&plan), plan.wake_at), (vec![], Some(at(15))), "it is not tried without a pause");
-    assert_eq!(short(&decide(Some(&anew), false, &seen, &admitted(), 5)), ["stop:a0:7"]);
+    assert_eq!(short(&decide(Some(&restarting), false, &seen, &admitted(), 5)), ["stop:a0:7"]);
     // It is restarted although it ended successfully.
     let ended = observed(up(), vec![container("a", 0, 0, exited(0, 6))]);
     let mut record = with_images(&[("a", 1)]);
     record.container_mut("a").stopping.insert("a0".into(), Stop::of(&ended.containers[0], 7, StopReason::Resized));
-    assert_eq!(short(&decide(Some(&anew), false, &ended, &record, 6)), ["start:a:1@s0"]);
-    assert_eq!(short(&decide(Some(&anew), false, &ended, &admitted(), 6)), ["remove-sandbox:s0", "clean"]);
+    assert_eq!(short(&decide(Some(&restarting), false, &ended, &record, 6)), ["start:a:1@s0"]);
+    assert_eq!(short(&decide(Some(&restarting), false, &ended, &admitted(), 6)), ["remove-sandbox:s0", "clean"]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(super) struct Sender(pub String);
 struct Round {
     /// The size of the whole volume in bytes.
     size: u64,
-    /// Whether it begins anew.
+    /// Whether the transfer starts over.
     first: bool,
     /// Whether it is complete then.
     last: bool,

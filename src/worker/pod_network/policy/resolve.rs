@@ -1,4 +1,4 @@
-//! Turns the model into what the kernel enforces. Pure. Only the groups that have changed are computed anew.
+//! Turns the model into what the kernel enforces. Pure. Only the groups that have changed are recomputed.
 //!
 //! The addresses of this node's pods come from its sandboxes and never from the masters, who learn of them later. So a
 //! local peer is allowed from its first packet on, and an address that is reused inherits nothing.

@@ -109,7 +109,7 @@ impl Entry {
         (self.phase, self.probe) = (Phase::Probing, Probe::at(now));
     }
 
-    /// Takes the address, or announces it anew.
+    /// Takes the address, or announces it again.
     fn hold(&mut self, now: Instant) {
         let last = match self.phase {
             Phase::Holding { last, .. } => last,

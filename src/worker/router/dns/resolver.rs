@@ -194,7 +194,7 @@ impl Resolver {
         Arc::clone(custom.get_or_insert_with(|| Arc::new(Custom::new(Arc::clone(&rules), &self.upstream))))
     }
 
-    /// The index of the newest view, made anew if there is a newer one.
+    /// The index of the newest view, rebuilt if there is a newer one.
     fn index(&self) -> Option<Arc<Index>> {
         let mut current = locked(&self.current);
         let Current { views, pods, index, outdated, .. } = &mut *current;

@@ -1,6 +1,6 @@
 //! A node's router: the network namespace between its pods and the machine, with its links, routes, tables and sockets.
 //!
-//! Everything here can be repeated: what is right stays as it is, so an agent that starts anew interrupts no pod. What
+//! Everything here can be repeated: what is right stays as it is, so a restarted agent interrupts no pod. What
 //! should be is decided by pure functions (in `plan`, `peers` and `firewall`) from what the kernel reports; they
 //! write the commands that `ip`, `bridge` and `iptables` then run.
 
@@ -274,7 +274,7 @@ impl Router {
     /// difference alone, and forgets UDP connections to former endpoints.
     ///
     /// # Errors
-    /// When `nft` refuses; the next call, or [`Router::repair`], makes the table anew.
+    /// When `nft` refuses; the next call, or [`Router::repair`], recreates the table.
     pub async fn apply(&self, rules: &Rules, host: &Rules) -> Result<(), Error> {
         let known = &mut *self.0.known.lock().await;
         let Inner { setup, path, .. } = &*self.0;

@@ -148,7 +148,7 @@ impl fmt::Display for Route {
 }
 
 impl Plan {
-    /// The commands that add what `have` lacks. Nothing is removed or made anew. Links that are too narrow for IPv6 do
+    /// The commands that add what `have` lacks. Nothing is removed or recreated. Links that are too narrow for IPv6 do
     /// without it.
     pub fn commands(&self, have: &State) -> String {
         let is_narrow = |name: &str| have.link(name).is_some_and(|link| link.mtu < IPV6_MTU);

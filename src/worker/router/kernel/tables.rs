@@ -52,7 +52,7 @@ pub(super) enum Change {
     Nothing,
     /// It had these rules and was changed by the difference.
     From(Rules),
-    /// It was made anew; what it had is unknown.
+    /// It was recreated; what it had is unknown.
     Whole,
 }
 
@@ -61,7 +61,7 @@ impl Table {
         Self { namespace, family, name: name.to_owned(), applied: None, connection: None }
     }
 
-    /// Brings the table to `rules`. After an error the next call makes it anew.
+    /// Brings the table to `rules`. After an error the next call recreates it.
     pub async fn apply(&mut self, rules: &Rules) -> Result<Change, Error> {
         let unknown = Applied { rules: rules.clone(), mark: UNKNOWN.to_owned(), digest: UNKNOWN.to_owned() };
         let old = self.applied.replace(unknown);
@@ -69,7 +69,7 @@ impl Table {
             Some(old) => match self.step(&old, rules).await {
                 Ok(mark) => ((mark, old.digest), Change::From(old.rules)),
                 Err(error) => {
-                    tracing::warn!(table = self.name, %error, "a change of the rules failed: making the table anew");
+                    tracing::warn!(table = self.name, %error, "a change of the rules failed: recreating the table");
                     self.connection = None;
                     (self.create(rules).await?, Change::From(old.rules))
                 }
@@ -86,7 +86,7 @@ impl Table {
         Ok(change)
     }
 
-    /// Makes the table anew if somebody has removed it or its rules; says whether that was so. After an error of [`Table::apply`]
+    /// Recreates the table if somebody has removed it or its rules; says whether that was so. After an error of [`Table::apply`]
     /// only the next call of that knows which connections are to be forgotten.
     pub async fn repair(&mut self) -> Result<bool, Error> {
         let known = self.applied.as_ref().filter(|applied| applied.mark != UNKNOWN);
@@ -137,7 +137,7 @@ impl Table {
         let Some(first) = steps.first_mut() else { return Ok(old.mark.clone()) };
         let marks = [&old.mark, CHANGING].map(|mark| Value::Goto(format!("applied-{mark}").into()));
         if old.mark != CHANGING {
-            // Adding what is there changes nothing. In a table that somebody has restored it fails, and the table is made anew.
+            // Adding what is there changes nothing. In a table that somebody has restored it fails, and the table is recreated.
             for (adds, mark) in [(true, &marks[0]), (false, &marks[0]), (true, &marks[1])] {
                 first.push(ElementGroup { set: MARK, adds, elements: vec![(MARK_KEY, mark)] });
             }

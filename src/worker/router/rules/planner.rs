@@ -1,7 +1,7 @@
 //! The planner of a node's rules. It keeps what it has decided, so that one change among thousands of Services costs
 //! little.
 //!
-//! Services are divided into sections by their names. Only a section in which something has changed is decided anew; the
+//! Services are divided into sections by their names. Only a section in which something has changed is decided again; the
 //! tables share the elements of all others with their predecessors. Services that claim the same address and port are an
 //! exception: the first of them has it, so all are decided together while there are such.
 

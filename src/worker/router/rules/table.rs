@@ -95,7 +95,7 @@ impl Rules {
         }
     }
 
-    /// Text for `nft -f -` that makes the whole table anew, in one transaction, whether or not there was one.
+    /// Text for `nft -f -` that recreates the whole table, in one transaction, whether or not there was one.
     pub fn create(&self) -> String {
         let table = &self.table;
         let (mut text, family) = (Text::new(self), self.family.word());

@@ -152,7 +152,7 @@ impl Docker {
     }
 
     /// One engine call with a deadline. A connection that failed, or whose version the engine no longer speaks, is
-    /// dropped, so that the next call negotiates anew.
+    /// dropped, so that the next call negotiates again.
     pub(super) async fn call<T, F, Fut>(&self, what: &str, deadline: Duration, call: F) -> Result<T>
     where
         F: FnOnce(bollard::Docker) -> Fut,

@@ -10,7 +10,7 @@
 //! - Sandboxes have the address that is asked for, else one of a range; nothing answers there, so none is ever dialed.
 //!   [`Runtime::dial`] reaches the ports of `listen N` and `web N`; a probe finds those, and is answered by every other
 //!   program at any port.
-//! - With a folder, everything is kept on disk: an agent that starts anew finds its containers as far on as if they had
+//! - With a folder, everything is kept on disk: a restarted agent finds its containers as far on as if they had
 //!   run meanwhile. Without one, they end with the [`Sim`].
 //! - Tests interfere by [`Sim::end`] (a container dies by itself), [`Sim::set_reachable`] (the engine goes away),
 //!   [`Sim::set_busy`] (it is overloaded) and [`Sim::serve`] (what listens at a port).

@@ -266,7 +266,7 @@ impl LocalVolumes {
         self.plain.as_deref()
     }
 
-    /// Unmounts the volumes that are not in use. `in_use` is asked anew for each volume while it is locked: one that a pod
+    /// Unmounts the volumes that are not in use. `in_use` is asked again for each volume while it is locked: one that a pod
     /// begins to use is named before it is mounted.
     pub async fn unmount_unused(&self, in_use: impl Fn() -> io::Result<BTreeSet<String>> + Clone + Send + 'static) {
         let folder = self.place.path();

@@ -27,7 +27,7 @@ fn ask_for_snapshot(cluster: &Cluster, name: &str) {
     );
 }
 
-/// Takes a snapshot. The test's disk may be one that copies only what is at rest: then it is taken while the pod starts anew.
+/// Takes a snapshot. The test's disk may be one that copies only what is at rest: then it is taken while the pod restarts.
 fn snapshot(cluster: &Cluster, name: &str) {
     ask_for_snapshot(cluster, name);
     let state = wait(cluster, "a word about the snapshot", || {

@@ -1,6 +1,6 @@
 //! Back-off for daemon pods: the more often the pods of a node terminate, the later they are replaced.
 //!
-//! Pure: the time is an argument. Follows upstream's `client-go/util/flowcontrol/backoff.go`; a new leader starts anew.
+//! Pure: the time is an argument. Follows upstream's `client-go/util/flowcontrol/backoff.go`; a new leader resets it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -43,7 +43,7 @@ mod tests {
             assert_eq!(seconds(backoff.delay("a", at(second))), expected, "{second}");
         }
         assert_eq!(backoff.delay("b", at(7)), None);
-        // After a long time the delay starts anew.
+        // After a long time the delay is reset.
         assert_eq!(backoff.delay("a", at(3600)), None);
         assert_eq!(seconds(backoff.delay("a", at(3600))), Some(1));
         assert_eq!(backoff.0.len(), 1);

@@ -298,7 +298,7 @@ impl Plan {
             set(&mut self.status, "Suspended", true, "JobSuspended", "Job suspended", now);
             self.record(false, "Suspended", "Job suspended");
         }
-        // `activeDeadlineSeconds` starts anew when the Job is resumed.
+        // `activeDeadlineSeconds` is reset when the Job is resumed.
         if let Some(map) = self.status.as_object_mut() {
             map.remove("startTime");
         }
