@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io::Result;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Mode of a directory of claims: all users may add claims, and remove only their own.
@@ -15,6 +15,16 @@ const SHARED: u32 = 0o1777;
 const LOCK_DEADLINE: Duration = Duration::from_secs(10);
 /// Interval between attempts to lock.
 const LOCK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The directory of claims of ports.
+pub fn ports_dir() -> PathBuf {
+    std::env::temp_dir().join("barque-ports")
+}
+
+/// The directory of claims of the address ranges of local clusters.
+pub fn ranges_dir() -> PathBuf {
+    std::env::temp_dir().join("barque-ranges")
+}
 
 /// A directory of claims, locked until this is dropped.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 use std::io::{Error, ErrorKind, Result};
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::{Range, RangeInclusive};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::claims::Claims;
+use crate::claims::{Claims, ports_dir};
 use crate::random;
 
 /// Above the ports of well-known services and of an agent, below Kubernetes' node ports.
@@ -28,7 +28,7 @@ pub fn for_folder(owner: &Path, count: usize) -> Result<Vec<u16>> {
         // The kernel may take any of them, so none is better than the others.
         usable = PORTS.collect();
     }
-    claim(&claims(), usable, owner, count)
+    claim(&ports_dir(), usable, owner, count)
 }
 
 /// Claims ports again for a folder that had them before. Claims are lost with the machine's temporary files, and when
@@ -37,7 +37,7 @@ pub fn for_folder(owner: &Path, count: usize) -> Result<Vec<u16>> {
 /// # Errors
 /// When the claims cannot be read or written.
 pub fn restore(owner: &Path, ports: &[u16]) -> Result<()> {
-    restore_in(&claims(), owner, ports)
+    restore_in(&ports_dir(), owner, ports)
 }
 
 /// Claims free ports for as long as this process runs.
@@ -47,10 +47,6 @@ pub fn restore(owner: &Path, ports: &[u16]) -> Result<()> {
 pub fn for_process<const N: usize>() -> Result<[u16; N]> {
     let ports = for_folder(Path::new(&format!("/proc/{}", std::process::id())), N)?;
     ports.try_into().map_err(|_| Error::other("another number of ports was claimed"))
-}
-
-fn claims() -> PathBuf {
-    std::env::temp_dir().join("barque-ports")
 }
 
 /// The kernel's range: its first and its last port.

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use base::claims::{Claims, ports_dir, ranges_dir};
 use harness::Error;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -32,8 +33,8 @@ impl Engine {
         }
         system(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?;
         // Owners outside of these namespaces would seem to be gone, and lose their claims.
-        for claims in ["barque-ports", "barque-ranges"].map(|name| std::env::temp_dir().join(name)) {
-            base::claims::Claims::lock(&claims).map_err(Error::system("create a directory of claims"))?;
+        for claims in [ports_dir(), ranges_dir()] {
+            Claims::lock(&claims).map_err(Error::system("create a directory of claims"))?;
             system(Command::new("mount").args(["-t", "tmpfs", "claims"]).arg(claims))?;
         }
         system(Command::new("mount").args(["--make-rshared", "/"]))?;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use base::claims::Claims;
+use base::claims::{Claims, ranges_dir};
 use configuration::RuntimeChoice;
 use objects::allocation::{AddressRange, Ipv6Ranges, Network};
 use serde::{Deserialize, Serialize};
@@ -117,7 +117,7 @@ impl Layout {
         // A machine without this file has no routes.
         let mut used = routes(&std::fs::read_to_string(ROUTES).unwrap_or_default());
         used.extend(own_name_servers());
-        let claims = range_claims();
+        let claims = ranges_dir();
         let ranges = Ranges::claim(&claims, dir, &used, base::random::u128())
             .map_err(Error::file("claim address ranges in", &claims))?;
         Ok(Self { version: 1, runtime, masters, nodes, gateway: draw()?, ranges, seccomp_default: None })
@@ -175,7 +175,7 @@ impl Ranges {
 
     /// Claims the ranges again. Claims are lost with the machine's temporary files, and when their owner is renamed.
     pub fn restore(&self, owner: &Path) -> std::io::Result<()> {
-        self.add_to(&Claims::lock(&range_claims())?, owner)
+        self.add_to(&Claims::lock(&ranges_dir())?, owner)
     }
 
     fn add_to(&self, claims: &Claims<'_>, owner: &Path) -> std::io::Result<()> {
@@ -205,10 +205,6 @@ fn free(within: AddressRange, routes: &[AddressRange], random: u128) -> Option<A
     let apart = within.parts(LOCAL_BITS, random).find(|part| !routes.iter().any(|route| route.overlaps(part)));
     let narrower = |part: &AddressRange| routes.iter().any(|route| part.includes(route));
     apart.or_else(|| within.parts(LOCAL_BITS, random).find(|part| !narrower(part)))
-}
-
-fn range_claims() -> PathBuf {
-    std::env::temp_dir().join("barque-ranges")
 }
 
 /// Ranges of a random /48 of fd00::/8, as RFC 4193 has every site draw its own. Where a route covers all that are tried,
