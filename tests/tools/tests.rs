@@ -4,6 +4,7 @@
 
 mod build_tree;
 mod running;
+mod selection;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
