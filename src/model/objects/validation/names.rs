@@ -324,6 +324,23 @@ mod tests {
     }
 
     #[test]
+    fn the_length_of_a_dns_label_is_reported_in_characters() {
+        assert_eq!(dns_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
+    }
+
+    #[test]
+    fn subdomain_as_dns_label_is_rejected_for_its_dots() {
+        assert_eq!(dns_label("a.b"), ["must not contain dots"]);
+        assert_eq!(
+            dns_label(&format!("{}.b", "a".repeat(62))),
+            ["must be no more than 63 characters", "must not contain dots"]
+        );
+        for name in ["A.b", "a..b", "a."] {
+            assert!(dns_label(name)[0].starts_with("a lowercase RFC 1123 label"), "{name}");
+        }
+    }
+
+    #[test]
     fn the_length_of_a_dns_1035_label_is_reported_in_characters() {
         assert_eq!(dns_1035_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
     }

@@ -85,10 +85,7 @@ fn bad_metadata_is_refused() {
         ),
         (meta(json!({"generateName": "a-"})), vec![]),
         (meta(json!({"namespace": ""})), vec!["metadata.namespace: Required value"]),
-        (
-            meta(json!({"namespace": "a.b"})),
-            vec!["metadata.namespace: Invalid value: \"a.b\": a lowercase RFC 1123 label must consist of"],
-        ),
+        (meta(json!({"namespace": "a.b"})), vec!["metadata.namespace: Invalid value: \"a.b\": must not contain dots"]),
         (
             meta(json!({"labels": {"a b": "c"}})),
             vec!["metadata.labels: Invalid value: \"a b\": name part must consist of"],
@@ -131,7 +128,7 @@ fn bad_metadata_is_refused() {
     check_create(
         "Namespace",
         json!({"metadata": {"name": "a.b"}}),
-        &["metadata.name: Invalid value: \"a.b\": a lowercase RFC 1123 label"],
+        &["metadata.name: Invalid value: \"a.b\": must not contain dots"],
     );
     check_create(
         "Node",
@@ -193,7 +190,7 @@ fn bad_pods_are_refused() {
         (pod(json!({"dnsPolicy": "None"})), vec!["spec.dnsConfig: Required value: must provide `dnsConfig`"]),
         (pod(json!({"nodeSelector": {"a b": "c"}})), vec!["spec.nodeSelector: Invalid value: \"a b\""]),
         (pod(json!({"nodeName": "A"})), vec!["spec.nodeName: Invalid value: \"A\""]),
-        (pod(json!({"hostname": "a.b"})), vec!["spec.hostname: Invalid value: \"a.b\": a lowercase RFC 1123 label"]),
+        (pod(json!({"hostname": "a.b"})), vec!["spec.hostname: Invalid value: \"a.b\": must not contain dots"]),
         (
             pod(json!({"activeDeadlineSeconds": 0})),
             vec!["spec.activeDeadlineSeconds: Invalid value: 0: must be between 1 and 2147483647, inclusive"],

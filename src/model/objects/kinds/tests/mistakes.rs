@@ -409,7 +409,7 @@ fn a_stateful_set_whose_pods_could_have_no_host_name_is_refused() {
     check(
         "StatefulSet",
         json!({"metadata": {"name": "a.b"}}),
-        &["metadata.name: Invalid value: \"a.b\": a lowercase RFC 1123 label"],
+        &["metadata.name: Invalid value: \"a.b\": must not contain dots"],
     );
 }
 
