@@ -10,8 +10,13 @@ pub const SUBDOMAIN_MAX: usize = 253;
 
 /// A lower-case RFC 1123 label: namespaces, containers, volumes.
 pub fn dns_label(name: &str) -> Vec<String> {
-    let mut faults = length(name, LABEL_MAX);
-    if !is_dns_label(name) {
+    let mut faults = Vec::new();
+    if name.len() > LABEL_MAX {
+        faults.push(format!("must be no more than {LABEL_MAX} characters"));
+    }
+    if name.contains('.') && is_dns_subdomain(name) {
+        faults.push("must not contain dots".into());
+    } else if !is_dns_label(name) {
         faults.push(
             "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an \
              alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is \
