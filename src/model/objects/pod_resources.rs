@@ -154,6 +154,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn overhead_is_added_to_all_requests_but_only_to_nonzero_limits() {
+        let amounts = json!({"cpu": "0", "memory": "2"});
+        let spec = json!({"overhead": {"cpu": "1", "memory": "1", "ephemeral-storage": "1"},
+            "containers": [{"resources": {"requests": amounts, "limits": amounts}}]});
+        let requests = json!({"cpu": "1", "memory": "3", "ephemeral-storage": "1"});
+        assert_eq!(to_value(&pod_total_with_overhead(&spec, "requests")), requests);
+        assert_eq!(to_value(&pod_total_with_overhead(&spec, "limits")), json!({"cpu": "0", "memory": "3"}));
+    }
+
+    #[test]
     fn only_cpu_memory_and_huge_pages_are_replaced_at_pod_level() {
         let each =
             |amount: &str| json!({"requests": {"cpu": amount, "hugepages-2Mi": amount, "ephemeral-storage": amount}});
