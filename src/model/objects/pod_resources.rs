@@ -104,14 +104,13 @@ pub fn pod_total(spec: &Value, side: &str) -> Amounts {
     spec_total(spec, side, &amounts(&spec["resources"][side]))
 }
 
-/// [`pod_total`] with the overhead of the pod; for limits only where there is a limit.
+/// [`pod_total`] with the overhead of the pod; for limits only where there is a limit other than zero.
 pub fn pod_total_with_overhead(spec: &Value, side: &str) -> Amounts {
-    let (mut sum, overhead) = (pod_total(spec, side), amounts(&spec["overhead"]));
+    let (mut sum, mut overhead) = (pod_total(spec, side), amounts(&spec["overhead"]));
     if side == "limits" {
-        sum.add_to_present(&overhead);
-    } else {
-        sum.add_all(&overhead);
+        overhead.retain(|name, _| sum.get(name).is_some_and(|limit| limit.sign() != 0));
     }
+    sum.add_all(&overhead);
     sum
 }
 
