@@ -186,6 +186,12 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn pod_name_is_checked_as_a_dns_subdomain() {
+        assert!(is_pod_name("shop", "web.1") && is_pod_name("shop", &"a".repeat(253)));
+        assert!(!is_pod_name("shop", "web-") && !is_pod_name("shop", &"a".repeat(254)));
+    }
+
+    #[test]
     fn targets_are_services_pods_or_addresses() {
         let port =
             |port: Option<Port>| port.map(|port| format!(" {} {:?}", port.text, port.protocol)).unwrap_or_default();

@@ -70,6 +70,13 @@ mod tests {
     }
 
     #[test]
+    fn target_with_a_leading_or_trailing_hyphen_is_rejected() {
+        for text in ["-web", "web-", "web.shop-", "web:-80"] {
+            assert_eq!(Target::read(text, "here"), None, "{text}");
+        }
+    }
+
+    #[test]
     fn misspelled_service_gets_a_suggestion() {
         let all = [("a", "web"), ("b", "backend"), ("a", "backends"), ("b", "database")];
         for (name, expected) in [
