@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use network_model::policies::Protocol;
 use objects::pod_phase;
+use objects::validation::names;
 
 use super::target::{Target, is_label};
 
@@ -66,7 +67,7 @@ impl Destination {
 
 /// Whether a pod can have this namespace and name.
 pub fn is_pod_name(namespace: &str, name: &str) -> bool {
-    is_label(namespace) && name.split('.').all(is_label)
+    is_label(namespace) && names::dns_subdomain(name).is_empty()
 }
 
 impl Port {

@@ -1,6 +1,7 @@
 //! The Service that a user names: `NAME`, `NAME.NAMESPACE` or its full DNS name, with or without a port.
 
 use explain::text::typo_distance;
+use objects::validation::names;
 
 /// A Service, and one of its ports if one was named.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,8 +28,7 @@ impl Target {
 
 /// Whether a text can be a label of a DNS name, as names of Services, namespaces and ports are.
 pub fn is_label(text: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    !text.is_empty() && text.len() <= 63 && text.bytes().all(fits)
+    names::dns_label(text).is_empty()
 }
 
 /// The Service that was most likely meant by a name that none has: one of that name in another namespace, or one of a
