@@ -108,7 +108,10 @@ impl Site {
 
     /// A site for a test in which processes fail; `None` where pods cannot have a network.
     fn own() -> Option<Self> {
-        Self::start(Cluster::for_failover)
+        let site = Self::start(Cluster::for_failover)?;
+        let ports = site.kubectl("get services -A -o jsonpath={.items[*].spec.ports[*].nodePort}");
+        assert_eq!(ports.trim(), "", "these node ports may collide with those of the shared site");
+        Some(site)
     }
 
     fn start(make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>) -> Option<Self> {
