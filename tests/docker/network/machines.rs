@@ -43,7 +43,7 @@ impl Site {
         let setup = Setup { timers, ipv6: true, external_address: Some(EXTERNAL) };
         let machines = Machines::start_with(Path::new(BARQUE), setup).unwrap_or_else(|error| panic!("{error}"));
         let mut site = Self { machines, web: Vec::new() };
-        site.apply(&objects());
+        site.apply(&objects("NodePort"));
         site.kubectl("rollout status daemonset/web --timeout=60s");
         site.web = site.pods("app=web");
         site.web.sort_by(|one, other| one.node.cmp(&other.node));

@@ -102,24 +102,26 @@ struct Site {
 
 impl Site {
     /// The site of all tests that leave the cluster's processes alone; `None` where pods cannot have a network.
+    ///
+    /// Only this site may have node ports: all local clusters use the same loopback addresses, and allocate independently.
     fn shared() -> Option<Self> {
-        Self::start(|binary, shape| Cluster::shared(binary, shape, "network"))
+        Self::start(|binary, shape| Cluster::shared(binary, shape, "network"), "NodePort")
     }
 
     /// A site for a test in which processes fail; `None` where pods cannot have a network.
     fn own() -> Option<Self> {
-        let site = Self::start(Cluster::for_failover)?;
+        let site = Self::start(Cluster::for_failover, "ClusterIP")?;
         let ports = site.kubectl("get services -A -o jsonpath={.items[*].spec.ports[*].nodePort}");
         assert_eq!(ports.trim(), "", "these node ports may collide with those of the shared site");
         Some(site)
     }
 
-    fn start(make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>) -> Option<Self> {
+    fn start(make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>, web_type: &str) -> Option<Self> {
         let mut site = Self { cluster: cluster(SHAPE, make)?, web: Vec::new() };
         // Of two tests that create the same object at once, one would fail.
         let lock = std::fs::File::create(site.cluster.dir().join("objects.lock")).expect("a file");
         lock.lock().expect("a lock");
-        site.apply(&objects());
+        site.apply(&objects(web_type));
         drop(lock);
         site.kubectl("rollout status daemonset/web --timeout=60s");
         site.web = site.pods("app=web");
@@ -190,7 +192,8 @@ fn service(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": NAMESPACE}, "spec": spec})
 }
 
-fn objects() -> Value {
+/// The objects of a site; `web_type` is the type of the Service `web`.
+fn objects(web_type: &str) -> Value {
     let web = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
     let shared = json!([
         {"name": "tcp", "port": 80, "targetPort": 8080},
@@ -199,7 +202,7 @@ fn objects() -> Value {
     // Services first: a pod's environment names those that are there when it starts.
     json!({"apiVersion": "v1", "kind": "List", "items": [
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},
-        service("web", json!({"type": "NodePort", "selector": {"app": "web"}, "ports": web})),
+        service("web", json!({"type": web_type, "selector": {"app": "web"}, "ports": web})),
         service("sticky", json!({"sessionAffinity": "ClientIP", "selector": {"app": "web"}, "ports": web})),
         service("empty", json!({"selector": {"app": "nobody"}, "ports": web})),
         service("each", json!({"clusterIP": "None", "selector": {"site": "web"}, "ports": web})),
