@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_in_plans_are_unique() {
+    fn controllers_have_distinct_plan_positions() {
         let mut positions: Vec<u8> = CATALOG.iter().filter_map(|entry| entry.plan_position).collect();
         positions.sort_unstable();
         assert!(positions.is_sorted_by(|earlier, later| earlier < later), "{positions:?}");

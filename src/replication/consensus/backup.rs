@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_backup_is_rejected() {
+    fn truncated_corrupted_or_newer_format_backup_is_rejected() {
         let (head, state) = lived();
         let path = Path::new("b");
         let bytes = write(Vec::new(), path, &head, &state).unwrap();

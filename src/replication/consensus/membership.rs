@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_dead_voter_learners_are_promoted_only_if_tolerance_improves() {
+    fn with_a_dead_voter_learners_are_promoted_only_if_fault_tolerance_improves() {
         let mut view = view(&[&[1, 2, 3]], &[1, 2, 3, 4, 5], &[1, 2, 4]);
         view.alive = set(&[1, 2, 4]);
         assert_eq!(next_voters(&view), None, "three of four would be needed");

@@ -149,7 +149,7 @@ fn an_old_folder_without_an_owner_gets_one() {
 }
 
 #[test]
-fn second_process_cannot_open_the_database() {
+fn open_database_cannot_be_opened_a_second_time() {
     let folder = tempfile::tempdir().unwrap();
     let _held = Storage::open(folder.path()).unwrap();
     let error = Storage::open(folder.path()).err().expect("refused");
@@ -418,7 +418,7 @@ fn disk_errors_are_propagated() {
 }
 
 #[test]
-fn incomplete_snapshots_are_rejected() {
+fn snapshots_survive_reopening_and_truncated_or_corrupted_ones_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let mut storage = Storage::open(folder.path()).unwrap();
     assert_eq!(storage.snapshots().latest().unwrap(), None);

@@ -107,7 +107,7 @@ fn each_change_has_a_revision_of_its_own() {
 }
 
 #[test]
-fn hash_chain_is_the_same_across_releases() {
+fn hash_chain_of_a_fixed_history_equals_its_recorded_value() {
     let chain: String = lived().chain().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(chain, "e1f3d64b4274b53b53fcb87c0cb033aa1e4f8193a5e9daf61b33ed2db0b14b0f");
 }
@@ -360,7 +360,7 @@ fn a_rewrite_keeps_the_revision_and_makes_no_event() {
 }
 
 #[test]
-fn unknown_cluster_level_stops_the_master() {
+fn unknown_cluster_level_is_rejected_in_the_log_and_on_load() {
     let key = objects::records::level::record_key();
     let record =
         |level| Arc::new(objects::records::level::record(level, "u", jiff::Timestamp::UNIX_EPOCH).expect("a record"));

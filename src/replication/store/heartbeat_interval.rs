@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_agents_are_counted_and_the_count_is_cached() {
+    async fn heartbeat_interval_grows_with_a_cached_count_of_barque_agents() {
         let (store, direct) = DirectProposer::start();
         let add = |prefix: &str, version: &str| {
             let node = |number| {

@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn full_table_accepts_only_replacements() {
+    fn full_usage_table_accepts_reports_only_from_known_nodes() {
         let table = UsageTable::default();
         let containers = vec![pod("", "").containers[0].clone(); POD_CONTAINERS_MAX];
         for number in 0..=NODES_MAX {

@@ -7,7 +7,7 @@ fn limit_range(items: Value) -> Value {
 }
 
 #[test]
-fn limit_range_violations_are_rejected_in_every_container_type() {
+fn limit_range_violations_are_rejected_for_containers_pods_and_claims() {
     let containers =
         limit_range(json!([{"type": "Container", "min": {"cpu": "100m"}, "max": {"cpu": "1", "memory": "1Gi"},
         "maxLimitRequestRatio": {"cpu": "4"}}]));
@@ -139,7 +139,7 @@ fn priority_comes_from_classes_only() {
 }
 
 #[test]
-fn default_storage_class_is_assigned_and_claim_resize_is_checked() {
+fn storage_and_runtime_classes_supply_defaults_and_reject_conflicting_specs() {
     let storage = |name: &str, at: &str, grows: bool| {
         let mut class = object(
             "storage.k8s.io/v1",

@@ -374,7 +374,7 @@ fn expressions_are_type_checked_against_the_matched_schema() {
 }
 
 #[test]
-fn denial_reason_sets_the_status_code_and_deletes_are_validated() {
+fn policy_denies_a_delete_with_its_reason_and_never_applies_to_policies() {
     let spec = json!({"validations": [{"expression": "oldObject.spec.replicas == 0", "reason": "Forbidden"}],
         "matchConstraints": {"resourceRules": [{"apiGroups": ["apps"], "apiVersions": ["*"], "operations": ["DELETE"], "resources": ["*/*"]}]}});
     let state = state(&[policy("keep", spec), binding("keep", json!({}))]);

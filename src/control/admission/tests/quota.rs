@@ -113,7 +113,7 @@ fn quota_charge_conflicts_with_a_concurrent_charge() {
 }
 
 #[test]
-fn quota_usage_is_recomputed() {
+fn quota_usage_sums_the_namespaces_objects_except_finished_and_overdue_pods() {
     let named = |name: &str, phase: &str, spec: Value| {
         let mut value = pod(spec);
         value["metadata"]["name"] = json!(name);

@@ -214,7 +214,7 @@ fn uncompilable_match_conditions_are_rejected_on_write() {
 }
 
 #[test]
-fn webhooks_run_in_name_order_and_skip_webhook_configurations() {
+fn webhook_configurations_are_sorted_by_name_and_six_kinds_are_exempt() {
     let validating = |name: &str| configuration("ValidatingWebhookConfiguration", name, json!([hook(json!({}))]));
     let mutating =
         configuration("MutatingWebhookConfiguration", "m", json!([hook(json!({"reinvocationPolicy": "IfNeeded"}))]));

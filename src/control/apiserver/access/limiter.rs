@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn small_limiter_still_admits_one_holder() {
+    fn small_limiter_rounds_a_holders_share_up() {
         assert_eq!([0, 1, 2, 5].map(|permits| fill(&Limiter::new(permits), "a").len()), [0, 1, 1, 3]);
     }
 }

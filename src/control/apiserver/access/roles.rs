@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn index_is_rebuilt_after_history_compaction() {
+    fn role_change_is_seen_after_history_compaction() {
         let (store, direct) = DirectProposer::start();
         let roles = Roles::default();
         let binding =

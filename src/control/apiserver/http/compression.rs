@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proxied_responses_are_not_compressed() {
+    async fn response_not_marked_formattable_is_left_unchanged() {
         let wanted = ResponseEncoding { indented: true, gzip: true };
         let mut response = reply::json(200, r#"{"a":1}"#);
         response.extensions_mut().remove::<Formattable>();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn signs_microseconds_and_the_range_of_durations_are_gos() {
+    fn durations_accept_a_plus_sign_and_microseconds_and_reject_overflow() {
         assert_eq!(duration("+1s"), Some(Duration::from_secs(1)));
         assert_eq!(duration("5µs"), Some(Duration::from_micros(5)));
         assert_eq!(duration("99999999h"), None);

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upgrade_request_must_have_no_body() {
+    fn upgrade_request_needs_a_known_protocol_and_no_body() {
         let upgrade = [("connection", "keep-alive, Upgrade")];
         type Row = (&'static [(&'static str, &'static str)], Result<&'static str, &'static str>);
         let rows: [Row; 8] = [

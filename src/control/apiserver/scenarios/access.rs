@@ -9,7 +9,7 @@ use super::*;
 const PODS: &str = "/api/v1/namespaces/d/pods";
 
 #[tokio::test]
-async fn unauthenticated_requests_reveal_nothing() {
+async fn anonymous_requests_get_401_except_for_health_and_version() {
     let world = World::new().await;
     for path in ["/livez", "/readyz", "/healthz", "/version", "/livez?verbose"] {
         assert_eq!(world.send(Caller::anonymous(), "GET", path, &[], b"").await.code, 200, "{path}");
@@ -35,7 +35,7 @@ async fn unauthenticated_requests_reveal_nothing() {
 }
 
 #[tokio::test]
-async fn users_without_roles_may_only_review_themselves() {
+async fn users_without_roles_may_only_use_discovery_and_self_reviews() {
     let world = World::governed().await;
     let user = || Caller::authenticated("u", vec!["g".to_owned()]);
     let refused = world.send(user(), "GET", PODS, &[], b"").await.expect(403);
@@ -70,7 +70,7 @@ async fn users_without_roles_may_only_review_themselves() {
 }
 
 #[tokio::test]
-async fn node_reads_and_writes_only_its_own_objects() {
+async fn node_is_denied_the_status_pods_and_secrets_of_other_nodes() {
     let world = World::new().await;
     let register =
         |name: &str| json!({"metadata": {"name": name}, "status": {"capacity": {"cpu": "1", "memory": "1Gi"}}});
@@ -161,7 +161,7 @@ async fn heartbeat_and_join_endpoints_check_their_callers() {
 }
 
 #[tokio::test]
-async fn documents_support_etag_revalidation() {
+async fn discovery_and_openapi_index_return_304_for_a_matching_etag() {
     let world = World::new().await;
     for path in ["/api", "/apis", "/api/v1", "/apis/apps/v1", "/openapi/v3"] {
         let first = world.get(path).await;

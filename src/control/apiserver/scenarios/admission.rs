@@ -70,7 +70,7 @@ async fn privileged_pods_are_rejected_through_every_write_path() {
 }
 
 #[tokio::test]
-async fn invalid_pod_security_labels_are_rejected_for_every_verb() {
+async fn invalid_pod_security_labels_are_rejected_on_create_and_patch() {
     let world = World::new().await;
     let bad = json!({"pod-security.kubernetes.io/enforce": "strict"});
     world.post("/api/v1/namespaces", &json!({"metadata": {"name": "n", "labels": bad}})).await.expect(422);
@@ -106,7 +106,7 @@ async fn templates_warn_and_pods_are_refused() {
 }
 
 #[tokio::test]
-async fn limit_ranges_are_defaulted_and_enforced_for_every_verb() {
+async fn limit_range_supplies_defaults_and_is_enforced_on_create_apply_and_dry_run() {
     let world = World::new().await;
     let range = json!({"metadata": {"name": "l"}, "spec": {"limits": [{"type": "Container", "default": {"cpu": "500m"},
         "max": {"cpu": "1"}}]}});
@@ -213,7 +213,7 @@ async fn concurrent_creates_on_two_servers_never_exceed_a_quota() {
 }
 
 #[tokio::test]
-async fn concurrent_quota_charge_is_detected() {
+async fn create_rechecks_a_quota_that_changed_before_the_write() {
     let world = World::new().await;
     world.counted_quota("q", &json!({"pods": "1"}), &json!({"pods": "0"}));
     // Another master takes the last place after this one has read, and before it has written.
@@ -337,7 +337,7 @@ async fn bind(world: &World, policy: Value, action: &str) {
 }
 
 #[tokio::test]
-async fn validating_policies_apply_to_every_verb() {
+async fn validating_policies_apply_to_create_patch_scale_and_delete() {
     let world = World::new().await;
     world.post(&format!("{POLICIES}?dryRun=All"), &policy("bad", "object.", "", "pods", "*")).await.expect(422);
     world.post(DEPLOYMENTS, &deployment("web", 9)).await.expect(201);

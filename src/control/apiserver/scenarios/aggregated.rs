@@ -208,7 +208,7 @@ async fn aggregated_groups_appear_in_discovery_beside_built_in_ones() {
 }
 
 #[tokio::test]
-async fn unavailable_group_is_marked_and_does_not_affect_others() {
+async fn unavailable_group_is_stale_in_discovery_and_does_not_affect_others() {
     let (served, _wardle) = with_wardle().await;
     let world = &served.world;
     discovered(world, "wardle.example.com").await;

@@ -87,7 +87,7 @@ async fn invalid_csrs_are_rejected() {
 }
 
 #[tokio::test]
-async fn csr_approval_needs_permission_for_the_signer() {
+async fn csr_approval_and_signing_need_permission_for_the_signer() {
     let world = World::new().await;
     let resources = json!([{"verbs": ["get", "update", "patch"], "apiGroups": ["certificates.k8s.io"],
         "resources": ["certificatesigningrequests", "certificatesigningrequests/approval", "certificatesigningrequests/status"]}]);

@@ -124,7 +124,7 @@ async fn connection_without_a_request_times_out() {
 }
 
 #[tokio::test]
-async fn unfinished_body_is_bounded_by_the_request_timeout() {
+async fn unfinished_body_gets_504_after_the_request_timeout() {
     let served = served_with(Options { request_deadline: Duration::from_millis(500), ..Options::default() }).await;
     let mut stream = served.dial(true, false).await;
     let head = format!("POST {CM} HTTP/1.1\r\nhost: a\r\ncontent-length: 99\r\n\r\n{{");

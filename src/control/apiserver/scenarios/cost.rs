@@ -86,7 +86,7 @@ async fn a_pod_change_costs_the_same_with_ten_times_as_many_watching_nodes() {
 }
 
 #[tokio::test]
-async fn later_pages_neither_count_remaining_items_nor_replay_history() {
+async fn later_pages_report_remaining_items_without_rescanning_objects_or_history() {
     let world = cluster(300).await;
     let mut page = world.get(&format!("{PODS}?limit=10")).await.expect(200);
     world.direct.write((0..300).map(|at| Change::Delete { key: Key::new("pods", "d", &format!("p{at}")) }).collect());

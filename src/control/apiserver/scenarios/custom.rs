@@ -446,7 +446,7 @@ async fn object_is_rejected_when_a_rule_exceeds_its_cost_limit() {
 }
 
 #[tokio::test]
-async fn malicious_crds_are_rejected_without_side_effects() {
+async fn invalid_or_oversized_crds_are_rejected_and_not_stored() {
     let world = World::new().await;
     let nested = |levels: usize| {
         let open = r#"{"type":"object","properties":{"a":"#.repeat(levels);

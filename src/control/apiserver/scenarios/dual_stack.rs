@@ -93,7 +93,7 @@ async fn a_service_follows_its_policy_while_the_cluster_gains_ipv6() {
 }
 
 #[tokio::test]
-async fn default_service_cidr_lists_the_clusters_ip_families() {
+async fn default_service_cidr_determines_the_ip_families_and_may_only_gain_one() {
     let world = World::new().await;
     let range = |name: &str, cidrs: &[&str]| json!({"metadata": {"name": name}, "spec": {"cidrs": cidrs}});
     world.post(CIDRS, &range("kubernetes", &["10.40.0.0/24"])).await.expect(201);

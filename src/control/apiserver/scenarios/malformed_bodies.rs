@@ -210,7 +210,7 @@ async fn deeply_nested_or_malformed_protobuf_is_rejected() {
 }
 
 #[tokio::test]
-async fn all_body_encodings_have_the_same_limits() {
+async fn duplicate_keys_invalid_text_and_unknown_fields_are_rejected_in_each_encoding() {
     let world = world().await;
     let there = format!("{CM}/there");
     let strict = format!("{CM}?fieldValidation=Strict");

@@ -35,7 +35,7 @@ async fn newlines_in_base64_are_not_stored() {
 }
 
 #[tokio::test]
-async fn csr_manifest_can_be_applied_again() {
+async fn replacing_a_csr_with_its_manifest_succeeds_and_keeps_its_spec() {
     let world = World::new().await;
     let requests = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
     let key = KeyRequest::named("jane", None, Vec::new()).unwrap();
@@ -56,7 +56,7 @@ async fn csr_manifest_can_be_applied_again() {
 }
 
 #[tokio::test]
-async fn pod_can_be_reapplied_without_fields_added_by_admission() {
+async fn pod_update_that_omits_the_default_tolerations_keeps_them() {
     let world = World::new().await;
     let path = format!("{PODS}/p?fieldManager=m");
     let manifest = |tolerations: Value| {

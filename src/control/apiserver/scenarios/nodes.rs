@@ -237,7 +237,7 @@ async fn service_account_can_restrict_the_secrets_of_its_pods() {
 }
 
 #[tokio::test]
-async fn node_evicts_only_its_own_pods_and_cannot_shed_restrictions_by_deletion() {
+async fn node_evicts_only_its_own_pods_and_cannot_delete_itself_to_drop_taints_or_roles() {
     let world = World::new().await;
     for (name, node, code) in [("own", "n1", 201), ("other", "n2", 403)] {
         world.post(NODES, &json!({"metadata": {"name": node}})).await.expect(201);

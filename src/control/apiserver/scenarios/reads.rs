@@ -67,7 +67,7 @@ async fn pages_are_of_one_revision() {
 }
 
 #[tokio::test]
-async fn expired_continue_token_returns_a_new_token() {
+async fn expired_continue_token_gets_410_with_a_new_token() {
     let world = filled().await;
     let first = world.get(&format!("{CM}?limit=2")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().unwrap();
@@ -83,7 +83,7 @@ async fn expired_continue_token_returns_a_new_token() {
 }
 
 #[tokio::test]
-async fn reads_handle_old_and_future_resource_versions() {
+async fn old_resource_version_is_readable_and_a_future_one_gets_504() {
     let world =
         World::with(Options { future_wait: Duration::from_millis(20), ..Options::default() }, Stopping::never()).await;
     let first = world.post(CM, &config_map("a")).await.expect(201);

@@ -54,7 +54,7 @@ async fn names(world: &World, path: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn both_versions_have_timestamp_window_and_usage() {
+async fn metrics_v1_and_v1beta1_have_timestamp_window_and_usage() {
     let world = measured().await;
     for version in ["metrics.k8s.io/v1", "metrics.k8s.io/v1beta1"] {
         let mut pod = world.get(&format!("/apis/{version}/namespaces/d/pods/web")).await.expect(200);
@@ -108,7 +108,7 @@ async fn memory_that_a_node_cannot_measure_is_left_out() {
 }
 
 #[tokio::test]
-async fn errors_name_what_is_missing() {
+async fn unservable_metrics_requests_return_the_reason() {
     let world = measured().await;
     for (path, code, words) in [
         ("nodes/n2", 404, "nodemetrics.metrics.k8s.io \"n2\" not found: its agent has reported no usage"),

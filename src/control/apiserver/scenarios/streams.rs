@@ -79,7 +79,7 @@ fn ask(way: (&str, &str, &str), path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn failed_agent_upgrade_gives_the_same_error_for_each_protocol() {
+async fn failed_connection_upgrade_at_the_agent_gives_the_same_error_for_each_protocol() {
     let (served, _) = with_agent().await;
     let rows = [
         ("other", 500, "the other server switched to Some(\"h2c\")"),

@@ -57,7 +57,7 @@ fn bound_to(kind: &str, name: &str, uid: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn malicious_tokens_always_get_401() {
+async fn forged_expired_or_malformed_tokens_get_401() {
     let (world, ring) = keyed().await;
     let now = base::clock::now();
     let uid = world.uid(&format!("{ACCOUNTS}/default")).await;
@@ -299,7 +299,7 @@ async fn a_node_gets_tokens_for_its_own_pods_only() {
 }
 
 #[tokio::test]
-async fn tokens_can_be_verified_by_third_parties() {
+async fn token_review_verifies_tokens_and_jwks_lists_their_signing_key() {
     let (world, _) = keyed().await;
     let token = world.token("default", &json!({"audiences": ["vault", ISSUER]})).await;
     let review = |spec: Value| {

@@ -117,7 +117,7 @@ async fn bookmarks_are_sent_when_allowed_and_advance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitioned_master_does_not_leave_watchers_waiting() {
+async fn master_without_a_leader_ends_watches_and_rejects_new_ones() {
     let world = World::new().await;
     for bookmarks in ["", "&allowWatchBookmarks=true"] {
         let query = format!("&resourceVersion={}{bookmarks}", world.api.store.current().revision());

@@ -90,7 +90,7 @@ async fn no_write_path_bypasses_a_webhook() {
 }
 
 #[tokio::test]
-async fn webhook_can_deny_attach_and_delete() {
+async fn webhook_can_deny_attach_delete_and_scale() {
     let world = World::new().await;
     for name in ["a", "b"] {
         world.post(PODS, &pod(name)).await.expect(201);
@@ -133,7 +133,7 @@ async fn webhook_can_deny_attach_and_delete() {
 }
 
 #[tokio::test]
-async fn unreachable_webhook_follows_its_failure_policy() {
+async fn failed_webhook_call_follows_the_failure_policy() {
     let world = World::new().await;
     let review =
         |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});

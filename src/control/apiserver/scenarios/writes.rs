@@ -25,7 +25,7 @@ async fn created_object_has_server_populated_fields() {
 }
 
 #[tokio::test]
-async fn generated_name_is_retried_on_collision() {
+async fn generate_name_yields_distinct_names_with_a_five_character_suffix() {
     let world = World::new().await;
     let body = json!({"metadata": {"generateName": "x-"}});
     let mut names = std::collections::BTreeSet::new();
@@ -257,7 +257,7 @@ async fn namespace_is_deleted_in_two_phases() {
 }
 
 #[tokio::test]
-async fn scale_subresource_has_the_same_form_for_all_kinds() {
+async fn scale_subresource_reads_validates_and_updates_the_replicas_of_a_deployment() {
     let world = World::new().await;
     world.post(DEPLOYMENTS, &deployment("x", 2)).await.expect(201);
     let path = format!("{DEPLOYMENTS}/x/scale");

@@ -430,7 +430,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_watch_uses_little_memory() {
+    fn watch_stream_state_fits_in_4_kib() {
         fn size_of_made<S>(_: fn(Feed) -> S) -> usize {
             size_of::<S>()
         }

@@ -43,7 +43,7 @@ async fn roles_allow_the_automatic_approval_of_node_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_certificate_cannot_include_the_api_address() {
+async fn node_certificate_cannot_include_the_kubernetes_service_ip() {
     let world = World::start(&[]).await;
     let ask = |name: &str, address: &str| {
         let request = KeyRequest::named("system:node:n9", Some("system:nodes"), vec![address.to_owned()]).unwrap();

@@ -337,7 +337,7 @@ async fn addresses_are_spread_over_nodes_fail_over_and_never_fail_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_holder_of_a_local_service_has_a_ready_endpoint_and_reports_conflicts() {
+async fn local_policy_address_goes_to_a_node_with_a_ready_endpoint_and_conflicts_are_reported() {
     let world = start().await;
     apply_pool(&world, "lan", &["10.0.0.100"]);
     let service = create_service(&world, 1, 80, json!({}), "Local");

@@ -51,7 +51,7 @@ async fn a_claim_gets_a_volume_keeps_it_while_it_is_used_and_releases_it() {
 }
 
 #[tokio::test]
-async fn volume_outlives_its_claim_according_to_the_reclaim_policy() {
+async fn volume_of_a_deleted_claim_is_released_or_failed_and_rebinds_without_its_claim_ref() {
     let world = World::start(&["n1"]).await;
     for (name, policy, expected) in [("kept", "Retain", "Released"), ("orphan", "Delete", "Failed")] {
         let volume = world.create(volume(name, name, policy));

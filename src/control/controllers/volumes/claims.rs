@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_with_a_deleted_volume_stays_lost() {
+    fn bound_claim_grows_with_its_volume_and_stays_lost_once_the_volume_is_gone() {
         let named = json!({"storageClassName": "", "volumeName": "v"});
         let own = json!({"namespace": "d", "name": "c", "uid": "u"});
         let other = json!({"namespace": "d", "name": "c", "uid": "later"});

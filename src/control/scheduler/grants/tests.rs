@@ -62,7 +62,7 @@ fn volumes_of_a_pod_move_together_if_capacity_suffices_for_all() {
 }
 
 #[test]
-fn snapshot_is_granted_capacity_once() {
+fn snapshot_is_denied_capacity_already_granted_to_another() {
     let data = |name: &str, gib: i64| SnapshotData {
         content: name.into(),
         node: "n2".into(),

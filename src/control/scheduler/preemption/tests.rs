@@ -90,7 +90,7 @@ fn check(rows: Vec<(PodInfo, Vec<Vec<PodInfo>>, &str)>) {
 }
 
 #[test]
-fn a_pod_preempts_only_if_it_may_and_fits_nowhere() {
+fn pod_preempts_only_lower_priorities_if_its_policy_allows_and_it_fits_nowhere() {
     let never = json!({"preemptionPolicy": "Never"});
     check(vec![
         (pod("p", 9, 2), vec![vec![pod("a", 0, 4)], vec![pod("b", 0, 2)]], "bound to n2"),
@@ -146,7 +146,7 @@ fn pods_with_an_exhausted_disruption_budget_are_reprieved_first() {
 }
 
 #[test]
-fn victims_are_chosen_by_all_filters() {
+fn victims_are_chosen_to_satisfy_pod_count_port_affinity_and_spread_filters() {
     let port = || json!({"ports": [{"containerPort": 80, "hostPort": 80}]});
     let shuns = |app: &str, key: &str| affinity("podAntiAffinity", app, key);
     let tiny = |count: usize| (0..count).map(|number| pod(&format!("t{number}"), 0, 0)).collect::<Vec<_>>();
@@ -192,7 +192,7 @@ fn nothing_is_evicted_from_a_node_that_is_not_ready() {
 }
 
 #[test]
-fn the_node_with_the_least_harm_is_chosen() {
+fn node_is_chosen_by_its_victims_top_priority_then_sum_count_and_age() {
     check(vec![
         // The lowest top priority, although it takes more victims.
         (pod("p", 9, 4), vec![vec![pod("a", 5, 4)], vec![pod("b", 4, 2), pod("c", 4, 2)]], "n2 -b -c"),

@@ -155,7 +155,7 @@ fn storage_capacity_is_reserved_only_once() {
 }
 
 #[test]
-fn thin_volumes_reserve_no_capacity() {
+fn thin_volume_may_exceed_the_free_capacity_of_its_node() {
     let claims = [claim("a", "local-path", "500Gi", ONCE)];
     let plan = plan(world(vec![roomy("n1", 1)], storage(&claims, &[])), &[using("p", &["a"])], &[]);
     assert_eq!(message(&plan), "");
@@ -253,7 +253,7 @@ fn existing_volumes_are_used_once() {
 }
 
 #[test]
-fn a_claim_from_a_snapshot_is_of_its_size_and_mode() {
+fn claim_from_a_snapshot_needs_it_ready_and_must_match_its_mode_and_cover_its_size() {
     for (is_ready, size, mode, words) in [
         (true, "2Gi", "Filesystem", ""),
         (false, "2Gi", "Filesystem", "volumesnapshot \"s\" is not ready yet"),

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn leader_contact_timeout_is_extended_for_a_limited_time() {
+    async fn probes_and_pauses_extend_the_leader_contact_timeout_up_to_a_limit() {
         let ms = Duration::from_millis;
         let contact = LeaderContact::new(ms(1_000));
         let silence = || contact.silent_since().elapsed();

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiters_are_released_when_the_writer_stops() {
+    async fn fsync_waiters_get_an_error_when_the_log_writer_stops() {
         let durability = Durability::default();
         durability.begin(10);
         durability.synced(id(9));

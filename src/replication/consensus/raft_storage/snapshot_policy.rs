@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_waits_until_the_log_is_as_large_as_the_state() {
+    fn snapshot_is_due_after_enough_entries_and_log_bytes_for_the_state_size() {
         let large = SMALL_STATE_BYTES + 1_000_000;
         assert!(!Growth { entries: 99, bytes: u64::MAX }.is_due(100, 0));
         assert!(Growth { entries: 100, bytes: 0 }.is_due(100, SMALL_STATE_BYTES));

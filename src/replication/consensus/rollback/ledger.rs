@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn diverged_master_is_rolled_back_if_peers_saw_a_higher_commit_index() {
+    fn diverged_master_counts_as_rolled_back_if_peers_saw_a_higher_commit_index() {
         let (now, own) = (Instant::now(), position(at(3, 30), &[1, 2, 3]));
         for (index, went_back) in [(30, false), (31, true)] {
             let mut known = Ledger::new(1, "c", None);

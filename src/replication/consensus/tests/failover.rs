@@ -195,7 +195,7 @@ fn reads_and_writes_fail_without_a_quorum() {
 /// A leader whose appends reach no other master, though all other messages do: it has the longest log, so the other
 /// master cannot take over.
 #[test]
-fn isolated_leader_steps_down_and_can_be_reelected() {
+fn write_that_a_follower_ignores_in_one_term_commits_in_a_later_term() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (other, third) = (cluster.followers()[0], cluster.followers()[1]);

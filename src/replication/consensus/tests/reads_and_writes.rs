@@ -27,7 +27,7 @@ fn three_masters_all_accept_writes_and_return_the_same_reads() {
 }
 
 #[test]
-fn proposals_return_definite_results_through_leader_and_follower() {
+fn proposals_are_committed_rejected_or_deduplicated_through_leader_and_follower() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let follower = cluster.followers()[0];

@@ -305,7 +305,7 @@ fn a_second_process_of_a_running_master_is_refused() {
 }
 
 #[test]
-fn sole_voter_stays_leader_however_slow_it_is() {
+fn sole_voter_stays_leader_after_a_pause_longer_than_the_quorum_lease() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     let token = until("it leads", || node.token());

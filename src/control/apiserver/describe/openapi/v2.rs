@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn protobuf_conversion_is_lossless() {
+    fn every_field_of_the_document_is_known_to_the_protobuf_encoder() {
         let document: Value = serde_json::from_slice(&unpacked(Form::Json)).unwrap();
         let mut unknown = Vec::new();
         for item in document["paths"].as_object().unwrap().values() {

@@ -133,7 +133,7 @@ async fn a_ready_node_keeps_its_pod_and_a_pod_can_opt_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn storage_class_opts_in_shared_volumes_and_failover_releases_them() {
+async fn storage_class_enables_failover_for_shared_volumes_and_failover_releases_them() {
     let scene = Scene::start().await;
     let specs = [scene.claim("nfs", false), scene.claim("disk", true), scene.claim("other", false)];
     pass(1).await;

@@ -254,7 +254,7 @@ fn judge(evidence: Evidence<'_>) -> Option<Verdict> {
 }
 
 #[test]
-fn the_largest_proposal_wins_and_a_failure_prevents_scaling_down() {
+fn largest_replica_proposal_wins_and_a_failed_metric_prevents_scaling_down() {
     let spec = spec(json!({"metrics": [cpu(), named("External", "value")]}));
     for (proposals, expected, reason, warnings) in [
         ([6, 3], Some(6), "ValidMetricFound", 0),
@@ -275,7 +275,7 @@ fn the_largest_proposal_wins_and_a_failure_prevents_scaling_down() {
 }
 
 #[test]
-fn a_rollout_and_a_new_leader_do_not_scale_down() {
+fn partial_samples_cause_no_scale_down_during_a_rollout_or_under_a_new_leader() {
     let (spec, now) = (spec(json!({"metrics": [cpu()]})), Instant::now());
     let partial = |replicas| [Some(Ok(Proposal { replicas, shown: Value::Null, is_partial: true }))];
     for (is_rolling, is_new_leader, proposed, expected) in
@@ -345,7 +345,7 @@ fn samples_from_before_a_scale_down_cause_no_second_one() {
 }
 
 #[test]
-fn windows_and_policies_bound_changes() {
+fn stabilization_windows_and_scaling_policies_limit_replica_changes() {
     let policies = json!([{"type": "Pods", "value": 4, "periodSeconds": 60}, {"type": "Percent", "value": 10, "periodSeconds": 60}]);
     let behavior = |side: &str, select: &str, window: i64| json!({"behavior": {side: {"selectPolicy": select, "policies": policies, "stabilizationWindowSeconds": window}}});
     assert_course(behavior("scaleDown", "Max", 0), 80, None, &[(0, 1, 72, DOWN), (59, 1, 72, DOWN), (60, 1, 64, DOWN)]);

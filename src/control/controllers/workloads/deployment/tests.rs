@@ -387,7 +387,7 @@ fn a_pause_stops_the_rollout_but_not_the_scaling() {
 }
 
 #[test]
-fn replica_set_name_collision_changes_the_hash() {
+fn replica_set_name_collision_increments_collision_count_and_the_retry_succeeds() {
     let wanted = Deployment::of(&deployment(1, json!({}), "a"));
     let name = format!("web-{}", crate::workloads::revisions::template_hash(&wanted.template, None));
     let taken = HashSet::from([name]);
