@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_round_trips_through_its_file() {
+    fn history_round_trips_through_json() {
         let answer = Answer::Found { value: 7, revision: 9 };
         let call = Call::Compare { expected: 1, value: 2 };
         let read = |call, answer| Operation {

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn log_excerpt_is_escaped_and_bounded_in_size() {
+    fn report_escapes_findings_and_does_not_grow_with_the_operation_count() {
         let finding = Finding { rule: "new rule", text: "<b>".to_owned(), excerpt: vec!["<script>".to_owned()] };
         let [few, many] = [10, 99_999].map(|operations| render(&report(vec![finding.clone()].into(), operations), ""));
         assert!(few.contains("<pre>&lt;script&gt;</pre>") && few.contains("<span>new rule</span>"), "{few}");

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn mutated_samples_cause_no_failure() {
+    fn randomly_mutated_samples_cause_no_panic() {
         for target in TARGETS {
             for (number, sample) in (0..).zip(target.samples) {
                 for seed in 0..CHANGED {
@@ -113,7 +113,7 @@ mod tests {
 
     /// Each sample as it is, cut off everywhere, and with each byte turned over.
     #[test]
-    fn samples_and_their_mutations_cause_no_failure() {
+    fn truncated_and_bit_flipped_samples_cause_no_panic() {
         for target in TARGETS {
             assert!(!target.samples.is_empty(), "{} has nothing to start from", target.name);
             for sample in target.samples {

@@ -156,7 +156,7 @@ fn power_cut_undoes_unsynced_removals() {
 }
 
 #[test]
-fn writes_through_a_sync_handle_survive_without_fsync() {
+fn o_dsync_writes_survive_a_power_cut_without_fsync() {
     let mounted = Mounted::new();
     let mut options = OpenOptions::new();
     options.write(true).create(true).custom_flags(OFlag::O_DSYNC.bits());

@@ -19,7 +19,7 @@ fn append(storage: &Storage, index: u64) -> Result<(), database::Error> {
 }
 
 #[test]
-fn database_opens_after_a_power_cut_at_any_moment() {
+fn database_keeps_acknowledged_entries_after_a_power_cut_during_writes() {
     let mounted = Mounted::new();
     let place = mounted.at("data");
     let mut written = 0;

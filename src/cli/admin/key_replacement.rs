@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn unavailable_nodes_are_listed() {
+    fn replacement_summary_lists_unreachable_nodes() {
         let text = finished(&json!({"missed": ["n1", "n2"]}), true);
         assert!(
             text.contains("nothing was changed") && text.contains("These nodes are unreachable: n1, n2."),

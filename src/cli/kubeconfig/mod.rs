@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_named_after_their_cluster_and_keep_existing_names() {
+    fn rewriting_a_kubeconfig_keeps_entry_names_and_backs_up_foreign_content() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kubeconfig");
         let authority = Authority::generate("0123456789").unwrap();

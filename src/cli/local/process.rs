@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn last_log_lines_of_a_process_are_quoted() {
+    fn error_for_an_exited_process_quotes_the_end_of_its_log() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("m")).unwrap();
         std::fs::write(folder.path().join("m/log"), "one\nbarque: no port\n\n").unwrap();

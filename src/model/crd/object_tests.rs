@@ -146,7 +146,7 @@ fn update_tolerates_unchanged_invalid_fields() {
 }
 
 #[test]
-fn reads_apply_the_current_schema() {
+fn stored_object_is_pruned_and_defaulted_on_read() {
     let mut stored = object(json!({"cronSpec": "* * * * *", "gone": 1}));
     stored["metadata"]["labels"] = json!({"a": 7});
     read(&version().schema, &mut stored);

@@ -121,7 +121,7 @@ fn fitting(dice: &mut StdRng, schema: &Value, depth: u64) -> Value {
 }
 
 #[test]
-fn pruning_and_defaulting_are_idempotent_and_preserve_validity() {
+fn pruning_defaulting_and_coercion_are_idempotent_for_random_schemas() {
     let mut dice = StdRng::seed_from_u64(1);
     let (mut valid, mut changed) = (0, 0);
     for round in 0..3000 {

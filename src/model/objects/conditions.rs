@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn only_set_creates_a_missing_conditions_list() {
+    fn missing_conditions_list_is_created_by_set_but_not_by_remove() {
         for absent in [Value::Null, json!({}), json!({"conditions": null})] {
             let mut status = absent.clone();
             remove(&mut status, "A");

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn typed_view_matches_the_stored_object() {
+    fn stored_pod_decodes_into_its_typed_form() {
         let pod = kind::by_kind("v1", "Pod").unwrap();
         let value = json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "uid": "u"},

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn resizing_pod_reserves_the_most_it_may_need() {
+    fn resizing_pod_reserves_the_larger_request_unless_the_resize_is_infeasible() {
         let pod = |asked: &str, granted: &str, reason: &str| -> Pod {
             serde_json::from_value(json!({
                 "spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": asked}}}]},

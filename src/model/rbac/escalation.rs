@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregation_rule_requires_full_permissions() {
+    fn aggregation_rule_requires_cluster_admin_permissions() {
         let aggregated = json!({"metadata": {"name": "r"}, "aggregationRule": {"clusterRoleSelectors": [{}]}});
         let plain = role("r", &["get - pods"]);
         for (old, new, allowed) in [

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directory_without_a_master_record_is_not_a_master() {
+    fn master_record_is_absent_until_saved_and_then_round_trips() {
         let folder = tempfile::tempdir().unwrap();
         assert!(load(folder.path()).unwrap().is_none());
         let authority = Authority::generate("c1").unwrap();

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn infeasible_failover_timings_are_rejected() {
+    fn out_of_range_failover_timings_are_rejected() {
         for (lease, margin, expected) in [
             (None, None, Ok(20)),
             (Some(3), Some(3), Ok(3)),

@@ -66,7 +66,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     #[test]
-    fn thresholds_are_read_or_refused_with_a_remedy() {
+    fn eviction_thresholds_are_parsed_and_errors_suggest_a_fix() {
         let file = json!({"hard": {"pid.available": 0}, "soft": {"nodefs.available": "15%"},
             "softDelaySeconds": {"nodefs.available": 60}, "minReclaim": {"memory.available": "1Ki"}});
         let expected = EvictionOptions {

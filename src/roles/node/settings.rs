@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn external_address_must_be_reachable_by_others() {
+    fn external_address_cannot_be_unspecified_loopback_or_multicast() {
         let check = |text: &str| check_external(Some(text.parse().unwrap())).map_err(|error| error.to_string());
         assert!(check("203.0.113.7").is_ok() && check("2001:db8::7").is_ok() && check_external(None).is_ok());
         for text in ["0.0.0.0", "127.0.0.1", "::1", "224.0.0.1"] {

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn ca_generation_is_trusted_before_it_issues_and_after_replacement() {
+    fn rotation_trusts_the_next_ca_before_it_issues_and_the_former_until_forgotten() {
         let (old, new) = (generation(), generation());
         let mut bundle = AuthorityBundle::new("c1".into(), old.clone());
         let text = serde_json::to_string(&bundle).unwrap();

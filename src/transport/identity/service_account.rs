@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_match_upstream_format() {
+    fn token_claims_match_upstream_format() {
         let value = json!(claims());
         assert_eq!(
             value["kubernetes.io"],

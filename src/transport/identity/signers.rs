@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_valid_only_for_what_was_granted() {
+    fn signed_certificate_has_the_requested_subject_and_a_clamped_lifetime() {
         let (authority, now) = (Authority::generate("test").unwrap(), base::clock::now());
         let lives = [(None, 365 * 24 * 3600), (Some(7200), 7200), (Some(1), 600), (Some(u64::MAX), 365 * 24 * 3600)];
         for (seconds, life) in lives {

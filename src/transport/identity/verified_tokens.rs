@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cache_keeps_added_tokens_up_to_its_capacity() {
+    fn cache_holds_the_newest_token_and_never_exceeds_its_capacity() {
         let verified = VerifiedTokens::default();
         for number in 0..=TOKENS_MAX {
             let token = Fingerprint::of(&number.to_string());

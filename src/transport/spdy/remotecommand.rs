@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn protocol_names_match_upstream() {
+    fn supported_protocols_and_stream_types_are_recognized_by_name() {
         for protocol in PROTOCOLS {
             assert!(Version::of(protocol).is_some());
         }

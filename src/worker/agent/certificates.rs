@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_cluster_is_recognized_after_any_number_of_ca_replacements() {
+    fn join_tokens_from_any_former_ca_are_recognized() {
         let generations: Vec<CaBundle> =
             (0..4).map(|_| identity::Authority::generate("c1").unwrap().serving().unwrap()).collect();
         let mut known = Authorities::default();

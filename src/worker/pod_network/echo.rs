@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_requests_get_a_reply_of_the_same_length() {
+    fn only_echo_requests_get_a_reply_and_it_has_the_same_length() {
         for length in [0, SMALL, 1422] {
             let asked = question(length, *b"12345678");
             let mut packet = asked.clone();

@@ -95,7 +95,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn node_serves_addresses_beyond_those_in_load_balancer_status() {
+    fn node_also_serves_its_internal_address_behind_nat_and_enabled_external_ips() {
         let (own, external, other) = ("10.0.0.7", "203.0.113.7", "203.0.113.8");
         for (shown, known, external_ips, expected) in [
             (vec![external, other], Some(external), false, vec![external, other, own]),

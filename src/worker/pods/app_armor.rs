@@ -55,7 +55,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn annotation_ranks_between_container_and_pod_fields_and_needs_app_armor() {
+    fn profile_precedence_is_container_annotation_pod_and_confinement_needs_app_armor() {
         let field = |kind: &str| json!({"appArmorProfile": {"type": kind}});
         let strict = Some(Profile::Localhost("strict".to_owned()));
         for (of_pod, annotation, own, expected) in [

@@ -597,7 +597,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_redacted() {
+    fn debug_output_redacts_env_values_and_passwords() {
         let spec = ContainerSpec { env: vec![EnvVar::new("TOKEN", "hunter2")], ..Default::default() };
         let login = Credentials { password: "hunter2".into(), ..Default::default() };
         assert!(!format!("{spec:?} {login:?}").contains("hunter2"));

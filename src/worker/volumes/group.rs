@@ -56,7 +56,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn volume_tree_is_chowned_to_the_pods_fs_group() {
+    fn fs_group_permissions_follow_the_change_policy() {
         let dir = tempfile::tempdir().unwrap();
         let (root, inner) = (dir.path().join("v"), dir.path().join("v/inner"));
         fs::create_dir_all(&inner).unwrap();

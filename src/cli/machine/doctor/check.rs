@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_abort_and_warnings_do_not() {
+    fn failed_checks_abort_and_warnings_do_not() {
         let warning = Status::Warning.check("clock", "Late.", "Run:\n  ntp");
         let mut report = Report { checks: vec![warning, Check::ok("root", "Yes."), Check::needs_root("firewall")] };
         assert!(report.refuse_on_failure().is_ok());

@@ -108,7 +108,7 @@ fn cost_limit_error_aborts_evaluation_and_cannot_be_absorbed() {
 }
 
 #[test]
-fn memory_use_is_bounded_independently_of_cost() {
+fn expressions_over_huge_inputs_stop_with_a_cost_error() {
     let long: Vec<u32> = (0..200_000).collect();
     let text = "a".repeat(1_000_000);
     let input = json!({"l": long, "t": text, "s": ["a".repeat(1_000_000)]});

@@ -268,7 +268,7 @@ fn invalid_crds_are_rejected_with_a_reason() {
 }
 
 #[test]
-fn storage_identity_fields_are_immutable_once_established() {
+fn scope_group_kind_and_plural_are_immutable_once_established() {
     let established = [("/status/conditions", json!([{"type": "Established", "status": "True"}]))];
     let old = with(&established);
     for (pointer, value, field) in [
@@ -411,7 +411,7 @@ fn non_structural_schemas_get_a_condition() {
 }
 
 #[test]
-fn crd_deletion_completes_when_no_object_is_left() {
+fn crd_cleanup_updates_the_terminating_condition_and_removes_the_finalizer() {
     let mut definition = definition();
     begin_removal(&mut definition, now());
     begin_removal(&mut definition, now());

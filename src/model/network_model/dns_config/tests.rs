@@ -71,7 +71,7 @@ fn bom_crlf_case_comments_and_final_dots_make_no_difference() {
 }
 
 #[test]
-fn error_names_key_line_and_fix() {
+fn invalid_dns_config_error_names_the_key_line_and_fix() {
     let long = format!("192.0.2.1 {}.test", "a".repeat(64));
     for (key, line, expected) in [
         ("hosts", "a.test 192.0.2.1", "\"a.test\" is not an IP address: write ADDRESS NAME"),

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_service_gets_an_address_that_no_other_has() {
+    fn new_service_gets_a_free_pool_address_node_addresses_or_an_error() {
         for (pools, annotations, expected) in [
             ("", json!({}), "nodes"),
             ("", json!({ADDRESS: "10.0.0.5"}), "nodes"),

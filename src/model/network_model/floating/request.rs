@@ -156,7 +156,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_address_is_shared_only_by_consent_and_without_conflicts() {
+    fn sharing_an_address_needs_the_same_key_and_namespace_and_compatible_services() {
         let sharing = |key: &str, protocol: &str, policy: &str, app: &str| {
             let spec = json!({"ports": [{"port": 53, "protocol": protocol}], "externalTrafficPolicy": policy,
                 "selector": {"app": app}});

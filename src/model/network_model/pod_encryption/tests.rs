@@ -61,7 +61,7 @@ fn node_that_cannot_encrypt_blocks_the_rollout_instead_of_being_isolated() {
 }
 
 #[test]
-fn phase_advances_only_when_most_nodes_are_ready() {
+fn enabling_needs_a_majority_of_ready_nodes_and_disabling_does_not() {
     let (ready, away) = (router(7, Phase::Prepared), Member { ready: false, ..router(0, Phase::Off) });
     let next = |switch, members: &[&Member]| advance(switch, members.iter().copied().enumerate());
     let (switch, off) = (on(Phase::Prepared), Switch { enabled: false, ..on(Phase::Prepared) });

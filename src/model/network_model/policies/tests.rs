@@ -125,7 +125,7 @@ fn a_pod_always_reaches_itself_and_its_node() {
 }
 
 #[test]
-fn dns_counts_as_kube_dns_and_the_api_as_the_masters() {
+fn egress_rules_match_dns_as_kube_dns_pods_and_the_api_as_master_addresses() {
     let (web, dns) = (pod("shop", "web"), Pod::dns(vec![("team".into(), "system".into())]));
     let masters: [SocketAddr; 2] = ["192.0.2.1:6443".parse().unwrap(), "192.0.2.2:6443".parse().unwrap()];
     let kube_dns = json!({"namespaceSelector": {"matchLabels": {"team": "system"}},

@@ -247,7 +247,7 @@ fn applying_an_empty_struct_keeps_its_existing_fields() {
 }
 
 #[test]
-fn list_elements_match_regardless_of_key_formatting() {
+fn reapplying_list_elements_with_empty_or_omitted_keys_adds_no_duplicates() {
     let port = |port: Value| template(json!([{"name": "a", "ports": [port]}]));
     for (spec, path) in [
         // Keys that the canonical form leaves out,

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_field_is_treated_as_null() {
+    fn test_operation_treats_a_missing_field_as_null() {
         let object = value!({"metadata": {"name": "a"}, "list": []});
         let patch = value!([
             {"op": "test", "path": "/metadata/finalizers", "value": null},

@@ -64,7 +64,7 @@ pub(super) fn named(name: &str) -> Bytes {
 }
 
 #[test]
-fn non_object_bodies_are_rejected() {
+fn malformed_protobuf_bodies_are_rejected_with_a_reason() {
     let pod = |spec: Bytes| envelope("v1", "Pod", message().message(2, spec));
     let mut deep = message();
     for _ in 0..500 {

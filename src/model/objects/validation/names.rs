@@ -241,7 +241,7 @@ mod tests {
     type Rule = fn(&str) -> Vec<String>;
 
     #[test]
-    fn invalid_names_are_rejected_with_a_reason() {
+    fn invalid_names_yield_the_expected_number_of_errors() {
         let long = "a".repeat(254);
         let rows: &[(Rule, &str, usize)] = &[
             (dns_label, "", 1),

@@ -105,7 +105,7 @@ fn classes(list: Value) -> Classes {
 }
 
 #[test]
-fn newest_default_class_wins_and_local_path_yields_to_user_classes() {
+fn newest_default_class_wins_and_a_user_class_overrides_built_in_local_path() {
     let class = |name: &str, created: &str, default: &str| {
         json!({"metadata": {"name": name, "creationTimestamp": created,
             "annotations": {"storageclass.kubernetes.io/is-default-class": default}}, "provisioner": "p"})
@@ -146,7 +146,7 @@ fn a_new_volume_is_bound_to_its_claim_and_its_node() {
 }
 
 #[test]
-fn volume_binding_records_who_created_it() {
+fn bound_by_controller_is_set_only_on_volumes_that_were_not_pre_bound() {
     let mut free = json!({"metadata": {"name": "v"}, "spec": {}, "status": {"phase": "Available"}});
     bind_volume(&mut free, &claim_value(json!({})));
     assert_eq!((&free["spec"]["claimRef"]["uid"], &free["status"]["phase"]), (&json!("u"), &json!("Bound")));

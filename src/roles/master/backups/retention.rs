@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn low_disk_space_prunes_dense_backups_first_and_never_the_newest() {
+    fn low_disk_space_prunes_closely_spaced_backups_first_and_never_the_newest() {
         let room = |expected, free| {
             let Room { remove, suffices } = FEW.make_room(&history(), expected, free, 100);
             (minutes_before_today(remove), suffices)

@@ -336,7 +336,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn dropped_master_keeps_no_connections() {
+    async fn connections_to_a_long_unready_master_close_only_if_another_is_ready() {
         let masters = [1, 2].map(|port| Address::new("m", port).unwrap());
         let table = MasterTable::new(&masters);
         let unready = || Health::NotReady { reason: "no leader is known here".to_owned() };

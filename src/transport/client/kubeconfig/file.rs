@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hand_edited_kubeconfig_text_is_parsed() {
+    fn kubeconfig_in_utf8_or_utf16_with_a_bom_is_parsed() {
         let text = "current-context: ä\r\n";
         let wide = |order: fn(u16) -> [u8; 2]| -> Vec<u8> {
             std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(order).collect()

@@ -147,7 +147,7 @@ async fn refusals_are_decoded_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn throttled_calls_honor_retry_after() {
+async fn write_is_retried_after_a_429_response() {
     let count = AtomicUsize::new(0);
     let one = FakeMaster::start(move |_| {
         Some(if count.fetch_add(1, Ordering::SeqCst) == 0 {
@@ -228,7 +228,7 @@ async fn conditional_update_is_retried_and_an_unconditional_one_is_not() {
 }
 
 #[tokio::test]
-async fn replaced_certificate_is_presented_after_reconnecting() {
+async fn call_after_reconnect_opens_a_new_connection() {
     let one = FakeMaster::ready("one").await;
     let client = client(&[&one]);
     client.get("/x").await.unwrap();
@@ -238,7 +238,7 @@ async fn replaced_certificate_is_presented_after_reconnecting() {
 }
 
 #[tokio::test]
-async fn http1_is_used_where_required() {
+async fn client_works_with_an_http1_only_server() {
     let tls = crate::fake::server_tls().with_http_1_only();
     let one = FakeMaster::start_with(tls, |call| Some(json(200, &value!({"path": call.path})))).await;
     let client = client(&[&one]);

@@ -209,7 +209,7 @@ async fn in_flight_call_fails_when_its_master_freezes() {
 }
 
 #[tokio::test]
-async fn dead_master_is_avoided_and_used_again_after_recovery() {
+async fn dead_master_is_avoided_and_its_recovery_does_not_move_traffic_back() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let running = start(&[&one, &two], options()).await;
     running.all_ready().await;

@@ -241,7 +241,7 @@ async fn without_masters_the_last_state_stays() {
 }
 
 #[tokio::test]
-async fn undecodable_object_keeps_its_last_state() {
+async fn undecodable_object_is_skipped_and_later_events_arrive() {
     let cluster = Cluster::default();
     cluster.put("a");
     let master = cluster.master().await;

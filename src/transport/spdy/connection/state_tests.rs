@@ -91,7 +91,7 @@ fn received_data_is_read_in_order_before_eof() {
 }
 
 #[test]
-fn full_stream_blocks_only_its_own_frames() {
+fn data_frames_wait_while_the_stream_or_connection_buffer_is_full() {
     let mut state = serving(&[1, 3]);
     assert!(state.poll_room(&data(1, false, b"x"), waker()).is_ready());
     state.receive(data(1, false, b"0123456789")).unwrap();

@@ -249,7 +249,7 @@ async fn session_carries_stdin_stdout_and_exit_status() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_with_missing_streams_is_abandoned() {
+async fn session_with_missing_streams_times_out() {
     let (client, mut incoming, _server) = ends();
     let options = StreamOptions { stdout: true, ..StreamOptions::default() };
     let (gathered, unasked) = tokio::join!(

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gc_thresholds_are_percentages_of_unavailable_space() {
+    fn gc_thresholds_are_percentages_of_used_disk_space() {
         for (available_bytes, percent, expected) in
             [(151, 85, false), (150, 85, true), (201, 80, false), (1000, 0, true)]
         {

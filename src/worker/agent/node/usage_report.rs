@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_has_working_sets_and_only_pods_whose_containers_all_have_a_rate() {
+    fn usage_report_has_working_sets_and_omits_pods_without_complete_cpu_rates() {
         let memory = Some(usage::Memory { usage: 90, working_set: 50, ..Default::default() });
         let pod = |name: &str, windows: &[Option<u64>]| {
             let container = |window: &Option<u64>| ContainerStats {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn critical_pods_are_stopped_last() {
+    fn system_critical_priority_puts_a_pod_in_the_last_shutdown_group() {
         for (priority, expected) in
             [(None, Group::Ordinary), (Some(1_999_999_999), Group::Ordinary), (Some(2_000_000_000), Group::Critical)]
         {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_pod_is_rejected_only_if_its_replacement_goes_elsewhere() {
+    fn shutdown_rejects_a_new_pod_only_if_its_replacement_goes_to_another_node() {
         let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
         let tolerates = |effect: Option<&str>| json!({"tolerations": [{"operator": "Exists", "effect": effect}]});
         for (kind, spec, status, rejected) in [
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn pod_is_drained_and_stopped_in_order_and_nothing_new_starts() {
+    fn shutdown_drains_and_stops_a_pod_in_its_turn_and_restarts_nothing() {
         let pod = owned(None, json!({"terminationGracePeriodSeconds": 30}), json!({}));
         let now = |grace_seconds_max| Turn::Now { grace_seconds_max };
         for (turn, state, expected) in [

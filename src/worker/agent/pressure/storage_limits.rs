@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_above_a_limit_is_evicted() {
+    fn pod_above_an_ephemeral_storage_limit_is_evicted_unless_critical() {
         let limited =
             |name: &str, limit: &str| json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}});
         let volume =

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_stay_for_the_transition_period_with_one_message() {
+    fn pressure_condition_lasts_for_the_transition_period_with_a_stable_message() {
         let options = EvictionOptions { transition: Duration::from_secs(2), ..Default::default() };
         assert_eq!(course(&options, Signal::Pids, &[99, 500, 99, 500, 500, 500]), "HcHcc-");
         let (mut tracker, now) = (Tracker::default(), Instant::now());
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_threshold_that_can_never_be_met_is_reported_and_causes_no_pressure() {
+    fn threshold_above_capacity_is_reported_and_causes_no_pressure() {
         let mut options = EvictionOptions::default();
         options.hard.insert(Signal::Pids, Amount::Absolute(5000));
         let found = Tracker::default().assess(&options, &[reading(Signal::Pids, 900)], Instant::now());

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oom_kill_is_an_eviction_unless_the_container_has_a_limit_within_the_node() {
+    fn oom_kill_is_an_eviction_unless_the_container_limit_fits_in_node_memory() {
         for (priority, limit, code, restarted, evicted) in [
             (0, None, 137, false, true),
             (0, Some(1001), 137, false, true),

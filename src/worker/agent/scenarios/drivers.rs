@@ -375,7 +375,7 @@ async fn a_driver_gets_only_the_lifecycle_modes_that_it_lists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_reboot_no_pod_starts_on_an_unpublished_folder() {
+async fn csi_volume_is_published_again_after_a_reboot_without_reading_its_claim() {
     let waiting = Waiting::start(|_| {}).await;
     let driver = waiting.install_driver().await;
     waiting.agent.stop().await;

@@ -464,7 +464,7 @@ async fn a_condition_that_is_added_during_a_status_write_is_kept() {
 
 /// The containers are removed before a busy master has written how they ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn final_pod_status_reports_how_it_terminated() {
+async fn deleted_pod_reports_its_terminated_status_before_removal() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

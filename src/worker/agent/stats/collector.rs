@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_counter_of_a_pod_survives_the_restart_of_a_container() {
+    fn pod_cpu_counter_survives_a_container_restart() {
         let (mut node, mut collector, start) = (FakeNode::default(), Collector::default(), Instant::now());
         let mut sample = |node: &FakeNode, second| {
             let now = start + Duration::from_secs(second);

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_covers_the_last_seconds_however_often_it_is_read() {
+    fn cpu_rate_window_is_independent_of_the_read_frequency() {
         let start = Instant::now();
         let mut meter = Meter::new(start, 7_000_000_000);
         // Milliseconds since the start, milliseconds of CPU time, and the expected millicores and window.

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tokens_are_renewed_before_they_expire() {
+    async fn token_renewal_is_due_at_80_percent_of_the_lifetime_or_after_a_day() {
         let requested_at = Instant::now();
         for (seconds, renewed, ends) in [(600, 480, 600), (3607, 2885, 3607), (864_000, 86_400, 864_000)] {
             let answer = json!({"spec": {"expirationSeconds": seconds}, "status": {"token": "t"}});

@@ -131,7 +131,7 @@ impl Lan {
 }
 
 #[test]
-fn holder_announces_at_once_then_five_more_times_then_each_minute() {
+fn holder_announces_after_probing_then_five_more_times_then_each_minute() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.run(130_000);

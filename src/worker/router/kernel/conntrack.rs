@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_unknown_rules_only_stale_conntrack_entries_are_flushed() {
+    fn conntrack_entry_is_stale_if_its_service_or_endpoint_is_not_in_the_rules() {
         let known = addresses(
             "elements = { 10.96.3.4 . udp . 53 : 10.1.2.7 . 5353, 10.96.3.5 . udp . 1 : drop }\n\
              elements = { fd02::4 . udp . 53 : goto x }\nmeta l4proto udp dnat ip6 to [fd01::7]:5353",

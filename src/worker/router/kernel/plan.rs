@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn mtu_comes_from_the_default_route_interface() {
+    fn mtu_comes_from_the_default_route_or_else_the_node_address_interface() {
         let address = Ipv4Addr::new(192, 0, 2, 11);
         let mut host = State { links: vec![link("eth0", 2, 3)], ..State::default() };
         assert_eq!(plain_mtu(&host, address), 1500);

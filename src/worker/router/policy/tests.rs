@@ -56,7 +56,7 @@ fn changed_peer_updates_one_set_element() {
 }
 
 #[test]
-fn a_pod_with_known_policies_changes_elements_only() {
+fn new_pod_with_existing_policies_only_adds_set_elements() {
     let (old, mut new) = (many(), many());
     Arc::make_mut(&mut new.pods).insert(Ipv4Addr::new(10, 1, 2, 253), old.pods[&pod(0)].clone());
     let commands = commands(&old, &new);
@@ -131,7 +131,7 @@ fn overlapping_ranges_and_rules_are_merged() {
 }
 
 #[test]
-fn empty_lists_allow_nothing() {
+fn rules_with_empty_peer_or_port_lists_allow_nothing() {
     let rules = [Rule { peers: Some(Vec::new()), ports: None }, Rule { peers: None, ports: Some(Vec::new()) }];
     let with = |rules: &[Rule]| plan(&Enforcement::default().with_policy("p", pod(0), Ingress, rules));
     assert_eq!(with(&rules), with(&[]));

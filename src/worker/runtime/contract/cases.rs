@@ -17,7 +17,7 @@ const LONG: Duration = Duration::from_secs(30);
 /// Runs until it is stopped, and stops at once.
 const SERVER: &str = "trap 'exit 5' TERM; echo ready; sleep 1000 & wait";
 
-pub async fn engine_reports_its_info(fixture: &Fixture) {
+pub async fn engine_reports_capacity_version_and_address_range(fixture: &Fixture) {
     let range = fixture.runtime.ensure_network().await.unwrap();
     fixture.runtime.ensure_sandbox_image().await.unwrap();
     let info = fixture.runtime.info().await.unwrap();

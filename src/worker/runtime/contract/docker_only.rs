@@ -389,7 +389,7 @@ pub async fn a_port_forward_reaches_the_pods_own_loopback_address(fixture: &Fixt
     }
 }
 
-pub async fn restarted_sandbox_reports_that_its_interfaces_are_gone(fixture: &Fixture) {
+pub async fn restarted_sandbox_keeps_its_address_in_a_new_network_namespace(fixture: &Fixture) {
     let spec = SandboxSpec { address: Some(CHOSEN), ..sandbox_spec("web") };
     let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
     let id = fixture.start(fixture.spec(&sandbox, "sleep 1000")).await;

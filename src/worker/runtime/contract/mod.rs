@@ -32,7 +32,7 @@ macro_rules! contract {
 }
 
 contract!(
-    engine_reports_its_info,
+    engine_reports_capacity_version_and_address_range,
     container_runs_and_keeps_its_exit_status,
     new_runtime_handle_sees_existing_containers,
     containers_of_other_nodes_are_invisible,
@@ -92,6 +92,6 @@ mod real {
         very_large_and_very_small_cpu_limits_are_accepted,
         pod_mtu_matches_the_host,
         a_port_forward_reaches_the_pods_own_loopback_address,
-        restarted_sandbox_reports_that_its_interfaces_are_gone,
+        restarted_sandbox_keeps_its_address_in_a_new_network_namespace,
     );
 }

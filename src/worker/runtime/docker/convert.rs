@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn assigned_address_survives_agent_restart_and_each_start_has_a_netns() {
+    fn running_sandbox_reports_its_assigned_address_and_network_namespace() {
         let port = PortMapping { host_ip: None, host_port: 8080, container_port: 80, protocol: Protocol::Tcp };
         let (chosen, ipv6) = (Some([10, 1, 2, 3].into()), "fd00::3".parse().ok());
         let spec = SandboxSpec { pod: pod(), address: chosen, ipv6, ports: vec![port], ..Default::default() };

@@ -194,7 +194,7 @@ mod tests {
     use super::{MTU, default_link, network_request};
 
     #[test]
-    fn network_mtu_does_not_exceed_the_host_mtu() {
+    fn network_is_created_with_the_host_mtu_when_known() {
         for (mtu, option) in [(Some(1400), Some("1400")), (Some(9000), Some("9000")), (None, None)] {
             let options = network_request("c", mtu).options.unwrap();
             assert_eq!(options.get(MTU).map(String::as_str), option);

@@ -159,7 +159,7 @@ async fn a_block_volume_is_a_device_that_is_freed_after_its_last_pod() {
 }
 
 #[tokio::test]
-async fn deleted_volume_can_be_restored() {
+async fn deleted_volume_can_be_restored_until_it_expires() {
     require!(has_loop_devices(), "root and loop devices");
     for shares_mounts in [true, false] {
         let world = World::new(shares_mounts).await;

@@ -176,7 +176,7 @@ fn a_partly_blocked_service_is_reported_and_the_suggestion_isolates_no_other_pod
 }
 
 #[test]
-fn blocked_dns_fails_a_name_and_is_a_warning_for_an_address() {
+fn blocked_dns_is_a_fault_for_a_name_target_and_a_warning_for_an_ip_target() {
     let egress = |ports: Value| {
         let mut facts =
             cluster(vec![policy("d", "out", json!({"egress": [{"ports": ports}], "policyTypes": ["Egress"]}))]);

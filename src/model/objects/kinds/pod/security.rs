@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictory_security_context_is_rejected() {
+    fn invalid_or_contradictory_security_context_is_rejected() {
         let own = "spec.containers[0].securityContext";
         check(container(json!({"procMount": "Unmasked"})), &[&format!("{own}.procMount: Invalid value: \"Unmasked\"")]);
         check(container(json!({"procMount": "Some"})), &[&format!("{own}.procMount: Unsupported value: \"Some\"")]);

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_values_are_left_for_validation_to_reject() {
+    fn service_account_admission_does_not_panic_on_malformed_specs() {
         for spec in [
             json!(null),
             json!("x"),

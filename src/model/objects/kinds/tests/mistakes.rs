@@ -414,7 +414,7 @@ fn a_stateful_set_whose_pods_could_have_no_host_name_is_refused() {
 }
 
 #[test]
-fn miscellaneous_invalid_fields_are_rejected() {
+fn invalid_webhook_service_paths_are_rejected() {
     for (path, expected) in [
         ("", &[][..]),
         ("/", &[]),

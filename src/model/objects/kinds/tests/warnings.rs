@@ -18,7 +18,7 @@ fn sample_objects_produce_no_warnings() {
 }
 
 #[test]
-fn ineffective_fields_produce_warnings() {
+fn ignored_deprecated_and_questionable_values_produce_warnings() {
     let headless = json!({"type": "ClusterIP", "clusterIP": "None", "sessionAffinity": "ClientIP", "loadBalancerIP": "1.2.3.4",
         "externalIPs": ["1.2.3.4"]});
     for (kind, patch, expected) in [

@@ -234,7 +234,7 @@ async fn compare(node: &mut Node, objects: &Objects, counts: &mut [usize; 2], se
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nodes_enforce_agrees_with_the_reference_after_random_changes() {
+async fn enforced_policies_agree_with_the_reference_model_after_random_changes() {
     let mut counts = [0, 0];
     for seed in 0..15 {
         let (mut random, masters, mut objects) = (Random(seed), Masters::new(), Objects::new());

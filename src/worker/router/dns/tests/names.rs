@@ -118,7 +118,7 @@ fn records_match_the_kubernetes_dns_specification() {
 }
 
 #[test]
-fn a_records_are_rotated_round_robin() {
+fn dns_a_records_are_rotated_round_robin() {
     let index = index();
     let first: Vec<String> = (0..3).map(|turn| ask(&index, "db.shop.svc.~", RecordType::A, turn)).collect();
     assert_eq!(first, ["A 10.1.0.1, A 10.1.0.2", "A 10.1.0.2, A 10.1.0.1", "A 10.1.0.1, A 10.1.0.2"]);

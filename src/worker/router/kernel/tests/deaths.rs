@@ -82,7 +82,7 @@ fn asks(client: &UdpSocket, server: &UdpSocket, word: &[u8]) {
 }
 
 #[test]
-fn another_node_answers_while_an_agent_is_down() {
+fn another_node_serves_dns_and_the_api_while_an_agent_is_down() {
     testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("away");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));
@@ -115,7 +115,7 @@ fn another_node_answers_while_an_agent_is_down() {
 }
 
 #[test]
-fn idle_clients_are_notified_when_a_machine_dies() {
+fn idle_connections_to_pods_of_a_dead_machine_are_aborted() {
     testkit::require!(can_route(), "root, ip and nft");
     let pair = Pair::new("waits");
     let _cleanup = (Cleanup(&pair.hosts[0], &["a"]), Cleanup(&pair.hosts[1], &["b"]));

@@ -231,7 +231,7 @@ fn incremental_element_updates_equal_a_full_nft_load() {
 }
 
 #[test]
-fn unanswered_client_is_redirected_to_another_endpoint() {
+fn pending_connection_to_a_withdrawn_endpoint_is_redirected_to_another() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -277,7 +277,7 @@ fn pod_cannot_spoof_its_ipv6_source_address() {
 }
 
 #[test]
-fn router_enables_ipv6_and_repairs_lost_ipv6_state() {
+fn router_repairs_lost_ipv6_addresses_and_can_toggle_ipv6() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);

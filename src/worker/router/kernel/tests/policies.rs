@@ -81,7 +81,7 @@ fn peers_and_ports_of_all_policies_are_additive() {
 }
 
 #[test]
-fn many_policies_of_one_pod_allow_what_each_would() {
+fn many_policies_of_one_pod_allow_exactly_their_union() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("many");
     let Scene { east, web, client, far, .. } = &scene;
@@ -198,7 +198,7 @@ fn a_pod_cannot_claim_another_source_address() {
 }
 
 #[test]
-fn dns_and_the_api_are_checked_also_while_another_node_serves_them() {
+fn egress_policy_covers_dns_and_the_api_also_when_another_node_serves_them() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("builtin");
     let Scene { east, west, web, .. } = &scene;

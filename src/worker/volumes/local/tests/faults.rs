@@ -21,7 +21,7 @@ fn from_api(annotations: &serde_json::Value, mode: &str) -> LocalVolume {
 }
 
 #[tokio::test]
-async fn move_that_runs_out_of_space_resends_all_data_and_spares_deleted_volumes() {
+async fn move_without_space_refuses_an_incremental_round_and_keeps_deleted_volumes() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 300, true)).await.unwrap();
@@ -129,7 +129,7 @@ async fn copy_without_enough_space_fails_on_every_attempt() {
 }
 
 #[tokio::test]
-async fn volume_copy_does_not_delay_termination_of_other_pods() {
+async fn locked_volume_does_not_block_unmounting_other_volumes() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let mut paths = Vec::new();
