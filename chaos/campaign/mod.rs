@@ -244,7 +244,7 @@ impl Campaign<'_> {
         }
     }
 
-    /// One fault after the other, until the time is over or one of them ends the epoch.
+    /// One fault after the other, until the time is over, one of them ends the epoch, or the history shows a planted bug.
     async fn disturb(&mut self, traffic: &Traffic) -> Result<Option<(Fault, Remains)>, Error> {
         let Self { plan, fleet, random, began, hand, log, timeline, leaders, .. } = self;
         while began.elapsed() < plan.lasting {
@@ -279,6 +279,12 @@ impl Campaign<'_> {
                 None => log.add(fault, mended.elapsed()),
             }
             timeline.recovered(began.elapsed().as_secs_f64());
+            // This only ends the faults. The verdict is that of the complete history.
+            if plan.flaw.is_some_and(Flaw::shows_in_history)
+                && matches!(check::all(&traffic.history_so_far().await), Verdict::Violated(_))
+            {
+                break;
+            }
         }
         Ok(None)
     }

@@ -10,7 +10,7 @@ use super::{Fault, Plan, RECOVERY_RULE, rollout};
 use crate::check::Verdict;
 use crate::fleet::Program;
 
-/// How long faults go on in a campaign against a planted one.
+/// The longest time for which faults go on in a campaign against a planted one.
 const LASTING: Duration = Duration::from_secs(25);
 /// The most rollouts until a planted fault is found: in one, the leader may be frozen while it holds no write.
 const ROUNDS_MAX: u64 = 4;
@@ -122,6 +122,11 @@ impl Flaw {
     /// Whether it has to be found.
     pub fn is_a_flaw(self) -> bool {
         self != Self::SlowDuty
+    }
+
+    /// Whether only a check of the recorded history finds it.
+    pub(super) fn shows_in_history(self) -> bool {
+        matches!(self, Self::StaleRead | Self::EarlyAcknowledgement | Self::TrustedClock | Self::StaleBackup)
     }
 }
 

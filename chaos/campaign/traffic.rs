@@ -11,7 +11,7 @@ use harness::Error;
 use http::Method;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -61,6 +61,8 @@ pub(super) struct Shared {
     pub values: AtomicU64,
     pub operations: AtomicU64,
     pub history: Mutex<History>,
+    /// Workers hold a read lock from the start of an operation until it is recorded.
+    pub in_flight: RwLock<()>,
     watches: Vec<Mutex<Watching>>,
 }
 
@@ -107,6 +109,7 @@ impl Traffic {
             values: AtomicU64::new(1),
             operations: AtomicU64::new(0),
             history: Mutex::new(History::default()),
+            in_flight: RwLock::new(()),
             watches,
         });
         let (mut workers, mut watchers) = (Vec::new(), Vec::new());
@@ -180,6 +183,16 @@ impl Traffic {
             revision,
             items,
         });
+    }
+
+    /// Copies the history while no write is in flight: the checkers would report an unrecorded one as a violation.
+    pub async fn history_so_far(&self) -> History {
+        let _paused = self.shared.in_flight.write().await;
+        let mut history = self.shared.history.lock().await.clone();
+        for watch in &self.shared.watches {
+            history.watches.push(watch.lock().await.clone());
+        }
+        history
     }
 
     /// Lets every operation under way end, and starts no new one.

@@ -36,7 +36,9 @@ pub(super) struct Worker {
 impl Worker {
     /// Works until the traffic stops.
     pub async fn work(mut self) {
+        let shared = Arc::clone(&self.shared);
         while !self.shared.stop.load(Ordering::SeqCst) {
+            let in_flight = shared.in_flight.read().await;
             let number = self.shared.operations.fetch_add(1, Ordering::SeqCst);
             // A window of keys moves on slowly: each key is contended for a while and then left alone.
             let oldest = number / KEY_OPERATIONS;
@@ -49,6 +51,7 @@ impl Worker {
             self.remember(&key, &call, &answer);
             let operation = Operation { client: self.id, master: self.way, key, call, invoked, returned, answer };
             self.shared.history.lock().await.operations.push(operation);
+            drop(in_flight);
             tokio::time::sleep(self.random.random_range(Duration::ZERO..2 * self.pause)).await;
         }
     }
