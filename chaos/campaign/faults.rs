@@ -233,6 +233,12 @@ pub async fn inflict(
     let last = async || tokio::time::sleep(lasting).await;
     let any = random.random_range(0..fleet.len());
     let dry_run_if = |planted: Flaw| if flaw == Some(planted) { &["--dry-run"][..] } else { &[] };
+    // These bugs are found when a deadline passes, and clients would only use CPU time until then.
+    let stop_clients_if = async |planted: Flaw| {
+        if flaw == Some(planted) {
+            traffic.quiesce().await;
+        }
+    };
     let mut remains = None;
     match fault {
         Fault::KillLeader => fleet.kill(leader)?,
@@ -330,6 +336,7 @@ pub async fn inflict(
                 master::administrator(&fleet.dir(any)).map_err(|error| Error::Answer(error.to_string()))?;
             let delay = Duration::from_millis(random.random_range(0..REPLACED_WITHIN_MS));
             fleet.replace_keys(leader, delay, dry_run_if(Flaw::KeptKeys)).await?;
+            stop_clients_if(Flaw::KeptKeys).await;
             promises::former_keys_are_refused(fleet, &former).await?;
             promises::secret_opens(fleet).await?;
             promises::agent_follows(fleet).await?;
@@ -339,12 +346,14 @@ pub async fn inflict(
             if fault == Fault::RemoveDead {
                 fleet.kill(host)?;
             }
+            stop_clients_if(Flaw::KeptMember).await;
             fleet.remove(host, dry_run_if(Flaw::KeptMember)).await.map_err(Error::breaks("removal"))?;
             fleet.replace(host).await?;
         }
         Fault::MoveMaster => fleet.move_masters(&[any], false).await.map_err(Error::breaks("addresses"))?,
         Fault::MoveAll => {
             let all: Vec<usize> = (0..fleet.len()).collect();
+            stop_clients_if(Flaw::IgnoredHints).await;
             fleet.move_masters(&all, flaw != Some(Flaw::IgnoredHints)).await.map_err(Error::breaks("addresses"))?;
         }
         Fault::Rebuild => remains = Some(recovery::save_disk(fleet, any, traffic, flaw).await?),
