@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::{Call, Client, PatchKind};
-use harness::Error;
+use harness::{Error, wait_paced};
 use http::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ pub async fn start_pod(fleet: &Fleet) -> Result<String, Error> {
         let is_ready = client.get("/barque/v1/status").await?["nodes"][0]["ready"] == true;
         Ok((is_ready && client.get(&path).await?["status"]["phase"] == "Running").then_some(()))
     };
-    wait("a running pod on a Ready node", AGENT_PATIENCE, runs).await.map_err(Error::breaks("agents"))?;
+    wait_paced("a running pod on a Ready node", AGENT_PATIENCE, runs).await.map_err(Error::breaks("agents"))?;
     Ok(name)
 }
 
@@ -101,8 +101,9 @@ pub async fn younger_pod_runs_on(fleet: &Fleet, name: &str) -> Result<(), Error>
         let status = client.get("/barque/v1/status").await?;
         Ok(status["nodes"][0]["unknown_pods"].as_str().filter(|text| text.contains(name)).map(str::to_owned))
     };
-    let told =
-        wait("a pod that the cluster does not know", PATIENCE, listing).await.map_err(Error::breaks("younger pods"))?;
+    let told = wait_paced("a pod that the cluster does not know", PATIENCE, listing)
+        .await
+        .map_err(Error::breaks("younger pods"))?;
     let (key, value) = told.rsplit(' ').next().and_then(|last| last.split_once('=')).unwrap_or_default();
     let patch = json!({"metadata": {"annotations": {key: value}}});
     let is_stopped = async || match listing().await? {
@@ -147,7 +148,7 @@ pub async fn former_keys_are_refused(fleet: &Fleet, former: &identity::Credentia
                 .filter(|answer| !answer.as_ref().is_ok_and(|answer| answer.status != StatusCode::UNAUTHORIZED))
                 .map(drop))
         };
-        wait("the refusal of a former certificate", PATIENCE, is_refused).await.map_err(Error::breaks("keys"))?;
+        wait_paced("the refusal of a former certificate", PATIENCE, is_refused).await.map_err(Error::breaks("keys"))?;
     }
     Ok(())
 }

@@ -31,5 +31,5 @@ pub use image::{
 };
 pub use probe::{Probe, Written};
 pub use testkit::precondition::fetched_client;
-pub use wait::{block_on, wait, wait_blocking};
+pub use wait::{block_on, wait, wait_blocking, wait_paced};
 pub use world::World;

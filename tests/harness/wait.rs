@@ -6,6 +6,9 @@ use testkit::{Observation, TimedOut, Wait};
 
 use crate::Error;
 
+/// The longest pause of [`wait_paced`].
+const PACED_PAUSE: Duration = Duration::from_millis(200);
+
 /// Polls until `look` finds something.
 ///
 /// # Errors
@@ -16,6 +19,18 @@ pub async fn wait<T>(
     look: impl AsyncFn() -> Result<Option<T>, Error>,
 ) -> Result<T, Error> {
     Ok(Wait::new(what).within(patience).poll_async(async || Found(look().await)).await?)
+}
+
+/// [`wait`] with longer pauses, for a state that takes seconds to reach and whose time is not measured.
+///
+/// # Errors
+/// As [`wait`].
+pub async fn wait_paced<T>(
+    what: &str,
+    patience: Duration,
+    look: impl AsyncFn() -> Result<Option<T>, Error>,
+) -> Result<T, Error> {
+    Ok(Wait::new(what).within(patience).every(PACED_PAUSE).poll_async(async || Found(look().await)).await?)
 }
 
 /// [`wait`] on this thread.
