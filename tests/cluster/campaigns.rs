@@ -3,8 +3,15 @@
 
 use std::process::Command;
 
+/// Campaigns against a planted bug draw the same faults in every run.
+const SEED: &str = "1";
+
 fn chaos(arguments: &[&str]) {
     run("chaos", arguments);
+}
+
+fn planted(flaw: &str) {
+    chaos(&["planted", flaw, "--seed", SEED]);
 }
 
 /// Runs a campaign, and returns its HTML report.
@@ -51,98 +58,98 @@ fn kubectl_writes_through_the_api_address_when_its_holder_is_killed() {
 
 #[test]
 fn injected_stale_read_is_detected() {
-    let page = report_of(&["planted", "stale-read"]);
+    let page = report_of(&["planted", "stale-read", "--seed", SEED]);
     assert!(page.contains("A rule was violated") && page.contains("<pre>"), "the report shows no excerpt");
 }
 
 #[test]
 fn injected_early_acknowledgement_is_detected() {
-    chaos(&["planted", "early-acknowledgement"]);
+    planted("early-acknowledgement");
 }
 
 #[test]
 fn injected_reliance_on_clocks_is_detected() {
-    chaos(&["planted", "trusted-clock"]);
+    planted("trusted-clock");
 }
 
 #[test]
 fn resumed_leader_without_the_tenure_check_is_detected() {
-    chaos(&["planted", "unfenced-duty"]);
+    planted("unfenced-duty");
 }
 
 #[test]
 fn resumed_leader_within_the_tenure_check_does_no_harm() {
-    chaos(&["planted", "slow-duty"]);
+    planted("slow-duty");
 }
 
 #[test]
 fn injected_hidden_quorum_loss_is_detected() {
-    chaos(&["planted", "hidden-quorum-loss"]);
+    planted("hidden-quorum-loss");
 }
 
 #[test]
 fn injected_early_level_is_detected() {
-    chaos(&["planted", "early-level"]);
+    planted("early-level");
 }
 
 #[test]
 fn injected_kept_member_is_detected() {
-    chaos(&["planted", "kept-member"]);
+    planted("kept-member");
 }
 
 #[test]
 fn injected_kept_keys_are_detected() {
-    chaos(&["planted", "kept-keys"]);
+    planted("kept-keys");
 }
 
 #[test]
 fn injected_ignored_hints_are_detected() {
-    chaos(&["planted", "ignored-hints"]);
+    planted("ignored-hints");
 }
 
 #[test]
 fn injected_short_log_is_detected() {
-    chaos(&["planted", "short-log"]);
+    planted("short-log");
 }
 
 #[test]
 fn injected_older_backup_is_detected() {
-    chaos(&["planted", "older-backup"]);
+    planted("older-backup");
 }
 
 #[test]
 fn injected_same_epoch_is_detected() {
-    chaos(&["planted", "same-epoch"]);
+    planted("same-epoch");
 }
 
 #[test]
 fn injected_forgotten_epoch_is_detected() {
-    chaos(&["planted", "forgotten-epoch"]);
+    planted("forgotten-epoch");
 }
 
 #[test]
 fn injected_stale_backup_is_detected() {
-    chaos(&["planted", "stale-backup"]);
+    planted("stale-backup");
 }
 
 #[test]
 fn injected_changed_secret_is_detected() {
-    chaos(&["planted", "changed-secret"]);
+    planted("changed-secret");
 }
 
 #[test]
 fn injected_lost_agent_is_detected() {
-    chaos(&["planted", "lost-agent"]);
+    planted("lost-agent");
 }
 
 #[test]
 fn injected_stopped_pod_is_detected() {
-    chaos(&["planted", "stopped-pod"]);
+    planted("stopped-pod");
 }
 
 #[test]
 fn injected_accepted_clone_is_detected() {
-    chaos(&["planted", "accepted-clone"]);
+    planted("accepted-clone");
 }
 
 /// Every benchmark of the control plane at a tiny size, without the systems that it is compared with.
