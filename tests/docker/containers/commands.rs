@@ -8,7 +8,7 @@ use harness::{Cluster, Error, IMAGE};
 use serde_json::json;
 use testkit::require;
 
-use super::{PATIENCE, apply, cluster, ok, pod, text, until, wait};
+use super::{PATIENCE, apply, cluster, ok, pod, text, until, until_phase, wait};
 
 /// Runs kubectl on a terminal of 33 lines and 101 columns on which this is typed; gives its exit code and what was shown.
 fn on_a_terminal(cluster: &Cluster, arguments: &[&str], typed: &str) -> (Option<i32>, String) {
@@ -76,8 +76,8 @@ fn cp_port_forward_and_tty_attach_work() {
     shell["spec"]["containers"][0]["stdin"] = json!(true);
     shell["spec"]["containers"][0]["tty"] = json!(true);
     apply(&cluster, &shell);
-    until(&cluster, "served", "{.status.phase}", "Running");
-    until(&cluster, "shell", "{.status.phase}", "Running");
+    until_phase(&cluster, "served", "Running");
+    until_phase(&cluster, "shell", "Running");
     wait(&cluster, "the page", || {
         let page = cluster.kubectl(&["exec", "served", "--", "wget", "-qO-", "http://127.0.0.1:8080/page"])?;
         Ok((page == "served\n").then_some(()))
@@ -108,7 +108,7 @@ fn a_pod_that_runs_is_debugged_and_resized() {
     let mut served = pod("served", &["sleep", "1000001"]);
     served["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "100m", "memory": "32Mi"}});
     apply(&cluster, &served);
-    until(&cluster, "served", "{.status.phase}", "Running");
+    until_phase(&cluster, "served", "Running");
     let prints = |pod: &str, container: &str, words: &str| {
         wait(&cluster, &format!("{container} of {pod} prints {words:?}"), || {
             let text = cluster.kubectl(&["logs", pod, "-c", container])?;
@@ -149,8 +149,8 @@ fn a_terminal_and_a_followed_log_pass_through_the_gateway() {
     let mut told = pod("told", &["sh", "-c", script]);
     told["spec"]["restartPolicy"] = json!("Never");
     apply(&cluster, &told);
-    until(&cluster, "steady", "{.status.phase}", "Running");
-    until(&cluster, "told", "{.status.phase}", "Running");
+    until_phase(&cluster, "steady", "Running");
+    until_phase(&cluster, "told", "Running");
 
     // A shell on a terminal: it is one, it has the size of ours, and it ends with its own code.
     // What is typed comes back as well, so the words to look for are typed in pieces.

@@ -87,6 +87,39 @@ fn until(cluster: &Cluster, name: &str, path: &str, wanted: &str) {
     });
 }
 
+/// Waits until a pod is in this phase.
+fn until_phase(cluster: &Cluster, name: &str, phase: &str) {
+    until_response(cluster, &format!("pod {name} in phase {phase}"), &format!("pods/{name}"), |pod| {
+        pod["status"]["phase"] == phase
+    });
+}
+
+/// Waits until the messages of the events that match a field selector have all of `words`.
+fn until_event(cluster: &Cluster, selector: &str, words: &[&str]) {
+    let path = format!("events?fieldSelector={}", selector.replace('=', "%3D"));
+    until_response(cluster, &format!("an event of {selector} with {words:?}"), &path, |list| {
+        let events = list["items"].as_array().into_iter().flatten();
+        let messages = events.filter_map(|event| event["message"].as_str()).collect::<Vec<_>>().join(" ");
+        words.iter().all(|word| messages.contains(word))
+    });
+}
+
+/// Polls a path in the default namespace from this process, which takes far less CPU time than kubectl.
+fn until_response(cluster: &Cluster, what: &str, path: &str, is_wanted: impl Fn(&Value) -> bool + Sync) {
+    let path = format!("/api/v1/namespaces/default/{path}");
+    let outcome = harness::block_on(async || {
+        let client = cluster.gateway_client()?;
+        harness::wait_paced(what, PATIENCE, async || {
+            let response = client.get(&path).await?;
+            if is_wanted(&response) { Ok(Some(())) } else { Err(Error::Answer(response.to_string())) }
+        })
+        .await
+    });
+    if let Err(error) = outcome {
+        fail(cluster, &error);
+    }
+}
+
 /// Waits until the deployment is rolled out.
 fn rolled_out(cluster: &Cluster) {
     if let Err(error) = cluster.kubectl(&["rollout", "status", "deployment", "web", "--timeout=90s"]) {
@@ -151,11 +184,11 @@ fn pods_are_real_containers() {
 
     // Logs, exit codes and phases.
     apply(&cluster, &pod("steady", &["sh", "-c", "echo hello; echo oops >&2; exec sleep 1000000"]));
-    until(&cluster, "steady", "{.status.phase}", "Running");
+    until_phase(&cluster, "steady", "Running");
     let mut once = pod("once", &["sh", "-c", "echo done; exit 3"]);
     once["spec"]["restartPolicy"] = json!("Never");
     apply(&cluster, &once);
-    until(&cluster, "once", "{.status.phase}", "Failed");
+    until_phase(&cluster, "once", "Failed");
     until(&cluster, "once", "{.status.containerStatuses[0].state.terminated.exitCode}", "3");
     assert_eq!(ok(&cluster, &["logs", "once"]), "done\n");
     let logs = ok(&cluster, &["logs", "steady"]);
@@ -223,7 +256,7 @@ fn pods_are_real_containers() {
                         {"name": "shared", "mountPath": "/shared"}]}]},
         }),
     );
-    until(&cluster, "rich", "{.status.phase}", "Running");
+    until_phase(&cluster, "rich", "Running");
     let inside = |command: &str| ok(&cluster, &["exec", "rich", "-c", "main", "--", "sh", "-c", command]);
     assert_eq!(inside("cat /settings/colour; cat /key/password; echo; echo $GREETING"), "blues3cret\nrich-blue\n");
     let account = "cd /var/run/secrets/kubernetes.io/serviceaccount";

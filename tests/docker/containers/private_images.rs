@@ -11,7 +11,7 @@ use harness::{Cluster, IMAGE};
 use serde_json::{Value, json};
 use testkit::require;
 
-use super::{apply, cluster, ok, until, wait};
+use super::{apply, cluster, ok, until_event, until_phase};
 
 const LOGIN: &str = "team:hunter2";
 
@@ -83,19 +83,14 @@ fn repository() -> Repository {
 
 /// Waits for an event of a pod that has all of `words`.
 fn told(cluster: &Cluster, pod: &str, words: &[&str]) {
-    let selected = format!("involvedObject.name={pod}");
-    wait(cluster, &format!("an event of {pod} with {words:?}"), || {
-        let events =
-            cluster.kubectl(&["get", "events", "--field-selector", &selected, "-o", "jsonpath={.items[*].message}"])?;
-        Ok(words.iter().all(|word| events.contains(word)).then_some(()))
-    });
+    until_event(cluster, &format!("involvedObject.name={pod}"), words);
 }
 
 #[test]
 fn a_private_image_needs_its_secret() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let registry = Registry::start();
-    let running = |pod: &str| until(&cluster, pod, "{.status.phase}", "Running");
+    let running = |pod: &str| until_phase(&cluster, pod, "Running");
 
     apply(&cluster, &registry.pod("without", "IfNotPresent", &[]));
     told(&cluster, "without", &["tried without credentials", &registry.address.to_string()]);

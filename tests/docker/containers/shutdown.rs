@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use testkit::precondition::is_root;
 use testkit::require;
 
-use crate::containers::{apply, deployment, ok, pod, rolled_out, until, wait};
+use crate::containers::{apply, deployment, ok, pod, rolled_out, until, until_phase, wait};
 
 /// Closes its port at once on its signal, and needs a second to finish.
 const SERVER: &str = "echo up >/tmp/index.html; httpd -f -p 8080 -h /tmp & \
@@ -100,8 +100,8 @@ fn a_shutdown_loses_no_request_and_a_reservation_holds() {
     apply(&cluster, &keeper);
     apply(&cluster, &pod_on(&stays.name, "client", CLIENT));
     start_web(&cluster);
-    until(&cluster, "client", "{.status.phase}", "Running");
-    until(&cluster, "keeper", "{.status.phase}", "Running");
+    until_phase(&cluster, "client", "Running");
+    until_phase(&cluster, "keeper", "Running");
     more_requests(&cluster);
 
     cluster.signal(goes.pid, Signal::SIGPWR).unwrap();

@@ -9,7 +9,7 @@ use harness::{Cluster, IMAGE};
 use serde_json::{Value, json};
 use testkit::require;
 
-use super::{apply, cluster, ok, until, wait};
+use super::{apply, cluster, ok, until_event, until_phase, wait};
 
 fn claim(name: &str, size: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
@@ -40,19 +40,14 @@ fn starts(cluster: &Cluster, wanted: usize) {
 }
 
 fn told(cluster: &Cluster, kind: &str, name: &str, words: &str) {
-    let selected = format!("involvedObject.kind={kind},involvedObject.name={name}");
-    wait(cluster, &format!("an event of {kind} {name} with {words:?}"), || {
-        let events =
-            cluster.kubectl(&["get", "events", "--field-selector", &selected, "-o", "jsonpath={.items[*].message}"])?;
-        Ok(events.contains(words).then_some(()))
-    });
+    until_event(cluster, &format!("involvedObject.kind={kind},involvedObject.name={name}"), &[words]);
 }
 
 #[test]
 fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
-    until(&cluster, "db-0", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-0", "Running");
     starts(&cluster, 1);
     let bound = ok(&cluster, &["get", "pvc", "data-db-0", "-o", "jsonpath={.status.phase} {.status.capacity.storage}"]);
     assert_eq!(bound, "Bound 64Mi");
@@ -63,7 +58,7 @@ fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
     assert!(full.contains("No space left on device") && full.ends_with("row\n"), "{full}");
 
     ok(&cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
-    until(&cluster, "db-0", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-0", "Running");
     starts(&cluster, 2);
 
     // More room, at the latest for the next pod.
@@ -77,7 +72,7 @@ fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
         Ok((seen.trim() == "128Mi" || seen == "64Mi FileSystemResizePending").then_some(()))
     });
     ok(&cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
-    until(&cluster, "db-0", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-0", "Running");
     starts(&cluster, 3);
     let kib = inside(&cluster, "busybox df -k /data | busybox tail -n 1 | busybox awk '{print $2}'");
     assert!(kib.trim().parse::<u64>().is_ok_and(|kib| kib > 100 << 10), "{kib}");
@@ -124,5 +119,5 @@ fn unprovisionable_claim_reports_the_reason() {
     // More than there is, by a class that takes the room only when it is used.
     apply(&cluster, &with(claim("thin", "900Gi"), "local-path"));
     apply(&cluster, &using("thin"));
-    until(&cluster, "thin", "{.status.phase}", "Running");
+    until_phase(&cluster, "thin", "Running");
 }

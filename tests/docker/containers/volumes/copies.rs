@@ -58,7 +58,7 @@ fn restore(cluster: &Cluster, snapshot: &str, size: &str) {
             "terminationGracePeriodSeconds": 1,
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "copy"}}]}}),
     );
-    until(cluster, "reader", "{.status.phase}", "Running");
+    until_phase(cluster, "reader", "Running");
 }
 
 #[test]
@@ -93,12 +93,12 @@ fn copy_has_the_size_of_its_claim_and_a_truncated_source_is_rejected() {
 fn volume_data_survives_a_move_and_snapshots() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
-    until(&cluster, "db-0", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-0", "Running");
     starts(&cluster, 1);
     inside(&cluster, "echo one > /data/row; sync");
 
     snapshot(&cluster, "first");
-    until(&cluster, "db-0", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-0", "Running");
     inside(&cluster, "echo two > /data/row; sync");
 
     restore(&cluster, "first", "128Mi");

@@ -19,7 +19,7 @@ fn a_block_volume_is_a_device_of_its_size_that_keeps_its_data() {
     user["spec"]["containers"][0]["volumeDevices"] = json!([{"name": "disk", "devicePath": "/dev/disk"}]);
     for script in ["test -b /dev/disk && echo row > /dev/disk && sync", "true"] {
         apply(&cluster, &user);
-        until(&cluster, "db-0", "{.status.phase}", "Running");
+        until_phase(&cluster, "db-0", "Running");
         inside(&cluster, script);
         assert_eq!(inside(&cluster, "busybox head -c 4 /dev/disk; busybox wc -c < /dev/disk"), "row\n33554432\n");
         ok(&cluster, &["delete", "pod", "db-0", "--timeout=60s"]);
@@ -53,5 +53,5 @@ fn pod_without_a_free_loop_device_reports_it_and_starts_later() {
     told(&cluster, "Pod", "db-1", "(losetup: cannot find an unused loop device)");
     assert_eq!(inside(&cluster, "echo row >> /data/log; sync; cat /data/log"), "started\nrow\n");
     std::fs::remove_file(&used_up).unwrap();
-    until(&cluster, "db-1", "{.status.phase}", "Running");
+    until_phase(&cluster, "db-1", "Running");
 }
