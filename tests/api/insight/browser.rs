@@ -4,14 +4,26 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use base64::Engine;
 use harness::fixture::Process;
 use serde_json::{Value, json};
-use testkit::PATIENCE;
+use testkit::{Observation, PATIENCE, Wait};
 
 /// The key of an element's id in WebDriver.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+/// The longest pause between two polls of a page. Each makes Chromium run a script and lay the page out.
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+
+/// [`testkit::until`] with [`POLL_PAUSE`].
+#[track_caller]
+fn until_paced<O: Observation>(what: &str, poll: impl FnMut() -> O) -> O::Value {
+    match Wait::new(what).every(POLL_PAUSE).poll(poll) {
+        Ok(value) => value,
+        Err(timeout) => panic!("{timeout}"),
+    }
+}
 
 /// The head and the body of the response to a request on loopback. `head` is without its length and last line break.
 pub fn exchange(address: &str, head: &str, body: &str) -> (String, String) {
@@ -77,7 +89,7 @@ impl Browser {
     /// Waits until the visible text of the page has these words, and returns all of it.
     #[track_caller]
     pub fn wait_for(&self, words: &str) -> String {
-        testkit::until(words, || {
+        until_paced(words, || {
             let text = self.run("return document.body.innerText").as_str().unwrap_or_default().to_owned();
             if text.contains(words) { Ok(text) } else { Err(text) }
         })
@@ -85,7 +97,7 @@ impl Browser {
 
     #[track_caller]
     fn act_on(&self, xpath: &str, command: &str, body: &Value) {
-        testkit::until(xpath, || {
+        until_paced(xpath, || {
             let element = self.post("/element", &json!({"using": "xpath", "value": xpath}))?;
             self.post(&format!("/element/{}/{command}", element[ELEMENT].as_str().expect("an id")), body)
         });
