@@ -219,6 +219,25 @@ fn versions() {
 }
 
 #[test]
+fn invalid_names_yield_the_messages_of_api_validation() {
+    let long = "a".repeat(254);
+    let prefixed = format!("{long}/a");
+    let rows: [(&str, &str, &str); 6] = [
+        ("dns1123Label", &long[..64], "must be no more than 63 characters"),
+        ("dns1123Label", "a.b", "must not contain dots"),
+        ("dns1123Subdomain", &long, "must be no more than 253 characters"),
+        ("labelValue", &long[..64], "must be no more than 63 bytes"),
+        ("qualifiedName", &long[..64], "name part must be no more than 63 bytes"),
+        ("qualifiedName", &prefixed, "prefix part must be no more than 253 bytes"),
+    ];
+    for (name, text, message) in rows {
+        let source = format!("format.{name}().validate('{text}').value()");
+        let wanted = json!([message]).to_string();
+        check(&json!({}), &[(source.as_str(), wanted.as_str())]);
+    }
+}
+
+#[test]
 fn formats() {
     check(
         &json!({}),

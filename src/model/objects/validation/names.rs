@@ -334,6 +334,31 @@ mod tests {
     }
 
     #[test]
+    fn lengths_of_subdomains_config_keys_and_port_names_are_reported_in_characters() {
+        let long = "a".repeat(254);
+        let rows: &[(Rule, &str, usize)] = &[
+            (dns_subdomain, &long, 253),
+            (dns_search_domain, &long, 253),
+            (dns_search_domain, &format!("_{}", &long[..253]), 253),
+            (wildcard_subdomain, &long, 253),
+            (wildcard_subdomain, &format!("*.{}", &long[..252]), 253),
+            (config_key, &long, 253),
+            (port_name, &long[..16], 15),
+        ];
+        for (rule, name, most) in rows {
+            assert_eq!(rule(name), [format!("must be no more than {most} characters")], "{name}");
+        }
+    }
+
+    #[test]
+    fn lengths_of_label_keys_and_values_are_reported_in_bytes() {
+        let long = "a".repeat(254);
+        assert_eq!(label_key(&long[..64]), ["name part must be no more than 63 bytes"]);
+        assert_eq!(label_key(&format!("{long}/a")), ["prefix part must be no more than 253 bytes"]);
+        assert_eq!(label_value(&long[..64]), ["must be no more than 63 bytes"]);
+    }
+
+    #[test]
     fn subdomain_as_dns_label_is_rejected_for_its_dots() {
         assert_eq!(dns_label("a.b"), ["must not contain dots"]);
         assert_eq!(
