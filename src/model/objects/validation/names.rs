@@ -8,12 +8,14 @@ pub const LABEL_MAX: usize = 63;
 /// Length of a DNS subdomain, hence of most object names.
 pub const SUBDOMAIN_MAX: usize = 253;
 
+/// The unit of a length in most messages.
+const CHARACTERS: &str = "characters";
+/// The unit for label keys and values, which upstream checks in `apimachinery/pkg/api/validate/content`.
+const BYTES: &str = "bytes";
+
 /// A lower-case RFC 1123 label: namespaces, containers, volumes.
 pub fn dns_label(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
-    if name.len() > LABEL_MAX {
-        faults.push(format!("must be no more than {LABEL_MAX} characters"));
-    }
+    let mut faults = length(name, LABEL_MAX, CHARACTERS);
     if name.contains('.') && is_dns_subdomain(name) {
         faults.push("must not contain dots".into());
     } else if !is_dns_label(name) {
@@ -29,7 +31,11 @@ pub fn dns_label(name: &str) -> Vec<String> {
 
 /// A lower-case RFC 1123 subdomain: most objects.
 pub fn dns_subdomain(name: &str) -> Vec<String> {
-    let mut faults = length(name, SUBDOMAIN_MAX);
+    subdomain(name, CHARACTERS)
+}
+
+fn subdomain(name: &str, unit: &str) -> Vec<String> {
+    let mut faults = length(name, SUBDOMAIN_MAX, unit);
     if !is_dns_subdomain(name) {
         faults.push(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end \
@@ -46,15 +52,12 @@ pub fn dns_search_domain(name: &str) -> Vec<String> {
     let plain: Vec<String> =
         name.split('.').map(|label| label.strip_prefix('_').unwrap_or(label).replace('_', "-")).collect();
     let faults = dns_subdomain(&plain.join("."));
-    if faults.is_empty() { length(name, SUBDOMAIN_MAX) } else { faults }
+    if faults.is_empty() { length(name, SUBDOMAIN_MAX, CHARACTERS) } else { faults }
 }
 
 /// An RFC 1035 label, which starts with a letter, for names of services: they become host names.
 pub fn dns_1035_label(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
-    if name.len() > LABEL_MAX {
-        faults.push(format!("must be no more than {LABEL_MAX} characters"));
-    }
+    let mut faults = length(name, LABEL_MAX, CHARACTERS);
     if !is_dns_label(name) || !name.starts_with(|letter: char| letter.is_ascii_lowercase()) {
         faults.push(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and \
@@ -69,7 +72,7 @@ pub fn dns_1035_label(name: &str) -> Vec<String> {
 /// A subdomain, or one below `*.`.
 pub fn wildcard_subdomain(name: &str) -> Vec<String> {
     let Some(rest) = name.strip_prefix("*.") else { return dns_subdomain(name) };
-    let mut faults = length(name, SUBDOMAIN_MAX);
+    let mut faults = length(name, SUBDOMAIN_MAX, CHARACTERS);
     if !is_dns_subdomain(rest) {
         faults.push(
             "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower \
@@ -125,7 +128,7 @@ pub fn label_key(key: &str) -> Vec<String> {
             if prefix.is_empty() {
                 faults.push("prefix part must be non-empty".to_owned());
             } else {
-                faults.extend(dns_subdomain(prefix).into_iter().map(|fault| format!("prefix part {fault}")));
+                faults.extend(subdomain(prefix, BYTES).into_iter().map(|fault| format!("prefix part {fault}")));
             }
             name
         }
@@ -148,7 +151,7 @@ pub fn label_key(key: &str) -> Vec<String> {
 
 /// The value of a label; may be empty.
 pub fn label_value(value: &str) -> Vec<String> {
-    let mut faults = length(value, LABEL_MAX);
+    let mut faults = length(value, LABEL_MAX, BYTES);
     if !value.is_empty() && !is_qualified(value) {
         faults.push(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end \
@@ -162,7 +165,7 @@ pub fn label_value(value: &str) -> Vec<String> {
 
 /// A key of a ConfigMap or a Secret, which becomes a file name.
 pub fn config_key(key: &str) -> Vec<String> {
-    let mut faults = length(key, SUBDOMAIN_MAX);
+    let mut faults = length(key, SUBDOMAIN_MAX, CHARACTERS);
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
         faults.push(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.' (e.g. 'key.name',  or 'KEY_NAME',  or \
@@ -189,10 +192,7 @@ pub fn env_name(name: &str) -> Vec<String> {
 
 /// The name of a port: an IANA service name.
 pub fn port_name(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
-    if name.len() > 15 {
-        faults.push("must be no more than 15 bytes".to_owned());
-    }
+    let mut faults = length(name, 15, CHARACTERS);
     let bytes = name.as_bytes();
     if !bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-') || bytes.is_empty()
     {
@@ -230,8 +230,8 @@ fn is_qualified(name: &str) -> bool {
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
 }
 
-fn length(text: &str, most: usize) -> Vec<String> {
-    if text.len() > most { vec![format!("must be no more than {most} bytes")] } else { Vec::new() }
+fn length(text: &str, most: usize, unit: &str) -> Vec<String> {
+    if text.len() > most { vec![format!("must be no more than {most} {unit}")] } else { Vec::new() }
 }
 
 #[cfg(test)]
