@@ -152,14 +152,19 @@ async fn write_is_retried_after_a_429_response() {
     let one = FakeMaster::start(move |_| {
         Some(if count.fetch_add(1, Ordering::SeqCst) == 0 {
             let mut response = json(429, &value!({"message": "slow down"}));
-            response.headers_mut().insert("retry-after", "0".parse().unwrap());
+            // Longer than the delay without the header, which is one second.
+            response.headers_mut().insert("retry-after", "2".parse().unwrap());
             response
         } else {
             json(201, &value!({"ok": true}))
         })
     })
     .await;
-    assert_eq!(client(&[&one]).create("/x", &value!({})).await.unwrap()["ok"], true);
+    let client = client(&[&one]);
+    let start = Instant::now();
+    assert_eq!(client.create("/x", &value!({})).await.unwrap()["ok"], true);
+    let waited = start.elapsed();
+    assert!(waited >= Duration::from_secs(2), "retried after {waited:?}");
     assert_eq!(one.calls().len(), 2);
 }
 

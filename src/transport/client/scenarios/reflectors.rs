@@ -180,7 +180,7 @@ async fn expired_revision_triggers_a_relist() {
     cluster.compact();
     cluster.put("c");
     eventually("the new list is there", || names(&reflector) == ["ns/b", "ns/c"]).await;
-    assert!(cluster.lists() >= 1);
+    assert_eq!(cluster.lists(), 2, "the first list, and one after the compaction");
 }
 
 #[tokio::test]
