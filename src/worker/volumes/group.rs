@@ -78,6 +78,31 @@ mod tests {
     }
 
     #[test]
+    fn volume_of_another_group_is_given_to_the_fs_group_without_following_links() {
+        testkit::require!(testkit::precondition::is_root(), "root");
+        for policy in ["Always", "OnRootMismatch"] {
+            let dir = tempfile::tempdir().unwrap();
+            let (root, outside) = (dir.path().join("v"), dir.path().join("outside"));
+            fs::create_dir_all(root.join("inner")).unwrap();
+            fs::write(root.join("inner/file"), "x").unwrap();
+            fs::write(&outside, "x").unwrap();
+            std::os::unix::fs::symlink(&outside, root.join("inner/link")).unwrap();
+            // The mode of the root matches, so only its group differs.
+            fs::set_permissions(&root, fs::Permissions::from_mode(0o2770)).unwrap();
+            let group_of = |path: &Path| fs::symlink_metadata(path).unwrap().gid();
+            let before = group_of(&outside);
+            let group = before + 1;
+            let context = json!({"fsGroup": group, "fsGroupChangePolicy": policy});
+            let pod = json!({"spec": {"securityContext": context, "containers": []}});
+            give_to_group(&root, &serde_json::from_value(pod).unwrap()).unwrap();
+            for path in [".", "inner", "inner/file", "inner/link"] {
+                assert_eq!(group_of(&root.join(path)), group, "{policy}: {path}");
+            }
+            assert_eq!(group_of(&outside), before, "{policy}: the target of the link");
+        }
+    }
+
+    #[test]
     fn a_read_only_volume_does_not_fail_its_pod() {
         use nix::mount::{MsFlags, mount};
         let dir = tempfile::tempdir().unwrap();

@@ -113,7 +113,9 @@ async fn discard_on_a_block_device_keeps_its_space_reserved() {
     let queue = Path::new("/sys/block").join(device.file_name().unwrap()).join("queue");
     let _ = fs::write(queue.join("discard_max_bytes"), (1 << 30).to_string());
     volumes.mount(&disk).await.unwrap();
-    Command::new("blkdiscard").arg(&device).output().unwrap();
+    let discard = Command::new("blkdiscard").arg(&device).env("LC_ALL", "C").output().unwrap();
+    let stderr = String::from_utf8_lossy(&discard.stderr);
+    assert!(stderr.contains("BLKDISCARD ioctl failed: Operation not supported"), "{discard:?}");
     assert!(fs::metadata(volumes.image("disk")).unwrap().blocks() * 512 >= 32 << 20);
 }
 
