@@ -295,9 +295,12 @@ mod tests {
     #[tokio::test]
     async fn response_not_marked_formattable_is_left_unchanged() {
         let wanted = ResponseEncoding { indented: true, gzip: true };
-        let mut response = reply::json(200, r#"{"a":1}"#);
+        let body = json!({"a": "x".repeat(COMPRESSED_FROM)}).to_string();
+        let mut response = reply::json(200, body.clone());
         response.extensions_mut().remove::<Formattable>();
-        let bytes = wanted.apply(response).await.into_body().collect().await.unwrap().to_bytes();
-        assert_eq!(bytes, r#"{"a":1}"#);
+        let response = wanted.apply(response).await;
+        assert!(!response.headers().contains_key(CONTENT_ENCODING));
+        let bytes = response.into_body().collect().await.unwrap().to_bytes();
+        assert!(bytes == body, "the body was changed");
     }
 }

@@ -256,7 +256,7 @@ async fn leader_reports_why_an_aggregated_server_is_unavailable() {
     world.post(SERVICES, &registered("v1.wardle.example.com", "nobody")).await.expect(201);
     let missing = settle(&world, "v1.wardle.example.com").await;
     assert_eq!(missing, "ServiceNotFound: service/wardle in \"d\" is not present");
-    let silent = outside("wardle.d.svc", None, |_| sized("500 No", "no")).await;
+    let silent = outside("wardle.d.svc", Some(&AUTHORITY.front_proxy().unwrap()), |_| sized("500 No", "no")).await;
     let unready = json!({"addresses": ["10.1.0.5"], "conditions": {"ready": false}});
     service(&world, "wardle", silent.address.port(), unready).await;
     let words = "endpointslices for service/wardle in \"d\" have no addresses with port name \"https\"";
@@ -270,8 +270,8 @@ async fn leader_reports_why_an_aggregated_server_is_unavailable() {
     let ca = json!({"spec": {"caBundle": STANDARD.encode(&silent.ca_bundle)}});
     world.patch(&format!("{SERVICES}/v1.wardle.example.com"), "merge-patch", &ca).await.expect(200);
     let said = settle(&world, "v1.wardle.example.com").await;
-    // This one believes only callers of its own authority.
-    assert!(said.starts_with(begins), "{said}");
+    // With the right caBundle the request reaches the server.
+    assert_eq!(said, format!("{begins}bad status from https://wardle.d.svc:443/apis/wardle.example.com/v1: 500"));
     let port = json!({"spec": {"service": {"port": 8443}}});
     world.patch(&format!("{SERVICES}/v1.wardle.example.com"), "merge-patch", &port).await.expect(200);
     let said = settle(&world, "v1.wardle.example.com").await;
