@@ -83,7 +83,7 @@ pub fn given_up(record: &Object, now: Timestamp) -> Result<Object, Error> {
 ///
 /// # Errors
 /// [`Error::Malformed`] when the record is damaged.
-pub fn sealed_anew(record: &Object, text: &str) -> Result<Object, Error> {
+pub fn resealed(record: &Object, text: &str) -> Result<Object, Error> {
     let mut value = value_of(record)?;
     value["spec"]["sealed"] = json!(text);
     Object::new(&kind(), &value)
@@ -138,8 +138,8 @@ mod tests {
         let old = given_up(&first, now).unwrap();
         assert!(old.meta.deleting);
         assert_eq!(read_record(&old).unwrap().0, "AAAA");
-        let resealed = sealed_anew(&old, "BBBB").unwrap();
-        assert_eq!((read_record(&resealed).unwrap(), resealed.meta.deleting), (("BBBB".to_owned(), now), true));
+        let new = resealed(&old, "BBBB").unwrap();
+        assert_eq!((read_record(&new).unwrap(), new.meta.deleting), (("BBBB".to_owned(), now), true));
         assert_eq!(number_of(&record_key(3)), Some(3));
         assert_eq!(number_of(&Key::new("secrets", "", "3")), None);
     }

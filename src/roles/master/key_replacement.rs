@@ -68,7 +68,7 @@ impl Replacement {
         self.consensus.announce(&message, std::future::ready(())).await.map_err(refused)?;
         // Asked again, as a late message of an earlier attempt may have come last. This master takes it over like all others:
         // when the record is in the state.
-        self.consensus.announce(&prepared, self.seal_anew(&fenced, &successor, None)).await.map_err(refused)??;
+        self.consensus.announce(&prepared, self.reseal(&fenced, &successor, None)).await.map_err(refused)??;
         info!("started key replacement");
         Ok(json!({"replacing": true}))
     }
@@ -88,7 +88,7 @@ impl Replacement {
             let missed = self.nodes_behind(&newest, &state).await?;
             if !dry_run {
                 self.delete_tokens(&fenced).await?;
-                self.seal_anew(&fenced, &newest, Some(&record)).await?;
+                self.reseal(&fenced, &newest, Some(&record)).await?;
             }
             Ok::<_, Status>(missed)
         };
@@ -149,12 +149,7 @@ impl Replacement {
 
     /// Writes the record, and with it all keys in the state, sealed by `successor`: with new ones at the beginning, and without
     /// those from before at the end, when there is a `record`.
-    async fn seal_anew(
-        &self,
-        fenced: &FencedStore,
-        successor: &Authority,
-        record: Option<&Record>,
-    ) -> Result<(), Status> {
+    async fn reseal(&self, fenced: &FencedStore, successor: &Authority, record: Option<&Record>) -> Result<(), Status> {
         for _ in 0..ATTEMPTS {
             let state = self.fresh().await?;
             let Writes { preconditions, changes, .. } = self.keys(&state, successor, record)?;
@@ -184,7 +179,7 @@ impl Replacement {
             let Some(number) = sealing::number_of(&stored.key) else { continue };
             newest = newest.max(number);
             let known = self.authorities.data_keys();
-            let mut object = known.sealed_anew(number, &stored.object, &data_keys).map_err(Status::internal)?;
+            let mut object = known.resealed(number, &stored.object, &data_keys).map_err(Status::internal)?;
             if finished.is_none() && !object.meta.deleting {
                 object = sealing::given_up(&object, now).map_err(Status::internal)?;
             }

@@ -63,10 +63,9 @@ impl DataKeys {
     ///
     /// # Errors
     /// [`Error::Seal`] when it does not open.
-    pub fn sealed_anew(&self, number: u32, record: &Object, others: &Self) -> Result<Object, Error> {
+    pub fn resealed(&self, number: u32, record: &Object, others: &Self) -> Result<Object, Error> {
         let text = others.seal.seal(&record_context(number), &self.open_bytes(number, record)?)?;
-        sealing::sealed_anew(record, &STANDARD.encode(text))
-            .map_err(|_| Error::Seal("the data key record is corrupted"))
+        sealing::resealed(record, &STANDARD.encode(text)).map_err(|_| Error::Seal("the data key record is corrupted"))
     }
 
     fn open_bytes(&self, number: u32, record: &Object) -> Result<Vec<u8>, Error> {

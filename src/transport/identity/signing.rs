@@ -309,7 +309,7 @@ mod tests {
         let [header, claims, signature] = parts[..] else { panic!("{token}") };
         let kid = &ring.keys[0].id;
         let with = |header: String| format!("{}.{claims}.{signature}", encoded(&header));
-        let signed_anew = |header: &str, claims: &str| {
+        let signed_token = |header: &str, claims: &str| {
             let text = format!("{}.{}", encoded(header), encoded(claims));
             let signature = ring.keys[0].pair.sign(&SystemRandom::new(), text.as_bytes()).unwrap();
             format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature.as_ref()))
@@ -346,16 +346,16 @@ mod tests {
             with(format!(r#"{{"alg":"RS256","kid":"{kid}"}}"#)),
             with(format!(r#"{{"alg":"es256","kid":"{kid}"}}"#)),
             with(format!(r#"{{"alg":["ES256"],"kid":"{kid}"}}"#)),
-            signed_anew(&format!(r#"{{"alg":"none","kid":"{kid}"}}"#), "{}"),
-            signed_anew(&format!(r#"{{"alg":"ES256","alg":"ES256","kid":"{kid}"}}"#), "{}"),
-            signed_anew(&format!(r#"{{"alg":"ES256","kid":"{kid}","crit":["b64"],"b64":false}}"#), "{}"),
-            signed_anew(r#"{"alg":"ES256"}"#, "{}"),
-            signed_anew(r#"{"alg":"ES256","kid":""}"#, "{}"),
-            signed_anew(r#"{"alg":"ES256","kid":"../../etc/passwd"}"#, "{}"),
-            signed_anew(r#"{"alg":"ES256","kid":7}"#, "{}"),
-            signed_anew("[]", "{}"),
-            signed_anew("null", "{}"),
-            signed_anew(&"[".repeat(5000), "{}"),
+            signed_token(&format!(r#"{{"alg":"none","kid":"{kid}"}}"#), "{}"),
+            signed_token(&format!(r#"{{"alg":"ES256","alg":"ES256","kid":"{kid}"}}"#), "{}"),
+            signed_token(&format!(r#"{{"alg":"ES256","kid":"{kid}","crit":["b64"],"b64":false}}"#), "{}"),
+            signed_token(r#"{"alg":"ES256"}"#, "{}"),
+            signed_token(r#"{"alg":"ES256","kid":""}"#, "{}"),
+            signed_token(r#"{"alg":"ES256","kid":"../../etc/passwd"}"#, "{}"),
+            signed_token(r#"{"alg":"ES256","kid":7}"#, "{}"),
+            signed_token("[]", "{}"),
+            signed_token("null", "{}"),
+            signed_token(&"[".repeat(5000), "{}"),
             format!("{header}.{claims}.{}", URL_SAFE_NO_PAD.encode([0; SIGNATURE_BYTES])),
             format!("{header}.{claims}.{}", URL_SAFE_NO_PAD.encode([255; SIGNATURE_BYTES])),
             format!("{header}.{claims}.{}", URL_SAFE_NO_PAD.encode([1; 70])),

@@ -74,7 +74,7 @@ async fn data_keys(cluster: &Cluster, authority: &Authority) -> [BTreeSet<u32>; 
     let (_, remains) = master::backups::read(&path, None).expect("a backup");
     let keys = authority.data_keys().expect("sound authorities");
     let opened = remains.state.list(&sealing::DATA_KEYS.into()).filter_map(|stored| {
-        sealing::number_of(&stored.key).filter(|number| keys.sealed_anew(*number, &stored.object, &keys).is_ok())
+        sealing::number_of(&stored.key).filter(|number| keys.resealed(*number, &stored.object, &keys).is_ok())
     });
     let in_use = remains.state.list(&"secrets".into()).map(|stored| stored.object.sealed().expect("it is sealed").0);
     [opened.collect(), in_use.collect()]
