@@ -14,6 +14,9 @@ for name in $(compgen -e); do
   esac
 done
 
+# kubectl, Helm and docker are Go programs that run briefly; by default they spend half of their time collecting garbage.
+export GOGC=800
+
 HOME=$(mktemp -d -t barque-home.XXXXXX)
 trap 'rm -rf "$HOME"' EXIT
 # The file does not exist. Without the variable, commands would fall back to /etc/barque/kubeconfig.
