@@ -107,7 +107,8 @@ fn kubectl_works_through_the_leaders_death() {
         // Clients that were connected to the dead master get an error, and ask again.
         let done = program.running.wait().success();
         assert!(done || hand.way.name == "gateway", "{}", program.running.log());
-        hand.does(&hand.applying("maps", hand.maps()), "unchanged");
+        // Otherwise kubectl parses the OpenAPI document again for each object, which can take longer than the test waits.
+        hand.does(&format!("{} --openapi-patch=false", hand.applying("maps", hand.maps())), "unchanged");
         let there = harbour.kubectl(hand.way, &format!("get configmaps -l of={} -o name", hand.name));
         assert_eq!(there.lines().count(), MAPS);
         hand.does("create configmap after-MINE", "created");
