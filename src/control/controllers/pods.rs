@@ -332,7 +332,7 @@ mod tests {
     use crate::workloads::statefulset::StatefulSets;
 
     #[tokio::test]
-    async fn a_full_cluster_is_reported_in_events_and_status() {
+    async fn pod_create_rejected_by_a_full_store_records_an_event_and_still_updates_status() {
         let (store, direct) = DirectProposer::start();
         let put = |mut value: Value| {
             let kind = kind::by_kind(value["apiVersion"].as_str().unwrap(), value["kind"].as_str().unwrap()).unwrap();

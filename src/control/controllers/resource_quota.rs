@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_tally_that_follows_events_equals_a_new_count() {
+    async fn incrementally_tracked_quota_usage_equals_a_recount() {
         let (store, direct) = DirectProposer::start();
         let (key, kind) = (Key::new(QUOTAS, "d", "q"), kind::by_kind("v1", "Pod").unwrap());
         let quota = json!({"spec": {"hard": {"pods": "9", "count/pods": "9", "requests.cpu": "9"}}});

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn old_events_are_deleted() {
+    async fn expired_events_and_the_oldest_beyond_the_count_limit_are_deleted() {
         let leader = Leader::new();
         for (name, age) in [("a", 3700), ("b", 10), ("c", 20), ("d", 30)] {
             let at = base::clock::now() - jiff::SignedDuration::from_secs(age);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_batches_of_old_events_are_deleted() {
+    async fn expired_events_spanning_several_batches_are_all_deleted() {
         let leader = Leader::new();
         for name in (0..=2 * BATCH).map(|index| format!("e{index}")) {
             let metadata = json!({"name": name, "namespace": "d", "uid": name});
@@ -343,13 +343,13 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_is_twice_as_long_as_the_batch_up_to_a_limit() {
+    fn pause_between_delete_batches_is_twice_the_batch_duration_up_to_a_limit() {
         let pauses = [0, 10, 5_000].map(|millis| pause_after(Duration::from_millis(millis)));
         assert_eq!(pauses, [Duration::ZERO, Duration::from_millis(20), PAUSE_MAX]);
     }
 
     #[test]
-    fn old_and_surplus_events_are_chosen() {
+    fn expired_events_and_the_oldest_beyond_the_count_limit_are_selected_for_deletion() {
         let mut state = State::default();
         let kind = kind::by_kind("v1", "Event").unwrap();
         let now = Timestamp::from_second(1_800_000_000).unwrap();

@@ -397,7 +397,7 @@ async fn a_deployment_rolls_out_rolls_back_scales_and_is_deleted_with_its_depend
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn foreground_deletion_waits_and_orphans_remain() {
+async fn foreground_deletion_removes_the_owner_last_and_orphan_deletion_keeps_dependents() {
     let world = World::start(&["n1"]).await;
     world.until("the namespace is there", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
     let key = world.create(deployment(2, "a"));
@@ -662,7 +662,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_definition_gets_its_names_and_is_deleted_with_its_objects() {
+async fn crd_is_established_once_its_names_are_free_and_deleted_after_its_objects() {
     let world = World::start(&[]).await;
     let first = world.create(definition("widgets", "Widget"));
     world.until("it is established", |world| world.condition(&first, "Established") == "True").await;

@@ -48,7 +48,7 @@ impl Leader {
 }
 
 #[tokio::test]
-async fn an_invalid_change_is_refused() {
+async fn controller_edit_that_fails_validation_is_rejected() {
     let leader = Leader::start();
     let key = leader.put(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "namespace": "d"}}));
     let refused = leader.edit(&key, |value| value["metadata"]["labels"] = json!({"a": "x".repeat(64)})).await;
@@ -58,7 +58,7 @@ async fn an_invalid_change_is_refused() {
 }
 
 #[tokio::test]
-async fn an_empty_list_is_no_change() {
+async fn setting_an_absent_list_to_empty_causes_no_write() {
     let leader = Leader::start();
     let key = leader.put(json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": {"name": "e", "namespace": "d", "generation": 1}}));
@@ -78,7 +78,7 @@ async fn controllers_can_renew_a_secret_that_a_user_made_immutable() {
 }
 
 #[tokio::test]
-async fn masters_and_nodes_of_a_local_cluster_are_endpoints() {
+async fn controllers_may_write_loopback_addresses_to_endpoints() {
     let leader = Leader::start();
     let subsets = json!([{"addresses": [{"ip": "127.0.0.1"}], "ports": [{"port": 6443}]}]);
     let endpoints = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "e", "namespace": "d"}, "subsets": subsets});
@@ -119,7 +119,7 @@ fn pod_variants() -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_spliced_binding_equals_one_of_the_parsed_pod() {
+async fn binding_spliced_into_stored_bytes_equals_binding_the_parsed_pod() {
     let (leader, kind, now) = (Leader::start(), kind::by_kind("v1", "Pod").unwrap(), base::clock::now());
     leader.put(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}));
     for mut pod in pod_variants() {
@@ -155,7 +155,7 @@ async fn a_pod_is_marked_unschedulable_once_per_message() {
 }
 
 #[tokio::test]
-async fn an_edit_of_a_pods_status_equals_one_of_the_parsed_pod() {
+async fn status_edit_of_stored_bytes_equals_editing_the_parsed_pod() {
     let (leader, kind) = (Leader::start(), kind::by_kind("v1", "Pod").unwrap());
     let change = |status: &mut Value| {
         status["phase"] = json!("Running");

@@ -47,7 +47,7 @@ fn pods_of_one_owner_spread_over_the_nodes() {
 }
 
 #[test]
-fn each_placement_counts_for_the_next() {
+fn resources_of_each_placed_pod_are_reserved_before_the_next_is_planned() {
     let pods: Vec<_> = (0..4).map(|number| asking(&format!("p{number}"), "3", "1Gi")).collect();
     let mut places = places(three(), &pods);
     places.sort();
@@ -55,7 +55,7 @@ fn each_placement_counts_for_the_next() {
 }
 
 #[test]
-fn the_higher_priority_goes_first() {
+fn higher_priority_pod_is_scheduled_first() {
     let pods = [asking("low", "3", "1"), {
         let resources = json!({"requests": {"cpu": "3"}});
         pod("high", json!({"priority": 9, "containers": [{"name": "c", "resources": resources}]}))
@@ -64,7 +64,7 @@ fn the_higher_priority_goes_first() {
 }
 
 #[test]
-fn preferences_decide_between_possible_nodes() {
+fn feasible_nodes_are_ranked_by_preferred_affinity_soft_taints_and_load() {
     let prefer = |weight: i32, zone: &str| {
         let expression = json!({"key": "zone", "operator": "In", "values": [zone]});
         json!({"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
@@ -83,7 +83,7 @@ fn rule(kind: &str, topology: &str) -> Value {
 }
 
 #[test]
-fn anti_affinity_keeps_pods_apart_both_ways() {
+fn anti_affinity_of_both_new_and_existing_pods_is_enforced() {
     let loner = |name: &str| labelled(name, json!({"app": "web"}), rule("podAntiAffinity", "kubernetes.io/hostname"));
     let pods: Vec<_> = ["a", "b", "c", "d"].map(loner).into();
     let mut found = places(three(), &pods);
@@ -130,7 +130,7 @@ fn affinity_colocates_pods_and_admits_the_first_one() {
 }
 
 #[test]
-fn spread_constraints_hold_the_skew() {
+fn topology_spread_constraints_enforce_max_skew() {
     let constraint = json!([{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}}}]);
     let even = |name: &str| labelled(name, json!({"app": "web"}), json!({"topologySpreadConstraints": constraint}));
@@ -170,7 +170,7 @@ fn spread_constraints_honor_node_inclusion_policies() {
 }
 
 #[test]
-fn a_thousand_pods_are_planned_at_once() {
+fn one_plan_binds_a_thousand_pods() {
     let nodes: Vec<_> = (0..100).map(|number| node(&format!("n{number:03}"), json!({}), json!({}))).collect();
     let pods: Vec<_> =
         (0..1000).map(|number| labelled(&format!("p{number}"), json!({"app": "web"}), json!({}))).collect();
@@ -179,7 +179,7 @@ fn a_thousand_pods_are_planned_at_once() {
 }
 
 #[test]
-fn equal_pods_evaluate_each_node_once_also_across_plans() {
+fn identical_pods_reuse_node_evaluations_across_plans() {
     for spec in [json!({}), rule("podAntiAffinity", "kubernetes.io/hostname")] {
         let zoned = |number: usize| json!({"topology.kubernetes.io/zone": format!("z{}", number % 3)});
         let mut snapshot =
@@ -194,7 +194,7 @@ fn equal_pods_evaluate_each_node_once_also_across_plans() {
 }
 
 #[test]
-fn a_pod_for_one_node_evaluates_only_that_node() {
+fn pod_pinned_by_node_name_affinity_evaluates_only_that_node() {
     let field = json!({"key": "metadata.name", "operator": "In", "values": ["n2"]});
     let required = json!({"nodeSelectorTerms": [{"matchFields": [field]}]});
     let spec = json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}});

@@ -99,7 +99,7 @@ fn service() -> Value {
 }
 
 #[test]
-fn held_evictions_are_read_from_the_taints() {
+fn unreachable_node_without_a_no_execute_taint_is_reported_as_holding_evictions() {
     for (effects, held) in [(&["NoSchedule"][..], ", and evictions are held"), (&["NoSchedule", "NoExecute"], "")] {
         let taints: Vec<Value> =
             effects.iter().map(|it| json!({"key": "node.kubernetes.io/unreachable", "effect": it})).collect();
@@ -110,7 +110,7 @@ fn held_evictions_are_read_from_the_taints() {
 }
 
 #[test]
-fn a_node_without_addresses_or_router_explains_its_pods_and_services() {
+fn missing_pod_cidr_or_router_on_a_node_is_the_cause_for_its_pods_and_services() {
     let objects = [node("a", &json!({}), &[("Ready", "True")]), pod("p", None, "a", &json!({"phase": "Pending"}))];
     assert_eq!(causes(&report(objects.clone(), Some("pod/p"))), [(Cause::NoPodRange, Severity::Problem)]);
     assert_eq!(report(objects, None).findings[0].affected_count, 2, "the node and the pod share one finding");
@@ -134,7 +134,7 @@ fn routes_are_probed_only_for_a_named_service_and_failures_are_reported() {
 }
 
 #[test]
-fn a_failed_mount_is_read_from_the_pod_or_else_from_its_event() {
+fn mount_failure_is_diagnosed_from_the_pod_condition_or_its_event() {
     let stuck = [ready_node("a"), pod("p", None, "a", &json!({"phase": "Pending"}))];
     let about = json!({"kind": "Pod", "namespace": "default", "name": "p", "uid": "p"});
     let event =
@@ -172,7 +172,7 @@ fn resolved_failures_are_not_reported() {
 }
 
 #[test]
-fn pressure_and_the_limit_of_an_autoscaler_are_read_from_conditions() {
+fn node_pressure_and_autoscaler_limit_are_diagnosed_from_conditions() {
     let full = node("a", &json!({"podCIDR": "10.1.1.0/24"}), &[("Ready", "True"), ("DiskPressure", "True")]);
     assert_eq!(causes(&report([full], None)), [(Cause::NodePressure, Severity::Problem)]);
     let status = json!({"conditions": [{"type": "ScalingLimited", "status": "True", "reason": "TooManyReplicas"}]});
@@ -189,7 +189,7 @@ fn names_are_shell_quoted_in_suggested_commands() {
 }
 
 #[test]
-fn a_clean_exit_is_blamed_on_a_probe_only_at_its_time_and_without_events() {
+fn exit_0_is_blamed_on_the_liveness_probe_only_if_timing_matches_and_no_events_exist() {
     let about = json!({"kind": "Pod", "namespace": "default", "name": "p", "uid": "p"});
     let event = object("v1", "Event", "e", None, json!({"involvedObject": about, "reason": "Started"}));
     for (lifetime, event, cause) in [
@@ -210,7 +210,7 @@ fn a_clean_exit_is_blamed_on_a_probe_only_at_its_time_and_without_events() {
 }
 
 #[test]
-fn a_stopped_sidecar_is_not_blamed() {
+fn failed_pod_is_blamed_on_its_main_container_and_not_its_terminated_sidecar() {
     let ended = |name: &str, code: i32| json!([{"name": name, "state": {"terminated": {"exitCode": code}}}]);
     let status =
         json!({"phase": "Failed", "initContainerStatuses": ended("proxy", 143), "containerStatuses": ended("main", 1)});
@@ -221,7 +221,7 @@ fn a_stopped_sidecar_is_not_blamed() {
 }
 
 #[test]
-fn a_service_leads_to_an_operators_workload_without_pods() {
+fn service_without_pods_is_traced_to_an_operator_owned_workload_scaled_to_zero() {
     let spec = json!({"spec": {"replicas": 0, "template": {"metadata": {"labels": {"app": "web"}}}}});
     let set = object("apps/v1", "StatefulSet", "db", Some(("v1", "ConfigMap", "operator")), spec);
     let objects = [object("v1", "ConfigMap", "operator", None, json!({})), set, service()];

@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn amounts_have_the_units_of_manifests() {
+    fn resource_amounts_are_formatted_as_kubernetes_quantities() {
         let shown =
             [("cpu", 2000), ("cpu", 250), ("memory", 3 << 29), ("memory", 64 << 20), ("memory", 0), ("pods", 3)];
         assert_eq!(shown.map(|(resource, value)| amount(resource, value)), ["2", "250m", "1.5Gi", "64Mi", "0", "3"]);
     }
 
     #[test]
-    fn only_small_differences_are_typos() {
+    fn name_is_suggested_only_within_a_small_edit_distance() {
         assert_eq!(nearest("wbe", ["db", "web", "cache"]), Some("web"));
         assert_eq!(nearest("Web", ["wee", "web"]), Some("web"));
         assert_eq!(nearest("queue", ["db", "web"]), None);

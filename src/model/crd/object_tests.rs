@@ -82,7 +82,7 @@ fn body_is_pruned_and_defaulted_into_an_object() {
 }
 
 #[test]
-fn bodies_that_are_no_object_are_refused() {
+fn malformed_mistyped_or_too_deep_bodies_are_rejected_with_400() {
     let (kind, version) = (kind(), version());
     let deep = (0..600).fold(json!(1), |below, _| json!([below]));
     for (body, message) in [
@@ -158,7 +158,7 @@ fn stored_object_is_pruned_and_defaulted_on_read() {
 }
 
 #[test]
-fn a_new_object_has_no_status() {
+fn status_is_dropped_on_create() {
     let mut object = object(json!({}));
     object["status"] = json!({"replicas": 1});
     prepare_create(&version(), &mut object);

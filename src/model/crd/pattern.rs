@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_patterns_are_refused() {
+    fn patterns_too_long_or_too_large_when_compiled_are_rejected() {
         for pattern in ["((a{100}){100}){100}".to_owned(), "a".repeat(LENGTH_MAX + 1)] {
             assert!(Pattern::new(&pattern).is_err(), "{}", &pattern[..20]);
         }

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_read_and_set() {
+    fn scale_reads_and_writes_replicas_at_the_configured_paths() {
         let mut object = json!({"spec": {"size": 3}, "status": {"size": 2, "selector": "a=b"}});
         let replicas = Replicas { wanted: Some(3), found: 2, selector: "a=b".into() };
         assert_eq!(scale().get(&object), Ok(replicas));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_have_bounds() {
+    fn negative_or_oversized_replicas_fail_validation() {
         for (object, fields) in [
             (json!({"spec": {"size": -1}}), &[".spec.size"][..]),
             (json!({"spec": {"size": 3_000_000_000_u64}}), &[".spec.size"]),

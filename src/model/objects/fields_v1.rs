@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_survive_the_round_trip() {
+    fn field_sets_round_trip_through_fields_v1() {
         for value in [
             json!({}),
             json!({"f:data": {}}),
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_keys_are_spelled_as_the_parser_would_spell_them() {
+    fn keys_on_the_fast_path_are_unchanged_by_json_reserialization() {
         let mut random = StdRng::seed_from_u64(1);
         let parts = ["a", "é", " ", "\"", "\\", "\\u0061", ":", ",", "\n", "\u{7f}", "}", "\":\"", "\",\""];
         let mut plain = 0;

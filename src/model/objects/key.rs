@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resource_knows_its_group() {
+    fn resource_name_splits_into_plural_and_group() {
         let deployments = Resource::new("apps", "deployments");
         assert_eq!(deployments.as_str(), "deployments.apps");
         assert_eq!((deployments.plural(), deployments.group()), ("deployments", "apps"));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_order_as_lists_do() {
+    fn keys_sort_by_resource_then_namespace_then_name() {
         let mut keys = [Key::new("pods", "b", "a"), Key::new("pods", "a", "z"), Key::new("nodes", "", "n")];
         keys.sort();
         assert_eq!(keys.map(|k| k.to_string()), ["nodes/n", "pods/a/z", "pods/b/a"]);

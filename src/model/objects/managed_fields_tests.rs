@@ -42,7 +42,7 @@ fn owners(object: &Value) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn entries_that_cannot_be_read_are_refused() {
+fn malformed_managed_fields_entries_are_rejected_with_422() {
     let good = json!({"manager": "m", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {}}});
     for (change, field, text) in [
         (json!({"operation": "Delete"}), "metadata.managedFields[0].operation", "must be `Apply` or `Update`"),
@@ -208,7 +208,7 @@ fn oldest_update_entries_are_merged_beyond_the_limit() {
 }
 
 #[test]
-fn managers_come_from_user_agents() {
+fn field_manager_name_is_derived_from_the_user_agent() {
     let long = "ü".repeat(200);
     for (agent, manager) in [
         ("", ""),
@@ -223,7 +223,7 @@ fn managers_come_from_user_agents() {
 }
 
 #[test]
-fn changes_are_the_same_without_a_copy_of_the_old_object() {
+fn changed_fields_are_the_same_with_and_without_copying_the_old_object() {
     let mut random = StdRng::seed_from_u64(3);
     let mut direct = 0;
     for sample in crate::kinds::tests::samples::samples() {

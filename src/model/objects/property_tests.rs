@@ -72,7 +72,7 @@ fn write_leaf(object: &mut Leaves, path: &[String], value: &Value) {
 }
 
 #[test]
-fn a_merge_patch_writes_each_of_its_leaves() {
+fn random_merge_patches_match_a_leaf_by_leaf_reference_model() {
     for seed in 0..3000 {
         let mut random = StdRng::seed_from_u64(seed);
         let (object, change) = (some_object(&mut random, 3), some_object(&mut random, 3));

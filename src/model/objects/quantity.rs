@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_compare_and_add() {
+    fn quantities_compare_add_and_convert_across_units() {
         let of = |text: &str| text.parse::<Quantity>().unwrap();
         for (text, milli, units) in [
             ("100m", 100, 1),

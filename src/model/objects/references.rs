@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_are_found_wherever_a_pod_may_have_them() {
+    fn secret_and_config_map_references_are_found_in_volumes_env_and_pull_secrets() {
         let spec = json!({
             "serviceAccountName": "robot",
             "imagePullSecrets": [{"name": "pull"}],

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_time_is_found() {
+    fn next_returns_the_first_scheduled_time_after_the_given_one() {
         // A Thursday.
         let after = "2026-12-17T20:07:13Z";
         for (text, expected) in [
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_time_is_found() {
+    fn last_returns_the_latest_scheduled_time_within_the_interval() {
         let until = "2026-12-17T20:07:13Z";
         for (text, after, expected) in [
             ("* * * * *", "2020-01-01T00:00:00Z", Some("2026-12-17T20:07:00Z")),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_time_is_the_first_that_matches() {
+    fn next_agrees_with_a_minute_by_minute_search_in_several_time_zones() {
         // Every minute of the years, looked at one by one, as far as is needed.
         let texts = ["7 */5 * * *", "0 3 1-7 * 1", "15,45 22 * 2,12 *", "*/7 0 10/9 * 3-5"];
         for zone_name in ["UTC", "Europe/Berlin", "Australia/Lord_Howe"] {

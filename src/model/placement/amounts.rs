@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pods_request_is_its_containers_or_its_largest_init_container() {
+    fn pod_request_is_the_larger_of_the_container_sum_and_the_largest_init_container() {
         let container =
             |cpu: &str, memory: &str| json!({"name": "c", "resources": {"requests": {"cpu": cpu, "memory": memory}}});
         let mut sidecar = container("100m", "5");

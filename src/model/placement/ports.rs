@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_collide_on_common_addresses_of_one_protocol() {
+    fn host_ports_conflict_only_with_the_same_port_protocol_and_an_overlapping_address() {
         for (wanted, held, expected) in [
             (one("", 80, "TCP"), one("10.0.0.1", 80, "TCP"), true),
             (one("10.0.0.1", 80, "TCP"), one("0.0.0.0", 80, "TCP"), true),

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn selected_roles_are_united_in_order_of_their_names() {
+    fn aggregated_role_is_the_union_of_the_selected_roles_in_name_order() {
         let all = [
             role("b", "x", &["get - pods", "get - secrets"]),
             role("a", "x", &["list - pods", "get - secrets"]),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_never_gathers_its_own_rules() {
+    fn aggregated_role_does_not_aggregate_its_own_rules() {
         let mut own = aggregated("r", json!([{"matchLabels": {"x": "true"}}]));
         own["rules"] = json!([rule("* * *").to_value()]);
         let all = [own.clone(), role("a", "x", &["get - pods"])];

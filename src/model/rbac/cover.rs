@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rules_of_one_resource_are_merged() {
+    fn compaction_merges_only_the_verbs_of_rules_for_the_same_single_resource() {
         assert_eq!(
             compact(&rules(&[
                 "get - pods",

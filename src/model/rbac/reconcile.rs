@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_get_what_is_missing_and_keep_the_rest() {
+    fn reconcile_adds_missing_rules_and_keeps_existing_ones() {
         let expected = role(&["get,list - pods", "get - secrets a"]);
         let kind = RbacKind::ClusterRole;
         assert_eq!(step(kind, None, &expected), Ok(Step::Create(expected.clone())));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_and_annotations_are_added_and_never_changed() {
+    fn reconcile_adds_missing_metadata_and_keeps_existing_label_values() {
         let expected = role(&[]);
         let existing = with(role(&[]), |role| {
             role["metadata"] = json!({"name": "r", "uid": "u", "labels": {"l": "2", "m": "3"}});
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_are_added_and_unexpected_aggregation_is_removed() {
+    fn reconcile_adds_missing_selectors_and_removes_an_unexpected_aggregation_rule() {
         let selecting = |labels: &[&str]| {
             with(role(&[]), |role| {
                 let selectors: Value = labels.iter().map(|label| json!({"matchLabels": {*label: "true"}})).collect();

@@ -265,7 +265,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn rules_are_read_written_and_shown() {
+    fn rules_round_trip_through_json_and_malformed_ones_are_rejected() {
         let value = json!([
             {"apiGroups": ["", "apps"], "resources": ["pods"], "resourceNames": ["a"], "verbs": ["get", "list"]},
             {"nonResourceURLs": ["/a"], "verbs": ["get"], "resources": null},

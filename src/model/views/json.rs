@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_key_is_an_ordinary_key() {
+    fn key_reserved_by_serde_json_is_parsed_as_an_ordinary_key() {
         for inner in [json!(1), json!("[1]")] {
             let value = json!({"a": {RESERVED_KEY: inner, "b": 2}});
             assert_eq!(parse(value.to_string().as_bytes()).unwrap(), value);

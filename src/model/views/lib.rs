@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn error_for_a_value_has_no_position() {
+    fn error_from_decoding_a_parsed_value_has_no_line_or_column() {
         let error = from_value::<Pod>(json!({"spec": 7})).unwrap_err();
         assert_eq!(error.to_string(), "invalid type: integer `7`, expected PodSpec");
     }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn every_address_of_a_member_is_replaced() {
+    fn address_rewrite_updates_log_and_applied_membership_and_drops_the_snapshot() {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(folder.path()).unwrap();
         let at = |index: u64| LogId::new(CommittedLeaderId::new(1, 7), index);

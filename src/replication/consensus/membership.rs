@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_voter_waits_for_the_third() {
+    fn second_master_is_promoted_to_voter_only_together_with_the_third() {
         assert_eq!(next_voters(&view(&[&[1]], &[1], &[1])), None);
         assert_eq!(next_voters(&view(&[&[1]], &[1, 2], &[1, 2])), None);
         assert_eq!(next_voters(&view(&[&[1]], &[1, 2, 3], &[1, 2])), None);
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_waits_for_masters_that_lag_and_is_refused_for_dead_ones() {
+    fn removal_is_retryable_if_a_remaining_voter_lags_and_rejected_if_it_is_dead() {
         let mut view = view(&[&[1, 2, 3]], &[1, 2, 3], &[1, 2]);
         assert!(matches!(may_remove(&view, 3), Ok(())));
         assert!(matches!(may_remove(&view, 2), Err(Error::Unavailable(_))));
@@ -507,12 +507,12 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_change_is_completed() {
+    fn interrupted_joint_consensus_change_is_completed() {
         assert_eq!(next_voters(&view(&[&[1], &[1, 2, 3]], &[1, 2, 3], &[1])), Some(set(&[1, 2, 3])));
     }
 
     #[test]
-    fn a_master_with_a_new_id_replaces_the_old_one_of_its_name() {
+    fn master_with_a_new_id_replaces_the_voter_of_the_same_name_once_that_is_dead() {
         let mut view = view(&[&[1, 2, 3]], &[1, 2, 3, 4], &[1, 2, 4]);
         view.names.insert(4, "m3".into());
         assert_eq!(next_voters(&view), None, "the old one still answers");

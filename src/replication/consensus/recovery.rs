@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_log_is_kept_and_revisions_jump() {
+    fn recovery_applies_the_whole_log_and_skips_revisions_to_force_relists() {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(&folder.path().join("data")).unwrap();
         let owner = Owner { cluster: "c".into(), id: 1 };

@@ -113,7 +113,7 @@ fn open_as(dir: &Path, owner: &Owner) -> Result<Storage, Error> {
 }
 
 #[test]
-fn a_folder_belongs_to_one_master() {
+fn data_directory_of_another_master_or_cluster_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let own = owner("c-1", 7);
     drop(open_as(folder.path(), &own).unwrap());
@@ -137,7 +137,7 @@ fn a_folder_belongs_to_one_master() {
 }
 
 #[test]
-fn an_old_folder_without_an_owner_gets_one() {
+fn data_directory_without_an_owner_record_is_claimed_on_open() {
     let folder = tempfile::tempdir().unwrap();
     let old = Storage::open(folder.path()).unwrap();
     synced(&old, |batch| batch.vote(b"vote".to_vec()));
@@ -158,7 +158,7 @@ fn open_database_cannot_be_opened_a_second_time() {
 }
 
 #[test]
-fn a_newer_format_is_refused() {
+fn data_directory_with_a_newer_or_missing_format_file_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     drop(Storage::open(folder.path()).unwrap());
     fs::write(folder.path().join("FORMAT"), "2\n").unwrap();
@@ -202,7 +202,7 @@ fn newest_wal(dir: &Path) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_torn_end_of_the_log_is_tolerated() {
+fn torn_write_at_the_end_of_the_wal_loses_only_the_last_entry() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(&folder.path().join("live")).unwrap();
     for index in 1..=10 {
@@ -218,7 +218,7 @@ fn a_torn_end_of_the_log_is_tolerated() {
 }
 
 #[test]
-fn other_damage_refuses_to_start_and_names_the_file() {
+fn corruption_inside_the_wal_fails_the_open_and_names_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(&folder.path().join("live")).unwrap();
     for index in 1..=10 {
@@ -253,7 +253,7 @@ fn a_compaction_needs_as_much_space_as_the_largest_column_family() {
 }
 
 #[test]
-fn a_damaged_table_is_refused_when_it_is_read() {
+fn reading_a_corrupted_sst_file_fails_and_names_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let storage = Storage::open(folder.path()).unwrap();
     for index in 1..=10 {

@@ -60,7 +60,7 @@ fn assert_lookups_equal_scans(state: &State) {
 }
 
 #[test]
-fn lookups_equal_scans_after_random_changes() {
+fn index_lookups_equal_full_scans_after_random_changes() {
     let mut seed = 7_u64;
     let mut below = |bound: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -81,7 +81,7 @@ fn lookups_equal_scans_after_random_changes() {
 }
 
 #[test]
-fn a_selector_visits_only_what_its_rarest_label_selects() {
+fn selector_lookup_visits_only_objects_with_its_most_selective_label() {
     let mut state = State::default();
     apply(&mut state, 1, (0..1_000).map(|n| pod("x", &format!("p{n}"), [n % 100, 0, 0, 0], false)).collect());
     let (before, selector) = (state.visits(), Labels::parse("tier=t0,app=a7").unwrap());

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_encoded_as_in_released_snapshots() {
+    fn row_encoding_is_compatible_with_snapshots_of_released_versions() {
         let row = Row { table: Table::History, key: vec![0, 255], value: vec![254; 300] };
         let released = command::encode(command::FORMAT, "a row", &(row.table, &row.key, &row.value)).unwrap();
         assert_eq!(command::encode(command::FORMAT, "a row", &row).unwrap(), released);

@@ -121,7 +121,7 @@ fn state_reloaded_from_rows_equals_the_original() {
 }
 
 #[test]
-fn writes_make_the_same_rows_as_a_snapshot() {
+fn incrementally_written_rows_equal_the_rows_of_a_snapshot() {
     let mut state = State::default();
     let mut disk = std::collections::BTreeMap::new();
     let steps = [
@@ -144,7 +144,7 @@ fn writes_make_the_same_rows_as_a_snapshot() {
 }
 
 #[test]
-fn preconditions_refuse_the_whole_transaction() {
+fn failed_precondition_rejects_the_whole_transaction() {
     let absent = |name| Precondition::Absent(key(name));
     let unchanged = |name, revision| Precondition::Unchanged { key: key(name), revision: Revision(revision) };
     let exists = |name, uid: Option<&str>| Precondition::Exists { key: key(name), uid: uid.map(Into::into) };
@@ -321,7 +321,7 @@ impl Sealer for Turned {
 }
 
 #[test]
-fn a_rewrite_keeps_the_revision_and_makes_no_event() {
+fn re_encrypting_an_object_keeps_its_revision_and_emits_no_event() {
     let mut state = State::sealed_by(Arc::new(Turned::default()));
     let sealed = |state: &State, data: &str| {
         let sealer = state.sealer().expect("one");
@@ -383,7 +383,7 @@ fn unknown_cluster_level_is_rejected_in_the_log_and_on_load() {
 }
 
 #[test]
-fn a_command_of_a_later_level_is_refused_by_its_format() {
+fn command_of_a_newer_cluster_level_fails_to_decode_with_an_upgrade_hint() {
     let next = Command::lead(level::LEVEL + 1, 1, 2);
     assert_ne!(next, Command::lead(level::LEVEL, 1, 2));
     let error = Command::decode(&next.encode().expect("it encodes")).expect_err("it is not known").to_string();

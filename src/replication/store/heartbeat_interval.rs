@@ -88,7 +88,7 @@ mod tests {
     use crate::testing::DirectProposer;
 
     #[test]
-    fn the_interval_grows_only_in_large_clusters() {
+    fn heartbeat_interval_grows_only_in_large_clusters() {
         let seconds = [0, 749, 750, 1_003, 5_000, 9_000].map(|agents| for_agents(agents).as_secs());
         assert_eq!(seconds, [1, 1, 2, 2, 10, 10]);
     }

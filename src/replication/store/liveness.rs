@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn each_heartbeat_gets_a_bounded_share_of_the_suspects() {
+    fn each_heartbeat_response_assigns_a_bounded_number_of_suspect_nodes_to_probe() {
         let liveness = Liveness::default();
         for number in 0..3 * PROBES_MAX {
             liveness.suspect(&format!("n{number}"));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn few_agents_probe_a_suspect_in_each_round() {
+    async fn suspect_node_is_probed_by_a_fixed_number_of_agents_per_round() {
         let liveness = Liveness::default();
         liveness.suspect("silent");
         for _ in 0..2 {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_node_makes_room_in_a_full_table() {
+    fn deleting_a_node_frees_a_slot_in_a_full_liveness_table() {
         let liveness = Liveness::default();
         for number in 0..=NODES_MAX {
             liveness.record(heartbeat(&format!("n{number}"), None));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_results_count_only_during_the_current_silence() {
+    fn probe_results_are_kept_only_while_the_node_is_suspect() {
         let liveness = Liveness::default();
         let report = || heartbeat("b", Some(RouterProbes { reached: vec!["a".into()], failed: Vec::new() }));
         liveness.record(report());

@@ -50,7 +50,7 @@ async fn a_watch_sees_each_change_of_its_resource_once_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_burst_comes_in_batches_without_a_gap() {
+async fn watch_delivers_a_burst_of_events_in_batches_and_loses_none() {
     let (store, _) = DirectProposer::start();
     for number in 0..1_200 {
         put(&store, "configmaps", &format!("n{number}"), vec![]).await.unwrap();
@@ -90,7 +90,7 @@ async fn watch_from_a_compacted_revision_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_of_the_future_is_waited_for_and_then_refused() {
+async fn read_of_a_future_revision_waits_for_it_and_fails_at_the_deadline() {
     let (store, _) = DirectProposer::start();
     let refused = store.not_older_than(Revision(1), soon()).await.map(|state| state.revision());
     assert_eq!(refused, Err(Error::Future { asked: Revision(1), have: Revision(0) }));
@@ -103,7 +103,7 @@ async fn a_revision_of_the_future_is_waited_for_and_then_refused() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_object() {
+async fn failed_precondition_error_names_the_key() {
     let (store, _) = DirectProposer::start();
     put(&store, "configmaps", "a", vec![]).await.unwrap();
     let key = Key::new("configmaps", "d", "a");
@@ -190,7 +190,7 @@ async fn full_store_accepts_essential_and_shrinking_writes() {
 }
 
 #[tokio::test]
-async fn while_disks_are_nearly_full_nothing_grows_and_nothing_large_is_rewritten() {
+async fn disk_pressure_rejects_growing_writes_and_rewrites_of_large_objects() {
     let (store, direct) = DirectProposer::start();
     direct.write(vec![holding("large", 100_000, false), holding("small", 1_000, false)]);
     let write = async |change: Change| {
@@ -216,7 +216,7 @@ async fn while_disks_are_nearly_full_nothing_grows_and_nothing_large_is_rewritte
 }
 
 #[tokio::test]
-async fn a_full_state_refuses_before_anything_is_proposed() {
+async fn full_store_rejects_a_growing_write_before_proposing_it() {
     let (store, direct) = DirectProposer::start();
     direct.write(vec![holding("a", 10_000, false), holding("b", 10_000, false)]);
     let full = store.clone().limited_to(store.current().bytes());

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_described() {
+    fn every_built_in_kind_has_a_cel_type_with_kind_api_version_and_name() {
         for kind in objects::kind::all() {
             let message = fields::message(&kind.message).expect("in the table");
             let environment = Environment::default().with("object", of_message(message, &kind.kind));

@@ -99,7 +99,7 @@ fn class(name: &str, value: i64, default: bool) -> Value {
 }
 
 #[test]
-fn priority_comes_from_classes_only() {
+fn pod_priority_is_set_from_its_priority_class_and_conflicting_values_are_rejected() {
     let classes = [class("high", 1000, false), class("usual", 10, true)];
     let with = |spec: Value| {
         let mut spec = spec;

@@ -149,7 +149,7 @@ fn invalid_pod_security_labels_are_rejected_or_treated_as_restricted() {
 }
 
 #[test]
-fn templates_and_raised_levels_warn() {
+fn pod_security_warns_about_violating_templates_and_existing_pods_when_tightened() {
     let state = state(&[
         namespace(json!({"enforce": "baseline"})),
         pod(json!({"hostNetwork": true, "containers": [{"name": "a", "image": "i"}]})),

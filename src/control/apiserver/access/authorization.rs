@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn only_requests_for_related_objects_skip_the_handlers_read_barrier() {
+    fn only_node_gets_of_pod_related_objects_skip_the_handlers_read_barrier() {
         let node = Caller::authenticated(names::node_user("n1"), [names::GROUP_NODES.to_owned()]);
         let secret = attributes("get", "secrets", "d", "s");
         assert!(waits_for_latest(&node, &secret));

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_tasks_run_between_the_slices_of_a_flood() {
+    async fn request_flood_delays_another_caller_by_only_one_time_slice() {
         const REQUESTS: u32 = 20;
         let (pacer, served) = (Arc::new(Pacer::default()), Arc::new(AtomicU32::new(0)));
         let mut flood = task::JoinSet::new();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slice_wakes_a_limited_number_of_tasks() {
+    async fn each_time_slice_wakes_a_limited_number_of_waiting_tasks() {
         let slice = Arc::new(Slice::default());
         let mut waiting: Vec<_> = (0..3 * WOKEN_MAX).map(|_| Slice::enqueue(&slice)).collect();
         assert!(slice.start_next());

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_is_never_behind_the_state() {
+    fn rbac_index_reflects_role_and_binding_changes_immediately() {
         let (store, direct) = DirectProposer::start();
         let roles = Roles::default();
         assert!(!may(&roles.index(&store), "get"));

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn event_size_is_bounded() {
+    fn oversized_audit_event_is_truncated_to_the_line_limit() {
         let long = "x".repeat(2 * LINE_BYTES_MAX);
         let mut record = Record { uri: long.clone(), user_agent: long.clone(), ..Record::default() };
         for at in 0..1000 {

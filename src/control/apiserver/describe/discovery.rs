@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_list_all_their_versions() {
+    fn group_discovery_lists_every_version_and_the_preferred_one() {
         let (_, body) = text("/apis/autoscaling", None);
         let group: Value = serde_json::from_str(&body).expect("JSON");
         let versions: Vec<&Value> =

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn protocols_are_chosen_as_upstream_does() {
+    fn websocket_subprotocol_is_negotiated_like_upstream() {
         let choose = |offered: &[&str], framing| {
             let offered: Vec<String> = offered.iter().map(|one| (*one).to_owned()).collect();
             protocol(&offered, framing).map_err(|status| status.code)

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_and_callers_are_not_forwarded() {
+    fn credential_identity_and_hop_by_hop_headers_are_not_forwarded() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("authorization", "Bearer x"),

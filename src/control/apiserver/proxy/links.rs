@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_copied() {
+    fn relative_links_comments_and_incomplete_tags_are_left_unchanged() {
         for page in [
             &b"<A HREF='relative' src=/a><div href=/a><p>href=\"/a\""[..],
             b"<!-- <a href=/a> --><textarea><a href=/a></textarea><plaintext><a href=/a>",

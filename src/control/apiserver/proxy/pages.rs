@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_take_memory_until_they_are_sent() {
+    async fn html_is_not_rewritten_while_unsent_pages_exhaust_the_memory_budget() {
         // Enough for one page and its rewritten form.
         static SMALL: Semaphore = Semaphore::const_new(2 * PAGE.len() + 2);
         let respond = async || rewrite_within(&SMALL, reply::of(200, "text/html", PAGE), links()).await.unwrap();

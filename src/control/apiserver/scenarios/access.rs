@@ -125,7 +125,7 @@ async fn node_is_denied_the_status_pods_and_secrets_of_other_nodes() {
 }
 
 #[tokio::test]
-async fn heartbeat_and_join_endpoints_check_their_callers() {
+async fn heartbeat_needs_the_nodes_own_identity_and_join_needs_a_valid_token() {
     let world = World::new().await;
     let beat = |caller, body: &'static [u8]| world.send(caller, "POST", "/barque/v1/heartbeat", &[], body);
     let own = br#"{"node":"n1","uid":"u"}"#;
@@ -215,7 +215,7 @@ async fn requests_to_unreachable_pods_return_the_reason() {
 }
 
 #[tokio::test]
-async fn only_administrators_change_the_cluster() {
+async fn cluster_management_endpoints_reject_non_administrators() {
     let world = World::governed().await;
     let (level, removal) = ("/barque/v1/level", "/barque/v1/masters/remove");
     let replacement = ("/barque/v1/keys/replace", r#"{"finish": true}"#);

@@ -88,7 +88,7 @@ async fn invalid_pod_security_labels_are_rejected_on_create_and_patch() {
 }
 
 #[tokio::test]
-async fn templates_warn_and_pods_are_refused() {
+async fn pod_security_violation_warns_for_a_deployment_and_rejects_a_pod() {
     let world = World::new().await;
     world.label(json!({"pod-security.kubernetes.io/enforce": "restricted"})).await;
     let answer = world.post(DEPLOYMENTS, &deployment("web", 1)).await;
@@ -131,7 +131,7 @@ async fn limit_range_supplies_defaults_and_is_enforced_on_create_apply_and_dry_r
 }
 
 #[tokio::test]
-async fn priority_is_written_and_survives_an_update() {
+async fn pod_gets_the_priority_of_its_class_and_keeps_it_when_an_update_omits_it() {
     let world = World::new().await;
     let class = json!({"metadata": {"name": "high"}, "value": 1000});
     world.post("/apis/scheduling.k8s.io/v1/priorityclasses", &class).await.expect(201);
@@ -157,7 +157,7 @@ async fn priority_is_written_and_survives_an_update() {
 }
 
 #[tokio::test]
-async fn a_quota_is_charged_with_what_is_created() {
+async fn creates_are_charged_to_quota_but_dry_runs_and_updates_are_not() {
     let world = World::new().await;
     let hard = json!({"count/configmaps": "2", "pods": "1"});
     world.counted_quota("q", &hard, &json!({"count/configmaps": "0", "pods": "0"}));
@@ -496,7 +496,7 @@ async fn policy_params_require_read_access_by_the_policy_author() {
 }
 
 #[tokio::test]
-async fn policies_see_the_options_of_a_request() {
+async fn admission_policy_expressions_can_read_request_options() {
     let world = World::new().await;
     let expression = "request.options.kind == 'DeleteOptions' ? request.options.?gracePeriodSeconds.orValue(1) != 0 \
                       : request.options.?fieldManager.orValue('') != 'eve'";

@@ -97,7 +97,7 @@ fn ask(method: &str, path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn autoscalers_get_and_put_whole_objects() {
+async fn autoscaler_client_sends_json_gets_and_puts_to_an_aggregated_server() {
     let (served, wardle) = with_wardle().await;
     let api_service = served.world.get(&format!("{SERVICES}/v1.wardle.example.com")).await.expect(200);
     let path = "/apis/wardle.example.com/v1/namespaces/d/pods/*/load?labelSelector=app%3Dweb";

@@ -37,7 +37,7 @@ fn processor_ticks() -> u64 {
 }
 
 #[tokio::test]
-async fn small_requests_do_not_grow_into_large_ones() {
+async fn yaml_patch_and_gzip_bombs_are_rejected_with_bounded_cpu_and_memory() {
     let world = World::new().await;
     let (there, apply) = (format!("{CM}/there"), format!("{CM}/there?fieldManager=m"));
     world.post(CM, &config_map("there")).await.expect(201);

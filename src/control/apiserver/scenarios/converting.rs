@@ -64,7 +64,7 @@ async fn watch(world: &World, path: &str, rest: &str) -> Lines {
 }
 
 #[tokio::test]
-async fn every_verb_works_in_every_version() {
+async fn every_verb_works_in_a_crd_version_that_needs_webhook_conversion() {
     let world = World::new().await;
     let hook = converting().await;
     world.define(&sites(&hook.client)).await;
@@ -124,7 +124,7 @@ async fn every_verb_works_in_every_version() {
 }
 
 #[tokio::test]
-async fn a_watch_shows_each_change_in_order_in_its_version() {
+async fn watch_events_arrive_in_order_and_converted_to_the_requested_version() {
     let world = World::new().await;
     let hook = converting().await;
     world.define(&sites(&hook.client)).await;

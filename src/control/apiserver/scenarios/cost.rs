@@ -108,7 +108,7 @@ async fn later_pages_report_remaining_items_without_rescanning_objects_or_histor
 }
 
 #[tokio::test]
-async fn a_selector_without_an_index_is_scanned_in_steps() {
+async fn unindexed_field_selector_finds_a_match_beyond_the_first_scan_batch() {
     let world = cluster(2 * SCAN_MAX + 1).await;
     world.direct.write(vec![stored_pod("z", "n", json!({"podIP": "10.0.0.1"}))]);
     let path = format!("{PODS}?fieldSelector=status.podIP%3D10.0.0.1");

@@ -360,7 +360,7 @@ async fn cluster_scoped_custom_resource_has_no_namespace() {
 }
 
 #[tokio::test]
-async fn watches_show_the_version_and_end_when_the_definition_changes() {
+async fn watch_returns_the_requested_version_and_ends_when_the_crd_spec_changes() {
     let world = World::new().await;
     world.define(&crontabs()).await;
     let mut lines = Lines::of(

@@ -37,7 +37,7 @@ fn families(world: &World, service: &Value) -> String {
 }
 
 #[tokio::test]
-async fn a_service_follows_its_policy_while_the_cluster_gains_ipv6() {
+async fn service_ips_follow_ip_family_policy_when_the_cluster_becomes_dual_stack() {
     let world = World::new().await;
     world.found_as(Network::DEFAULT);
     let require = json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}});

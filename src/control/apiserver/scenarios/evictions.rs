@@ -81,7 +81,7 @@ async fn exhausted_disruption_budget_rejects_eviction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn no_two_evictions_share_a_disruption() {
+async fn concurrent_evictions_never_exceed_the_disruption_budget() {
     let world = Arc::new(World::new().await);
     for number in 0..12 {
         running(&world, &format!("p{number}"), json!({"app": "x"})).await;

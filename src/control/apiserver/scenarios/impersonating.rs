@@ -91,7 +91,7 @@ async fn forbidden_impersonation_names_the_missing_permission() {
 }
 
 #[tokio::test]
-async fn incomplete_and_forged_headers_are_refused() {
+async fn malformed_impersonation_gets_400_and_forged_front_proxy_headers_are_ignored() {
     let world = world().await;
     for headers in [
         vec![("Impersonate-Group", "staff")],

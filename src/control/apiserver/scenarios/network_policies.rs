@@ -24,7 +24,7 @@ async fn a_node_reads_only_its_own_policies() {
 }
 
 #[tokio::test]
-async fn a_large_update_comes_in_several_lines_and_changes_follow() {
+async fn policy_feed_splits_a_large_update_into_several_batches() {
     let world = World::new().await;
     let record = objects::records::level::record(state::level::NETWORK_POLICIES, "u", base::clock::now()).unwrap();
     world.direct.write(vec![Change::Put { key: objects::records::level::record_key(), object: Arc::new(record) }]);

@@ -263,7 +263,7 @@ async fn node_evicts_only_its_own_pods_and_cannot_delete_itself_to_drop_taints_o
 }
 
 #[tokio::test]
-async fn a_large_cluster_asks_for_fewer_heartbeats() {
+async fn heartbeat_response_raises_the_interval_in_a_large_cluster() {
     let world = World::new().await;
     let node = |number: usize| {
         let name = format!("agent-{number}");

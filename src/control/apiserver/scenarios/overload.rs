@@ -9,7 +9,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/d/configmaps";
 const PODS: &str = "/api/v1/namespaces/d/pods";
 
 #[tokio::test(start_paused = true)]
-async fn requests_beyond_a_share_wait_and_then_get_429() {
+async fn writes_beyond_a_users_concurrency_share_are_queued_and_then_get_429() {
     let world = World::with(Options { writes_max: 2, ..Options::default() }, Stopping::never()).await;
     let flood = |count: usize| {
         let world = &world;
@@ -31,7 +31,7 @@ async fn requests_beyond_a_share_wait_and_then_get_429() {
 }
 
 #[tokio::test]
-async fn all_nodes_together_have_more_watches_than_users() {
+async fn node_watches_are_limited_per_node_and_not_by_the_total_limit_for_users() {
     let world = World::with(Options { longrunning_max: 4, ..Options::default() }, Stopping::never()).await;
     let mut held = Vec::new();
     for at in 0..10 {
@@ -43,7 +43,7 @@ async fn all_nodes_together_have_more_watches_than_users() {
 }
 
 #[tokio::test]
-async fn pods_that_outrun_the_scheduler_get_429_in_their_namespace() {
+async fn pod_and_workload_creates_get_429_in_a_namespace_with_a_full_scheduling_backlog() {
     let world = World::with(Options { backlog_max: 8, ..Options::default() }, Stopping::never()).await;
     let deployments = "/apis/apps/v1/namespaces/d/deployments";
     world.post(deployments, &deployment("unseen", 1)).await.expect(201);
@@ -83,7 +83,7 @@ async fn a_node_cannot_write_the_status_of_a_pod_that_replaced_its_own() {
 }
 
 #[tokio::test]
-async fn a_node_cannot_test_the_fields_of_a_pod_that_replaced_its_own() {
+async fn node_json_patch_gets_403_if_its_pod_is_concurrently_replaced_on_another_node() {
     let world = World::new().await;
     world.direct.write(vec![stored_pod("a", "n1", json!({"reason": "r"}))]);
     world.direct.before_next_proposal(|direct| drop(direct.write(vec![stored_pod("a", "n2", json!({}))])));

@@ -69,7 +69,7 @@ async fn node_keeps_its_pod_cidr_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_masters_never_give_one_range_to_two_nodes() {
+async fn concurrent_node_creates_on_two_masters_get_distinct_pod_cidrs() {
     let world = World::new().await;
     world.found("10.1.0.0/20");
     let create = |world: World, from: usize| async move {
@@ -90,7 +90,7 @@ async fn two_masters_never_give_one_range_to_two_nodes() {
 }
 
 #[tokio::test]
-async fn a_node_of_a_dual_stack_cluster_has_two_ranges() {
+async fn node_in_a_dual_stack_cluster_gets_two_pod_cidrs() {
     let world = World::new().await;
     world.found_as(Network::DEFAULT.with_ipv6(Some("fd12::/60"), Some("fd13::/112")).unwrap());
     let made = world.post(NODES, &named("n1")).await.expect(201);

@@ -109,7 +109,7 @@ async fn ephemeral_containers_go_through_admission() {
 }
 
 #[tokio::test]
-async fn a_pod_is_resized_and_nothing_else_changes() {
+async fn resize_subresource_changes_only_resources_and_is_subject_to_admission() {
     let world = World::new().await;
     let resources = |cpu: &str| json!({"requests": {"cpu": cpu, "memory": "64Mi"}, "limits": {"memory": "1Gi"}});
     let mut small = pod("p");

@@ -44,7 +44,7 @@ async fn lists_are_filtered_by_selectors() {
 }
 
 #[tokio::test]
-async fn pages_are_of_one_revision() {
+async fn paginated_list_returns_every_page_at_the_first_pages_resource_version() {
     let world = filled().await;
     let first = world.get(&format!("{CM}?limit=2")).await.expect(200);
     assert_eq!((names(&first), &first["metadata"]["remainingItemCount"]), (vec!["a", "b"], &json!(3)));

@@ -134,7 +134,7 @@ async fn unservable_metrics_requests_return_the_reason() {
 }
 
 #[tokio::test]
-async fn usage_comes_as_a_table_as_metadata_and_to_clients_that_prefer_protobuf() {
+async fn metrics_are_served_as_table_or_metadata_and_as_json_if_protobuf_is_preferred() {
     let world = measured().await;
     for (path, rows) in [("namespaces/d/pods", 2), ("namespaces/d/pods/db", 1)] {
         let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -155,7 +155,7 @@ async fn usage_comes_as_a_table_as_metadata_and_to_clients_that_prefer_protobuf(
 }
 
 #[tokio::test]
-async fn a_long_list_is_complete_whichever_batches_have_samples() {
+async fn pod_metrics_list_spanning_several_batches_contains_every_sampled_pod() {
     let world = World::new().await;
     let all: Vec<String> = (0..3 * NAMES_MAX + 1).map(|number| format!("p{number:04}")).collect();
     world.direct.write(all.iter().map(|name| stored_pod(name, "n1", "Running")).collect());
@@ -166,7 +166,7 @@ async fn a_long_list_is_complete_whichever_batches_have_samples() {
 }
 
 #[tokio::test]
-async fn a_node_reports_only_itself_and_its_own_pods() {
+async fn node_may_report_usage_only_for_itself_and_its_own_pods() {
     let world = measured().await;
     for caller in [node("n2"), admin()] {
         send(&world, caller, &report("n1", Vec::new())).await.expect(403);
@@ -187,7 +187,7 @@ async fn a_node_reports_only_itself_and_its_own_pods() {
 }
 
 #[tokio::test]
-async fn viewers_read_usage_and_others_do_not() {
+async fn reading_metrics_requires_a_view_or_edit_role_in_the_requested_scope() {
     let world = measured().await;
     let viewer = binding("viewer", "ClusterRole", "view", "jo");
     world.post(&format!("{}/rolebindings", rbac_in("d")), &viewer).await.expect(201);

@@ -43,7 +43,7 @@ async fn message(stream: &mut TokioIo<Upgraded>) -> (u8, String) {
 }
 
 #[tokio::test]
-async fn each_event_of_a_watch_is_a_message() {
+async fn websocket_watch_sends_each_event_as_one_text_message() {
     let served = served().await;
     let path = "/api/v1/namespaces/d/configmaps";
     for offered in ["", "base64.binary.k8s.io"] {

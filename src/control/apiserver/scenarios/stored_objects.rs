@@ -42,7 +42,7 @@ fn thing(levels: usize, end: Value) -> Value {
 }
 
 #[test]
-fn deep_custom_resources_support_every_verb() {
+fn deeply_nested_custom_resources_support_every_verb() {
     with_server_stacks(async || {
         let world = world_with_things().await;
         let hook =
@@ -82,7 +82,7 @@ fn deep_custom_resources_support_every_verb() {
 }
 
 #[tokio::test]
-async fn roles_are_reachable_by_every_name_that_is_accepted() {
+async fn roles_with_unusual_or_maximum_length_names_can_be_read_and_deleted() {
     let world = World::new().await;
     for collection in [format!("{RBAC}/clusterroles"), format!("{}/roles", rbac_in("d"))] {
         for name in ["DOMAIN\\user", "a b?#", "line\nbreak\0", &"x".repeat(4096)] {
@@ -96,7 +96,7 @@ async fn roles_are_reachable_by_every_name_that_is_accepted() {
 }
 
 #[tokio::test]
-async fn trust_bundles_are_reachable_by_every_name_that_is_accepted() {
+async fn trust_bundle_with_a_maximum_length_name_can_be_read_and_deleted() {
     let world = World::new().await;
     let bundles = "/apis/certificates.k8s.io/v1/clustertrustbundles";
     let (domain, path) = (vec!["d".repeat(62); 4].join("."), "p".repeat(63));

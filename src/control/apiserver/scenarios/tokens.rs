@@ -464,7 +464,7 @@ impl tracing::Subscriber for Log {
 }
 
 #[tokio::test]
-async fn no_token_reaches_a_log_a_metric_or_another_answer() {
+async fn bearer_tokens_never_appear_in_logs_metrics_or_responses() {
     let (world, _) = keyed().await;
     let log = Log::default();
     // While there is only one, what other tests log first decides which places in the code are listened to.

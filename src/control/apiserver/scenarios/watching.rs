@@ -40,7 +40,7 @@ async fn watch_sends_existing_objects_and_then_changes() {
 }
 
 #[tokio::test]
-async fn objects_enter_and_leave_a_selection() {
+async fn watch_sends_added_and_deleted_when_an_object_starts_and_stops_matching_its_selector() {
     let world = World::new().await;
     let mut lines = watch(&world, "&labelSelector=l%3Dx").await;
     world.post(CM, &labeled("a", "y")).await.expect(201);

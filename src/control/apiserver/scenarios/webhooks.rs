@@ -335,7 +335,7 @@ async fn webhook_mutations_are_defaulted_validated_and_charged_to_quota() {
 }
 
 #[tokio::test]
-async fn warnings_are_passed_on() {
+async fn webhook_warnings_are_returned_to_the_client() {
     let world = World::new().await;
     let hook = Hook::start(|review| {
         let mut answer = verdict(review, true);

@@ -69,7 +69,7 @@ async fn unknown_fields_follow_field_validation_mode() {
 }
 
 #[tokio::test]
-async fn a_dry_run_does_everything_and_stores_nothing() {
+async fn dry_run_returns_the_normal_result_and_stores_nothing() {
     let world = World::new().await;
     let before = world.api.store.current().revision();
     let made = world.post(&format!("{PODS}?dryRun=All"), &pod("p")).await.expect(201);
@@ -190,7 +190,7 @@ async fn apply_creates_merges_and_detects_ownership_conflicts() {
 }
 
 #[tokio::test]
-async fn deletion_waits_for_finalizers_and_grace() {
+async fn deletion_waits_for_finalizers_and_the_pod_grace_period() {
     let world = World::new().await;
     let mut held = config_map("held");
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
@@ -327,7 +327,7 @@ async fn applying_a_scale_takes_ownership_of_replicas() {
 }
 
 #[tokio::test]
-async fn a_pod_is_bound_once() {
+async fn binding_assigns_a_pod_to_a_node_and_a_second_binding_gets_409() {
     let world = World::new().await;
     world.post(PODS, &pod("p")).await.expect(201);
     let metadata = json!({"name": "p", "labels": {"topology.kubernetes.io/zone": "z"}, "annotations": {"by": "mine"}});
@@ -374,7 +374,7 @@ async fn bindings_and_pods_binding_need_separate_permissions() {
 }
 
 #[tokio::test]
-async fn update_creates_missing_objects_only_for_some_kinds() {
+async fn put_creates_a_missing_lease_or_limit_range_but_not_a_config_map() {
     let world = World::governed().await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/d/leases";
     let lease = json!({"metadata": {"name": "l"}, "spec": {"holderIdentity": "a"}});
@@ -424,7 +424,7 @@ async fn explicit_zero_is_kept_in_every_encoding() {
 
 /// Whoever writes through another version of an API takes nothing from an object that only the stored one has a field for.
 #[tokio::test]
-async fn a_write_through_another_version_loses_nothing() {
+async fn write_through_another_api_version_keeps_the_fields_of_the_storage_version() {
     let world = World::new().await;
     let held = json!({"name": "a", "finalizers": ["example.com/hold"]});
     let load = json!({"type": "Pods", "pods": {"metric": {"name": "load"}, "target": {"type": "AverageValue", "averageValue": "3"}}});

@@ -154,7 +154,7 @@ mod tests {
     use crate::route::{self, Route};
 
     #[test]
-    fn connections_to_pods_need_create() {
+    fn exec_attach_and_port_forward_are_authorized_as_create() {
         let rows = [
             ("/api/v1/namespaces/d/pods/p/exec", Verb::Get, "create"),
             ("/api/v1/namespaces/d/pods/p/attach", Verb::Get, "create"),

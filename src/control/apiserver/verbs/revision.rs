@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn combinations_follow_upstreams_table() {
+    fn list_resource_version_and_match_parameters_select_consistency_like_upstream() {
         // Without a limit, and with one.
         let rows = [
             ("", "", [Ok(Consistency::Latest), Ok(Consistency::Latest)]),

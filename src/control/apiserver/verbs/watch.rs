@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_start_follows_its_parameters() {
+    fn watch_parameters_determine_the_start_revision_and_initial_events() {
         let at = |consistency, initial, end_bookmark| Ok(Start { consistency, initial, end_bookmark });
         let rows = [
             ("", at(Consistency::Latest, true, false)),

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_approved_signed_and_deleted_in_time() {
+    fn csr_is_approved_signed_or_deleted_according_to_its_conditions_and_age() {
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let ago = |seconds: u64| time::format(now - Duration::from_secs(seconds));
         let request = |signer: &str, created: u64, kinds: &[(&str, u64)], certificate: &str| {

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_adopted_released_or_left_alone() {
+    fn objects_are_adopted_or_released_according_to_selector_owner_and_deletion_state() {
         let selector = Labels::parse("app=web").unwrap();
         let meta = |owner: Option<&str>, app: &str, deleting: bool| {
             let owners = owner.map(|uid| objects::Owner {

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn catching_up_gives_the_same_entries_as_a_rebuild() {
+    fn incrementally_updated_indexes_equal_rebuilt_ones() {
         let ((store, direct), mut dice) = (DirectProposer::start(), crate::tests::dice(7));
         let (followed, mut largest) = (Indexes::default(), 0);
         for _ in 0..300 {

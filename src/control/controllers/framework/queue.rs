@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_and_lasting_failures_leave_the_queue_idle() {
+    fn queue_counts_as_idle_with_only_timers_or_persistently_failing_keys() {
         let (mut queue, mut now) = (Queue::default(), Instant::now());
         queue.add_at(key("timer"), now + Duration::from_secs(3600));
         assert!(queue.is_idle());

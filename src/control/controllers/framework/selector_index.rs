@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_that_all_selectors_share_adds_few_candidates() {
+    fn label_shared_by_all_selectors_does_not_make_them_all_candidates() {
         let mut entries = Entries::default();
         for index in 0..100 {
             let selector = Labels::parse(&format!("app=shop,instance=i{index}")).unwrap();

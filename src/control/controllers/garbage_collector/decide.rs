@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_deleted_after_its_last_owner() {
+    fn dependent_is_deleted_only_when_no_owner_remains() {
         let background = Action::Delete { how: Propagation::Background, unblock: false };
         check("", &[], false, &[], Action::None);
         check("s", &[], false, &[], Action::None);

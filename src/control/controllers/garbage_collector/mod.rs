@@ -276,7 +276,7 @@ mod tests {
 
     /// A dependent that is in the state, but whose event was not read yet, must block the deletion of its owner.
     #[tokio::test]
-    async fn an_owner_waits_for_dependents_whose_events_are_unread() {
+    async fn foreground_deletion_waits_for_a_dependent_whose_watch_event_is_still_unread() {
         let (store, direct) = DirectProposer::start();
         let fenced = FencedStore::new(store.clone(), direct.lead(1));
         let recorder = events::recorder(fenced.clone(), Stopping::never());

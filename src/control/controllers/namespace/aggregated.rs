@@ -315,7 +315,7 @@ mod tests {
     use crate::Options;
 
     #[test]
-    fn only_deletable_namespaced_resources_count() {
+    fn discovery_for_namespace_deletion_keeps_only_deletable_namespaced_resources() {
         let list = |verbs: Value| {
             json!({"groupVersion": "a.io/v1", "resources": [
                 {"name": "flunders", "namespaced": true, "verbs": verbs},
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_available_server_is_asked_again_for_its_resources() {
+    async fn server_marked_as_without_namespaced_objects_is_queried_only_while_available() {
         let cluster = Cluster::start(|_, _| Ok(nothing()));
         let namespace = cluster.namespace("u");
         for (available, requests) in [("True", 3), ("False", 0)] {
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_namespace_waits_for_an_unsupported_collection() {
+    async fn collection_answering_404_or_405_does_not_block_namespace_deletion() {
         for (code, is_nothing) in [(404, true), (405, true), (403, false), (500, false)] {
             let cluster = Cluster::start(move |_, _| Err(Status::new(code, "", "no")));
             let found = delete_content(&cluster.context, &cluster.namespace("u")).await.unwrap();

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_becomes_true_and_false_again() {
+    fn namespace_deletion_conditions_are_set_while_blocked_and_cleared_afterwards() {
         let mut found = Remaining {
             undiscovered: vec!["b.io/v1: away".into(), "a.io/v1: away".into()],
             unparsed: vec!["unexpected GroupVersion string: a/b/c".into()],
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_waits_for_everything_that_may_remain() {
+    fn remaining_objects_or_any_discovery_or_delete_failure_block_namespace_deletion() {
         let why = || vec!["why".to_owned()];
         let mut one = Remaining::default();
         one.count(&"pods".into(), 0, []);

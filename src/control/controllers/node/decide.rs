@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn taints_follow_conditions_and_leave_others_alone() {
+    fn node_taints_follow_readiness_and_cordon_and_user_taints_are_kept() {
         const UN: &str = "node.kubernetes.io/unreachable:NoSchedule";
         const UX: &str = "node.kubernetes.io/unreachable:NoExecute";
         const NN: &str = "node.kubernetes.io/not-ready:NoSchedule";

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_grace_period_outlasts_the_intervals_of_a_cluster_that_shrinks() {
+    async fn grace_period_stays_long_right_after_a_large_cluster_shrinks() {
         let health = with_agents(5_000);
         (1..5_000).for_each(|number| health.forget(&format!("n{number}")));
         pass(&health, 12, 0..0).await;
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_cluster_that_falls_silent_is_marked_late_and_recovers_without_evictions() {
+    async fn mass_heartbeat_loss_holds_evictions_until_the_returning_nodes_have_reported() {
         let health = with_agents(1_000);
         let verdict = || {
             let check = check_agent(&health, "n0");
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_without_agents_hide_no_mass_failure_of_agents() {
+    async fn healthy_agentless_nodes_do_not_mask_a_mass_failure_of_agents() {
         let health = with_agents(3);
         for number in 0..10 {
             let signs = Signs::Lease { has_reported: true, renewed: None, posted: None };
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_overloaded_leader_waits_up_to_twice_as_long() {
+    async fn overloaded_leader_extends_the_node_grace_period_up_to_twofold() {
         let health = with_agents(1);
         (0..100).for_each(|_| health.record_delay(DELAY_MAX));
         pass(&health, 7, 0..0).await;
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_suspension_nodes_get_a_new_grace_period() {
+    async fn node_grace_period_restarts_after_the_leader_process_was_suspended() {
         let (health, liveness) = health();
         liveness.record(NodeHeartbeat { node: "n".into(), uid: "u".into(), probes: None });
         for _ in 0..9 {
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn recorded_times_of_taints_are_preferred_if_they_match() {
+    fn taint_time_is_the_precise_recorded_one_or_else_time_added_rounded_up() {
         let (health, _) = health();
         let at = Timestamp::from_millisecond(1_800_000_000_700).unwrap();
         let added = Timestamp::from_second(1_800_000_000).unwrap();

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_successful_probe_counts_for_one_grace_period() {
+    fn successful_probe_marks_a_router_reachable_for_one_grace_period() {
         // Ages in seconds.
         for (reached, failed, expected) in [
             (None, None, Router::Unknown),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn announcements_and_probes_decide_the_verdict() {
+    fn silent_nodes_ready_reason_depends_on_its_announced_outage_and_router_probes() {
         // The verdicts for a reachable, an unreachable and an unknown router.
         for (previous, seconds, expected) in [
             ("KubeletReady", 0, [AGENT_UNREACHABLE, STATUS_UNKNOWN, STATUS_UNKNOWN]),

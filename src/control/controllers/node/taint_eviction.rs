@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn tolerations_decide_how_long_a_pod_stays() {
+    fn no_execute_eviction_time_follows_the_shortest_matching_toleration() {
         let one = json!([{"key": "k", "effect": "NoExecute"}]);
         let both = json!([{"key": "k", "effect": "NoExecute"}, {"key": "late", "effect": "NoExecute"}]);
         let exists =

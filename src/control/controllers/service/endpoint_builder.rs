@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_found_by_number_and_by_name() {
+    fn target_ports_are_resolved_by_number_or_container_port_name() {
         let sidecar = json!([
             {"name": "once", "ports": [{"name": "side", "containerPort": 1}]},
             {"name": "side", "restartPolicy": "Always", "ports": [{"name": "side", "containerPort": 9000}]}]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_has_a_zone_and_a_host_name() {
+    fn endpoint_gets_its_zone_and_a_hostname_only_if_the_subdomain_matches_the_service() {
         let builder = builder(json!({"ports": [{"port": 80}], "ipFamilies": ["IPv6", "IPv4"]}));
         let pod = pod(&[("/spec/hostname", json!("h")), ("/spec/subdomain", json!("s"))]);
         assert_eq!(

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_annotation_takes_precedence_over_the_field() {
+    fn auto_topology_annotation_takes_precedence_over_traffic_distribution() {
         let [old, new] = ANNOTATIONS;
         for (annotations, distribution, expected) in [
             (json!({}), None, Mode::Off),

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_limit_unready_addresses_are_left_out_first() {
+    fn truncation_at_the_address_limit_drops_unready_addresses_first() {
         let pods = (0..ADDRESSES_MAX + 2).map(|number| pod(80, number, number > 0 && number != 7)).collect();
         let (found, truncated) = subsets(pods);
         assert!(truncated);

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_the_addresses_of_nodes_that_can_serve_it() {
+    fn load_balancer_gets_eligible_node_addresses_unless_an_older_one_holds_its_port() {
         let nodes: Vec<Entrance> = vec![
             ("n1".into(), vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()]),
             ("n2".into(), vec!["10.0.0.2".parse().unwrap()]),

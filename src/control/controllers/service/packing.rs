@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn few_slices_are_written() {
+    fn packing_reuses_existing_slices_and_creates_or_deletes_only_as_needed() {
         let twice: Vec<Value> = vec![one(1), one(1), one(2)];
         let rows: Vec<(Vec<Slice>, Vec<Group>, &[&str])> = vec![
             (vec![], vec![], &[]),

@@ -53,7 +53,7 @@ async fn a_replica_set_creates_as_many_pods_as_a_quota_allows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn terminated_pods_do_not_count() {
+async fn terminated_pods_do_not_count_against_quota() {
     // Without nodes no agent changes the phase of the failed pod.
     let world = World::start(&[]).await;
     world.until("the namespace is there", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
@@ -151,7 +151,7 @@ async fn policies_are_type_checked_and_apply_to_controllers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn equal_pods_get_their_own_identity_and_policies_see_each() {
+async fn replicas_get_distinct_uids_and_are_mutated_individually_by_admission_policies() {
     let world = world().await;
     let key = world.create(deployment(3, "a"));
     world.rolled_out(&key, 3).await;
@@ -232,7 +232,7 @@ async fn webhooks_are_called_for_the_objects_of_workloads() {
 
 /// By the runner: the controller of Deployments records no event of its own for this.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_replica_set_is_reported_at_its_deployment() {
+async fn replica_set_rejected_by_quota_records_an_event_on_its_deployment() {
     let world = world().await;
     let mut none = quota("9");
     none["spec"]["hard"]["count/replicasets.apps"] = json!("0");

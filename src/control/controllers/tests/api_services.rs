@@ -39,7 +39,7 @@ async fn every_served_group_has_an_api_service_that_is_reconciled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_configuration_of_aggregated_servers_is_published() {
+async fn extension_apiserver_authentication_config_map_is_published_and_restored() {
     let world = World::start(&[]).await;
     let key = Key::new("configmaps", "kube-system", "extension-apiserver-authentication");
     let tells = |world: &World| world.value(&key).is_some_and(|map| map["data"]["client-ca-file"] == "USERS");

@@ -146,7 +146,7 @@ fn replicas(world: &World, key: &Key) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_follows_its_load_and_a_steady_one_causes_no_writes() {
+async fn deployment_scales_with_load_and_steady_load_causes_no_autoscaler_writes() {
     let (world, outside, web) = start(2).await;
     let key = autoscaler(&world, "web", json!({}));
     outside.load.store(240, Ordering::Relaxed);
@@ -175,7 +175,7 @@ async fn a_deployment_follows_its_load_and_a_steady_one_causes_no_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_a_new_leader_nor_a_rolling_update_scales() {
+async fn leader_change_and_rolling_update_cause_no_rescale() {
     let (world, outside, web) = start(4).await;
     outside.load.store(80, Ordering::Relaxed);
     let key = autoscaler(&world, "web", json!({}));
@@ -200,7 +200,7 @@ async fn neither_a_new_leader_nor_a_rolling_update_scales() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mistakes_are_named_and_change_nothing() {
+async fn misconfigured_autoscaler_reports_a_condition_and_one_event_and_does_not_scale() {
     let (world, _outside, web) = start(2).await;
     let memory = json!({"name": "memory", "target": {"type": "Utilization", "averageUtilization": 50}});
     let target =
@@ -231,7 +231,7 @@ async fn mistakes_are_named_and_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_autoscalers_of_one_target_both_stop_also_under_a_new_leader() {
+async fn two_autoscalers_selecting_the_same_pods_do_not_scale_even_after_a_leader_change() {
     let (world, outside, web) = start(2).await;
     let first = autoscaler(&world, "first", json!({}));
     let second = autoscaler(&world, "second", json!({"minReplicas": 5}));
@@ -279,7 +279,7 @@ async fn an_external_metric_scales_to_zero_and_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_installed_metrics_server_takes_over_and_a_silent_adapter_delays_nobody() {
+async fn installed_metrics_server_is_used_and_a_hanging_adapter_delays_no_other_autoscaler() {
     let (world, outside, web) = start(1).await;
     register(&world, "v1beta1.external.metrics.k8s.io");
     register(&world, "v1beta1.metrics.k8s.io");

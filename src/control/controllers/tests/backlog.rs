@@ -29,7 +29,7 @@ fn deployment(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_change_that_no_controller_has_read_is_backlog() {
+async fn backlog_is_not_empty_while_a_change_is_unread_by_the_controllers() {
     let (world, status) = settled_world().await;
     // This runtime has one thread, so no controller runs between the two lines.
     world.create(deployment("web"));
@@ -39,7 +39,7 @@ async fn a_change_that_no_controller_has_read_is_backlog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_backlog_covers_work_that_controllers_pass_on() {
+async fn backlog_is_empty_only_after_downstream_controllers_have_finished() {
     let (world, status) = settled_world().await;
     for round in 1..=10 {
         let key = world.create(deployment(&format!("web-{round}")));

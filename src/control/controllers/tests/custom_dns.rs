@@ -26,7 +26,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_valid_dns_rules_are_copied_and_mistakes_are_reported() {
+async fn valid_dns_config_is_copied_and_invalid_config_is_reported_in_events() {
     let world = World::start(&[]).await;
     let kube_dns = Key::new("services", "kube-system", "kube-dns");
     world.until("kube-dns", |world| world.value(&kube_dns).is_some()).await;

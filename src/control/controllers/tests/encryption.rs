@@ -107,7 +107,7 @@ async fn nodes_that_cannot_encrypt_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_report_costs_the_same_in_a_larger_cluster() {
+async fn node_encryption_report_costs_the_same_in_a_larger_cluster() {
     let mut costs = Vec::new();
     for size in [10, 100] {
         let names: Vec<String> = (0..size).map(|number| format!("n{number:03}")).collect();

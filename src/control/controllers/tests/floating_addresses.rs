@@ -113,7 +113,7 @@ fn has_warning(world: &World, object: &str, reason: &str, part: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_kinds_appear_with_the_cluster_level_and_refuse_malformed_pools() {
+async fn floating_address_crds_appear_at_their_cluster_level_and_reject_malformed_pools() {
     let world = World::start(&["n1"]).await;
     let is_defined = |name| world.value(&Key::new(crate::extensions::custom_resources::crds(), "", name)).is_some();
     settle().await;
@@ -276,7 +276,7 @@ async fn services_request_and_share_addresses_of_both_families() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forged_status_gets_no_record_and_is_corrected() {
+async fn forged_load_balancer_status_allocates_no_address_and_is_corrected() {
     let world = start().await;
     apply_pool(&world, "lan", &["10.0.0.100"]);
     let service = create_service(&world, 1, 80, json!({ADDRESS: "10.0.0.254"}), "Cluster");

@@ -120,7 +120,7 @@ async fn a_job_of_another_controller_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_index_fails_by_its_pod_failure_policy() {
+async fn fail_index_rule_fails_only_the_index_of_the_matching_pod() {
     let world = started().await;
     let codes = json!({"operator": "In", "values": [42]});
     let mut wanted =

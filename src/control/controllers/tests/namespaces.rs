@@ -173,7 +173,7 @@ async fn objects_of_aggregated_servers_are_deleted_with_their_namespace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_namespace_waits_only_for_unavailable_servers_that_have_objects() {
+async fn namespace_deletion_waits_only_for_unavailable_api_services_with_namespaced_objects() {
     let others = Arc::new(Others::default());
     let world = beside(&others);
     let wardle = registered(&world, "v1.wardle.example.com", "default");

@@ -186,7 +186,7 @@ async fn agents(store: Store, liveness: Arc<Liveness>, machine: watch::Receiver<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
+async fn dead_node_has_replaceable_pods_evicted_at_once_and_the_others_after_five_minutes() {
     let scene = Scene::start().await;
     let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "data"},
         "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "data",
@@ -226,7 +226,7 @@ async fn a_dead_machine_loses_only_the_pods_that_are_replaced_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_stay_ready_for_five_minutes_while_the_router_answers() {
+async fn pods_stay_ready_for_five_minutes_if_the_agent_is_down_but_its_router_is_reachable() {
     let scene = Scene::start().await;
     scene.set(Machine::WithoutAgent);
     pass(100).await;
@@ -242,7 +242,7 @@ async fn pods_stay_ready_for_five_minutes_while_the_router_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failover_is_fast_when_the_router_stops_answering_later() {
+async fn pods_are_evicted_within_seconds_if_the_router_fails_after_the_agent() {
     for reason in ["KubeletReady", AGENT_RESTARTING] {
         let scene = Scene::start().await;
         scene.report("True", reason);
@@ -276,7 +276,7 @@ async fn an_announced_restart_survives_a_change_of_leader_and_ends_with_the_agen
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_are_unready_during_a_reboot_and_wait_five_minutes() {
+async fn announced_reboot_marks_pods_unready_and_delays_eviction_by_five_minutes() {
     let scene = Scene::start().await;
     scene.report("False", REBOOTING);
     scene.set(Machine::Dead);
@@ -292,7 +292,7 @@ async fn pods_are_unready_during_a_reboot_and_wait_five_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pods_without_a_replacement_survive_a_shutdown_of_the_whole_cluster() {
+async fn bare_pod_eviction_delay_restarts_after_a_shutdown_of_the_whole_cluster() {
     let scene = Scene::start().await;
     let (bare, impatient) = (scene.bare_pod("bare", json!({})), scene.bare_pod("impatient", tolerating(60)));
     scene.report("False", SHUTTING_DOWN);
@@ -310,7 +310,7 @@ async fn pods_without_a_replacement_survive_a_shutdown_of_the_whole_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_reports_its_own_outage_keeps_its_pods_only_while_they_run() {
+async fn self_reported_not_ready_node_keeps_its_pods_only_if_the_runtime_is_unreachable() {
     for (reason, machine, expected) in [
         (SHUTTING_DOWN, Machine::WithoutAgent, "evicted"),
         ("KubeletNotReady", Machine::Healthy, "evicted"),
@@ -326,7 +326,7 @@ async fn a_node_that_reports_its_own_outage_keeps_its_pods_only_while_they_run()
 }
 
 #[tokio::test(start_paused = true)]
-async fn tolerations_that_users_wrote_win() {
+async fn explicit_toleration_seconds_override_the_default_eviction_delays() {
     for machine in [Machine::WithoutAgent, Machine::Dead] {
         let scene = Scene::start().await;
         let short = [scene.replica("short", tolerating(2)).await, scene.bare_pod("bare", tolerating(2))];
@@ -383,7 +383,7 @@ async fn node_that_never_reports_gets_a_one_minute_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lease_of_an_agent_does_not_delay_its_detection_by_a_new_leader() {
+async fn renewed_node_lease_does_not_delay_a_new_leaders_detection_of_a_dead_agent() {
     let scene = Scene::start().await;
     scene.set(Machine::Dead);
     let scene = scene.change_leader().await;
@@ -395,7 +395,7 @@ async fn the_lease_of_an_agent_does_not_delay_its_detection_by_a_new_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evictions_stay_held_across_a_change_of_leader() {
+async fn mass_failure_keeps_evictions_suspended_across_a_leader_change() {
     let scene = Scene::start().await;
     for name in ["n1", "n2"] {
         let key = Key::new("nodes", "", name);

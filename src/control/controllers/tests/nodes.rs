@@ -20,7 +20,7 @@ fn record(network: &Network) -> Change {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_an_older_release_get_ranges_and_return_them() {
+async fn nodes_created_by_an_older_release_get_pod_cidrs_that_are_freed_on_deletion() {
     // Two ranges for three Nodes.
     let network = Network { pods: "10.1.4.0/23".parse().unwrap(), ..Network::DEFAULT };
     let world = World::start_after(&[], |direct| drop(direct.write(vec![record(&network)]))).await;
@@ -97,7 +97,7 @@ fn dual_stack(pods: &str) -> Network {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ipv4_cluster_gains_ipv6_addresses_once() {
+async fn ipv4_cluster_becomes_dual_stack_and_later_leaders_keep_its_cidrs() {
     let cidrs = |world: &World| {
         let range = world.value(&Key::new("servicecidrs.networking.k8s.io", "", "kubernetes")).unwrap_or_default();
         range["spec"]["cidrs"].clone()

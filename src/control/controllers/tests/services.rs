@@ -61,7 +61,7 @@ fn endpoints(name: &str) -> Key {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_masters_are_the_endpoints_of_a_service() {
+async fn kubernetes_service_lists_the_masters_as_endpoints_and_is_recreated_if_deleted() {
     let world = World::start(&[]).await;
     let slice = Key::new("endpointslices.discovery.k8s.io", "default", "kubernetes");
     world.until("the masters are shown", |world| world.value(&slice).is_some()).await;
@@ -103,7 +103,7 @@ async fn the_masters_are_the_endpoints_of_a_service() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_has_endpoints_and_allocation_records() {
+async fn service_endpoints_and_ip_allocation_are_maintained_and_deleted_with_it() {
     let world = World::start(&[]).await;
     world.until("the namespace is there", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
     let spec = json!({"selector": {"app": "web"}, "clusterIP": "10.96.0.77", "clusterIPs": ["10.96.0.77"],
@@ -152,7 +152,7 @@ async fn a_service_has_endpoints_and_allocation_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endpoints_of_users_are_mirrored() {
+async fn endpoints_of_a_selectorless_service_are_mirrored_to_slices() {
     let world = World::start(&[]).await;
     world.until("the namespace is there", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
     let hand = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "db", "namespace": "default"},
@@ -176,7 +176,7 @@ async fn endpoints_of_users_are_mirrored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_budget_counts_its_pods() {
+async fn disruption_budget_status_follows_pod_readiness_and_spec_changes() {
     let world = World::start(&[]).await;
     world.until("the namespace is there", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
     let first = pod(&world, "p1", "10.1.0.1", true);

@@ -47,7 +47,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_would_be_invalid_is_reported_at_its_set() {
+async fn stateful_set_whose_pod_is_invalid_gets_a_failed_create_event() {
     let world = World::start(&["n1"]).await;
     let account = Key::new("serviceaccounts", "default", "default");
     world.until("the namespace is there", |world| world.value(&account).is_some()).await;
@@ -69,7 +69,7 @@ async fn a_pod_that_would_be_invalid_is_reported_at_its_set() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stateful_set_keeps_names_claims_and_revisions() {
+async fn stateful_set_keeps_pod_names_and_claims_through_updates_and_scaling() {
     let world = started(&["n1", "n2"]).await;
     let claim = json!({"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});

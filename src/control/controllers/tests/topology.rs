@@ -91,7 +91,7 @@ async fn hints_follow_the_traffic_distribution() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn automatic_hints_follow_the_cpus_of_ready_nodes() {
+async fn auto_topology_hints_are_proportional_to_the_cpu_of_ready_nodes_per_zone() {
     const DISABLED: &str = "TopologyAwareHintsDisabled";
     let (world, service) = start().await;
     world.edit(&service, |service| service["metadata"]["annotations"] = json!({MODE: "Auto"}));

@@ -23,7 +23,7 @@ fn phase(value: &Option<Value>) -> &str {
 }
 
 #[tokio::test]
-async fn a_claim_gets_a_volume_keeps_it_while_it_is_used_and_releases_it() {
+async fn bound_claim_and_volume_are_deleted_only_after_the_pod_that_uses_them() {
     let world = World::start(&["n1"]).await;
     let wanted = world.create(claim("data", Some("by-hand")));
     let volume = world.create(volume("v", "by-hand", "Retain"));
@@ -179,7 +179,7 @@ async fn pod_with_local_volumes(world: &World, names: &[&str]) -> Key {
 }
 
 #[tokio::test]
-async fn the_volumes_of_a_pod_stay_together_when_a_move_is_cancelled() {
+async fn cancelling_one_volume_move_cancels_the_moves_of_all_volumes_of_the_pod() {
     let world = World::start(&["n1", "n2"]).await;
     pod_with_local_volumes(&world, &["data", "wal"]).await;
     let volumes = ["data", "wal"].map(|name| Key::new("persistentvolumes", "", name));

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_stable_and_short() {
+    fn template_hash_is_deterministic_short_and_changes_with_the_collision_count() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {}});
         let plain = template_hash(&template, None);
         assert_eq!(plain, template_hash(&template, None));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_unused_revisions_are_surplus() {
+    fn oldest_unused_revisions_beyond_the_history_limit_are_selected_for_deletion() {
         let all = history(&["a", "b", "c", "d", "e"]);
         for (limit, live, expected) in [
             (10, &["r5"] as &[&str], &[] as &[&str]),

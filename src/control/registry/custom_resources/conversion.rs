@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_is_bounded() {
+    fn conversion_cache_evicts_its_oldest_entries_at_the_byte_limit() {
         let mut cache = Cache::default();
         let kind = kind::by_kind("v1", "ConfigMap").unwrap();
         let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "uid": "u"},

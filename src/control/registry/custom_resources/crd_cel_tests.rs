@@ -46,7 +46,7 @@ fn ruled(mut schema: Json, rules: &[&str]) -> Json {
 
 /// Rules in the forms, and between the bounds, that well-known projects have.
 #[test]
-fn definitions_of_well_known_projects_are_accepted() {
+fn crds_of_well_known_projects_are_accepted() {
     // Gateway API: bounded lists in bounded lists, pairs compared, paths matched.
     let path = ruled(
         object(

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_and_does_not_wait() {
+    fn full_queue_drops_new_events_without_blocking() {
         let (recorder, mut receiver) = Recorder::to_channel(1);
         recorder.record(note("a", "m"));
         recorder.record(note("b", "m"));

@@ -25,7 +25,7 @@ fn cordoned_nodes_and_node_name_are_filtered() {
 }
 
 #[test]
-fn taints_and_tolerations() {
+fn untolerated_no_schedule_and_no_execute_taints_filter_nodes() {
     let taint = |effect: &str| json!({"taints": [{"key": "k", "value": "v", "effect": effect}]});
     let tolerate = |toleration: Value| json!({"tolerations": [toleration]});
     const NO: &[&str] = &["node(s) had untolerated taint {k: v}"];
@@ -54,7 +54,7 @@ fn not_ready_node_is_filtered_before_it_is_tainted() {
 }
 
 #[test]
-fn node_selectors_and_affinity() {
+fn node_selector_and_required_node_affinity_filter_nodes() {
     let target = node("n", json!({"disk": "ssd", "cores": "8"}), json!({}));
     let affine = |key: &str, operator: &str, values: Value| {
         let expression = json!({"key": key, "operator": operator, "values": values});

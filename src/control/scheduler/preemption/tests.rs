@@ -266,7 +266,7 @@ fn pod_that_cannot_preempt_reports_the_reason() {
 }
 
 #[test]
-fn a_nomination_ends_the_plan() {
+fn pods_queued_after_a_preempting_pod_are_postponed_to_the_next_plan() {
     let pods = [pod("low", 1, 0), pod("p", 5, 2), pod("high", 9, 0)].map(Arc::new);
     let plan = Planner::default().plan(&mut cluster(vec![vec![pod("a", 0, 4)]]), &pods, &[]);
     let (nomination, _) = plan.nomination.unwrap();
@@ -275,7 +275,7 @@ fn a_nomination_ends_the_plan() {
 }
 
 #[test]
-fn pods_without_victims_cost_one_search_per_template_and_none_at_equal_priority() {
+fn failed_victim_search_runs_once_per_template_and_never_without_lower_priorities() {
     let evaluations = |priority: i32, pending: usize| {
         let mut snapshot = cluster(vec![vec![pod("a", 0, 1), pod("b", 9, 3)]; 20]);
         let pods: Vec<_> = (0..pending).map(|number| Arc::new(pod(&format!("p{number}"), priority, 2))).collect();

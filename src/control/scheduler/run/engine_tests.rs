@@ -118,7 +118,7 @@ async fn unschedulable_pods_are_retried_only_after_changes_that_can_help() {
 }
 
 #[tokio::test]
-async fn a_deleted_pod_does_not_fail_its_batch_and_frees_its_place() {
+async fn pod_deleted_during_binding_does_not_fail_its_batch_and_frees_its_resources() {
     let mut stepper = Stepper::new();
     put(&stepper.store, node("n1", "3")).await;
     for name in ["a", "b", "c", "d"] {

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_never_changes_what_is_read() {
+    fn cached_pod_info_equals_freshly_parsed_pod_info() {
         let changes: [fn(&mut Value); 17] = [
             |_| {},
             |pod| pod["metadata"]["namespace"] = json!("other"),

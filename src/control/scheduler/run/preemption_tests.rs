@@ -122,12 +122,12 @@ async fn preempts_only_the_lowest(priority: i64) {
 }
 
 #[tokio::test]
-async fn conformance_a_pod_of_high_priority_preempts_the_lowest() {
+async fn conformance_high_priority_pod_preempts_only_the_lowest_priority_pod() {
     preempts_only_the_lowest(100).await;
 }
 
 #[tokio::test]
-async fn conformance_a_critical_pod_preempts_the_lowest() {
+async fn conformance_critical_pod_preempts_only_the_lowest_priority_pod() {
     preempts_only_the_lowest(2_000_000_000).await;
 }
 
@@ -158,7 +158,7 @@ async fn conformance_a_victim_has_the_disruption_condition() {
 }
 
 #[tokio::test]
-async fn conformance_replica_sets_replace_each_victim_once() {
+async fn conformance_replacements_of_victims_stay_pending_and_cause_no_more_preemption() {
     let mut stepper = Stepper::with(0, vec![node("n1", "10")]).await;
     stepper.add(vec![ranked("rs1-0", 1, 2), ranked("rs2-0", 2, 3), ranked("rs3-0", 3, 4)]).await;
     stepper.add(vec![ranked("p", 4, 5)]).await;
@@ -197,7 +197,7 @@ async fn preemption_is_written_atomically() {
 }
 
 #[tokio::test]
-async fn two_preemptions_do_not_use_the_same_disruption() {
+async fn two_preemptions_do_not_spend_the_same_disruption_budget_allowance() {
     let mut other = running("n3", "other", 5, 4);
     other["metadata"]["labels"] = json!({});
     let objects = vec![running("n1", "a1", 1, 4), running("n2", "a2", 1, 4), other, budget("a", 1)];
@@ -237,7 +237,7 @@ async fn nomination_is_cleared_by_a_higher_priority_pod_or_node_loss() {
 }
 
 #[tokio::test]
-async fn a_replacement_that_bypasses_the_scheduler_is_not_evicted_again() {
+async fn victims_replacement_created_with_a_node_name_is_not_preempted_again() {
     let pinned = |name: &str| {
         let mut pod = running("n1", name, 1, 1);
         pod["metadata"]["ownerReferences"] =
@@ -254,7 +254,7 @@ async fn a_replacement_that_bypasses_the_scheduler_is_not_evicted_again() {
 }
 
 #[tokio::test]
-async fn victims_beyond_the_size_of_a_transaction_follow_the_others() {
+async fn victims_too_large_for_one_transaction_are_evicted_in_several_rounds() {
     let large = ["a", "b", "c", "d"].map(|name| {
         let mut pod = running("n1", name, 1, 1);
         pod["spec"]["containers"][0]["args"] = json!(["x".repeat(450 << 10)]);
@@ -270,7 +270,7 @@ async fn victims_beyond_the_size_of_a_transaction_follow_the_others() {
 }
 
 #[tokio::test]
-async fn pods_that_do_not_fit_into_one_transaction_preempt_and_displace_each_other() {
+async fn preemption_and_nomination_takeover_work_for_pods_too_large_for_one_transaction() {
     let large = |mut pod: Value| {
         pod["spec"]["containers"][0]["args"] = json!(["x".repeat(800 << 10)]);
         pod
@@ -286,7 +286,7 @@ async fn pods_that_do_not_fit_into_one_transaction_preempt_and_displace_each_oth
 }
 
 #[tokio::test]
-async fn nothing_is_evicted_for_a_pod_whose_volume_is_not_there() {
+async fn pod_whose_volume_is_unavailable_preempts_nothing() {
     let once = || claim("c", "ReadWriteOnce");
     for storage in [
         vec![],

@@ -63,7 +63,7 @@ pub(super) async fn until(store: &Store, what: &str, settled: impl Fn(&Value) ->
 }
 
 #[tokio::test]
-async fn unschedulable_pods_are_bound_once_there_is_room() {
+async fn unschedulable_pod_is_bound_once_a_node_is_added() {
     let (store, direct, fenced) = world();
     let shutdown = base::Shutdown::new();
     put(&store, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "d", "uid": "d"}})).await;
@@ -129,7 +129,7 @@ async fn a_pending_pod_is_scheduled_when_others_free_resources() {
 }
 
 #[tokio::test]
-async fn a_thousand_pods_are_bound() {
+async fn scheduler_binds_all_of_a_thousand_pending_pods() {
     let (store, _, fenced) = world();
     let shutdown = base::Shutdown::new();
     for number in 0..10 {

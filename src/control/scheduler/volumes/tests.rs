@@ -241,7 +241,7 @@ fn pod_with_node_name_gets_its_volume_on_that_node() {
 }
 
 #[test]
-fn existing_volumes_are_used_once() {
+fn available_volume_is_bound_to_only_one_claim_in_a_plan() {
     let claims = [claim("a", "by-hand", "1Gi", ONCE), claim("b", "by-hand", "1Gi", ONCE)];
     let volumes = [volume("v", "by-hand", None)];
     let pods = [using("p", &["a"]), using("q", &["b"])];

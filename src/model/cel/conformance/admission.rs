@@ -38,7 +38,7 @@ fn environment() -> Environment {
 }
 
 #[test]
-fn policies_are_evaluated() {
+fn policy_expressions_can_use_object_params_request_and_authorizer() {
     let object = json!({"metadata": {"name": "n", "labels": {"a/b": "c"}}, "spec": {"replicas": 7,
         "template": {"spec": {"containers": [{"name": "c", "image": "reg.io/app:1"}, {"name": "d", "image": "app"}]}}}});
     let params = json!({"spec": {"maxReplicas": 5}});
@@ -121,7 +121,7 @@ fn variables_are_composed_and_evaluated_once() {
 }
 
 #[test]
-fn mutations_are_written_as_objects_and_patches() {
+fn mutation_expressions_build_typed_object_and_json_patch_values() {
     let environment = environment().with_mutation();
     let object = json!({"spec": {"containers": [{"name": "a"}]}, "metadata": {"labels": {"k": "v"}}});
     let mut bindings = Bindings::default();

@@ -6,7 +6,7 @@ use super::{check, compile, evaluate};
 use crate::{DEPTH_MAX, Error, LENGTH_MAX};
 
 #[test]
-fn literals() {
+fn literals_evaluate_to_their_values() {
     check(
         &json!({}),
         &[
@@ -42,7 +42,7 @@ fn literals() {
 }
 
 #[test]
-fn arithmetic_and_comparison_operators() {
+fn arithmetic_and_comparisons_evaluate_and_fail_on_overflow_or_division_by_zero() {
     check(
         &json!({"x": 2, "y": 1.5}),
         &[
@@ -100,7 +100,7 @@ fn logical_operators_absorb_errors_when_one_side_decides() {
 }
 
 #[test]
-fn field_selection_and_indexing() {
+fn field_selection_and_indexing_return_the_element_or_fail_if_it_is_missing() {
     check(
         &json!({"x": {"a": {"b": [1, {"c": null}]}, "k-d": 1}, "y": null}),
         &[
@@ -121,7 +121,7 @@ fn field_selection_and_indexing() {
 }
 
 #[test]
-fn macros() {
+fn comprehension_macros_iterate_over_lists_and_maps() {
     check(
         &json!({"x": {"a": 1, "b": 2}}),
         &[
@@ -151,7 +151,7 @@ fn macros() {
 }
 
 #[test]
-fn optionals() {
+fn optional_values_chain_and_fall_back_when_absent() {
     check(
         &json!({"x": {"a": {"b": 1}}}),
         &[
@@ -175,7 +175,7 @@ fn optionals() {
 }
 
 #[test]
-fn types_are_values() {
+fn type_function_returns_comparable_type_values() {
     check(
         &json!({"x": 1}),
         &[

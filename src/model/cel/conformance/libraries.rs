@@ -5,7 +5,7 @@ use serde_json::json;
 use super::check;
 
 #[test]
-fn strings() {
+fn string_functions_search_split_and_format_and_reject_bad_arguments() {
     check(
         &json!({}),
         &[
@@ -39,7 +39,7 @@ fn strings() {
 }
 
 #[test]
-fn lists_and_sets() {
+fn list_and_set_functions_aggregate_sort_and_compare_and_reject_bad_arguments() {
     check(
         &json!({}),
         &[
@@ -69,7 +69,7 @@ fn lists_and_sets() {
 }
 
 #[test]
-fn conversions() {
+fn type_conversions_convert_valid_values_and_fail_on_invalid_or_overflowing_ones() {
     check(
         &json!({}),
         &[
@@ -91,7 +91,7 @@ fn conversions() {
 }
 
 #[test]
-fn times() {
+fn timestamps_and_durations_support_accessors_and_arithmetic_and_fail_on_overflow() {
     check(
         &json!({}),
         &[
@@ -122,7 +122,7 @@ fn times() {
 }
 
 #[test]
-fn regular_expressions() {
+fn regex_functions_find_matches_and_reject_invalid_patterns() {
     check(
         &json!({"x": "[a-"}),
         &[
@@ -135,7 +135,7 @@ fn regular_expressions() {
 }
 
 #[test]
-fn urls() {
+fn url_functions_extract_components_and_reject_invalid_urls() {
     check(
         &json!({}),
         &[
@@ -159,7 +159,7 @@ fn urls() {
 }
 
 #[test]
-fn addresses() {
+fn ip_and_cidr_functions_classify_addresses_and_reject_invalid_ones() {
     check(
         &json!({}),
         &[
@@ -189,7 +189,7 @@ fn addresses() {
 }
 
 #[test]
-fn quantities() {
+fn quantity_functions_compare_add_and_convert_and_reject_invalid_quantities() {
     check(
         &json!({}),
         &[
@@ -205,7 +205,7 @@ fn quantities() {
 }
 
 #[test]
-fn versions() {
+fn semver_functions_parse_and_compare_and_reject_invalid_versions() {
     check(
         &json!({}),
         &[
@@ -238,7 +238,7 @@ fn invalid_names_yield_the_messages_of_api_validation() {
 }
 
 #[test]
-fn formats() {
+fn named_formats_return_errors_only_for_invalid_strings() {
     check(
         &json!({}),
         &[

@@ -6,7 +6,7 @@ use crate::{Bindings, Budget, ESTIMATE_LIMIT, Environment, Value, schema_decl_ty
 
 /// Every row: schema, rule, an object, the object before it, whether it holds.
 #[test]
-fn rules_of_well_known_crds() {
+fn rules_of_well_known_crds_fit_the_cost_limit_and_give_the_expected_verdicts() {
     let route = json!({"type": "object", "required": ["name"], "properties": {
         "name": {"type": "string", "maxLength": 253},
         "group": {"type": "string", "maxLength": 253},

@@ -25,7 +25,7 @@ fn environment() -> Environment {
 }
 
 #[test]
-fn results_have_types() {
+fn type_checker_infers_the_result_type_of_expressions() {
     let table = [
         ("self.name", Type::String),
         ("self.replicas + 1", Type::Int),
@@ -113,7 +113,7 @@ fn wrong_result_type_is_rejected() {
 }
 
 #[test]
-fn names_are_escaped_both_ways() {
+fn property_name_escaping_round_trips() {
     let table = [
         ("a", Some("a")),
         ("a.b", Some("a__dot__b")),
@@ -172,7 +172,7 @@ fn declared_types_decide_how_json_is_read() {
 }
 
 #[test]
-fn lists_with_keys_compare_and_join_by_them() {
+fn map_lists_are_compared_and_concatenated_by_key() {
     let schema = json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"],
         "items": {"type": "object", "properties": {"k": {"type": "string"}, "v": {"type": "integer"}}}});
     let decl: DeclType = schema_decl_type(&schema, false, "self").unwrap();

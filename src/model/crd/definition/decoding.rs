@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_types_are_refused() {
+    fn crd_fields_of_the_wrong_type_are_rejected_with_400() {
         for (pointer, value) in [
             ("/spec", json!(7)),
             ("/spec/versions", json!({})),

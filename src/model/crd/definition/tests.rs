@@ -29,7 +29,7 @@ const V1: &str = "/spec/versions/0";
 const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema";
 
 #[test]
-fn a_good_definition_passes() {
+fn valid_crd_passes_create_and_update_validation() {
     assert_eq!(told(create(&definition(), None)), Vec::<String>::new());
     let old = with(&[("/metadata/creationTimestamp", json!("2024-01-01T00:00:00Z"))]);
     assert_eq!(told(update(&old, &old, None)), Vec::<String>::new());
@@ -290,7 +290,7 @@ fn scope_group_kind_and_plural_are_immutable_once_established() {
 }
 
 #[test]
-fn hostile_definitions_are_refused() {
+fn crd_with_too_deep_a_schema_or_too_many_printer_columns_is_rejected() {
     let deep =
         (0..300).fold(json!({"type": "object"}), |below, _| json!({"type": "object", "properties": {"a": below}}));
     let found = told(create(&with(&[(SCHEMA, deep)]), None));
@@ -302,7 +302,7 @@ fn hostile_definitions_are_refused() {
 }
 
 #[test]
-fn defaults_complete_a_definition() {
+fn omitted_crd_fields_are_defaulted() {
     let mut sparse = with(&[
         ("/spec/names/singular", Value::Null),
         ("/spec/names/listKind", Value::Null),
@@ -326,7 +326,7 @@ fn defaults_complete_a_definition() {
 }
 
 #[test]
-fn stored_versions_are_kept_and_grow() {
+fn new_storage_version_is_appended_to_stored_versions() {
     let mut fresh = with(&[("/status", json!({"conditions": [{"type": "Established", "status": "True"}]}))]);
     prepare_create(&mut fresh);
     assert_eq!(fresh["status"]["storedVersions"], json!(["v1"]));
@@ -385,7 +385,7 @@ fn name_conflicts_are_won_by_the_first_crd() {
 }
 
 #[test]
-fn an_established_definition_keeps_its_names() {
+fn established_crd_keeps_its_accepted_names_when_a_new_name_conflicts() {
     let status = new_status(&definition(), &TakenNames::default(), now()).expect("a status");
     let other = with(&[
         ("/metadata/name", json!("o")),

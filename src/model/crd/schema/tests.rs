@@ -86,7 +86,7 @@ fn schema_parse_errors_name_the_field() {
 }
 
 #[test]
-fn hostile_schemas_are_refused() {
+fn schemas_beyond_the_depth_or_node_limit_are_rejected() {
     let deep = (0..DEPTH_MAX).fold(json!({"type": "object"}), |below, _| json!({"properties": {"a": below}}));
     assert_eq!(Schema::parse(&deep), Err(Error::TooDeep(DEPTH_MAX)));
     let wide: serde_json::Map<String, Value> =

@@ -16,7 +16,7 @@ fn found(rules: &Rules, name: &str) -> String {
 }
 
 #[test]
-fn the_most_specific_rule_applies() {
+fn most_specific_hosts_or_rewrite_rule_is_applied() {
     let hosts = "192.0.2.1 nas.example.com nas\n2001:db8::1 nas.example.com\n192.0.2.1 nas\n192.0.2.2 *.apps.old.test";
     let rewrite = "git.example.com gitea.tools.svc.cluster.local\n*.example.com ingress.example.com\n\
                    .old.test .new.test\n.eu.old.test .eu.test\n.corp .internal.corp";
@@ -48,7 +48,7 @@ fn the_most_specific_rule_applies() {
 }
 
 #[test]
-fn the_longest_zone_applies() {
+fn longest_matching_forward_zone_is_selected() {
     let zones = "corp.test 192.0.2.1 192.0.2.1:53 [2001:db8::1]:5353\neu.corp.test 2001:db8::2";
     let rules = parsed(&[("forward", zones)]).unwrap();
     let zone_of = ["corp.test", "a.corp.test", "a.b.eu.corp.test", "acorp.test"].map(|name| rules.zone_of(name));
@@ -119,7 +119,7 @@ fn invalid_dns_config_error_names_the_key_line_and_fix() {
 }
 
 #[test]
-fn conflicts_and_loops_are_refused() {
+fn duplicate_rules_and_rewrite_loops_are_rejected() {
     let message = parsed(&[("hosts", "\n192.0.2.1 a.test"), ("rewrite", "a.test b.test")]).unwrap_err();
     assert!(message.contains("already has a rule in line 2 of hosts"), "{message}");
     let chain = |length: usize| (0..length).map(|at| format!("n{at} n{}\n", at + 1)).collect::<String>();
@@ -142,7 +142,7 @@ fn conflicts_and_loops_are_refused() {
 }
 
 #[test]
-fn limits_are_exact() {
+fn config_at_each_size_limit_is_accepted_and_one_above_is_rejected() {
     let check = |key: &str, limit: usize, line: fn(usize) -> String| {
         let text = |count: usize| (0..count).map(|at| line(at) + "\n").collect::<String>();
         assert!(parsed(&[(key, &text(limit))]).is_ok(), "{key}");
@@ -159,7 +159,7 @@ fn limits_are_exact() {
 }
 
 #[test]
-fn the_message_for_many_long_mistakes_fits_into_an_event() {
+fn message_for_many_long_errors_is_truncated_to_fit_an_event() {
     let line = format!("a.test {}\n", "\u{200b}ä".repeat(200));
     let message = parsed(&[("forward", &line.repeat(100))]).unwrap_err();
     assert!(message.len() < 900 && message.ends_with("; and 97 more"), "{}: {message}", message.len());

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn network_and_broadcast_addresses_are_not_for_hosts() {
+    fn network_and_broadcast_addresses_are_not_host_addresses() {
         for (network, address, expected) in [
             ("10.0.0.7/24", "10.0.0.1", true),
             ("10.0.0.7/24", "10.0.0.0", false),

@@ -72,7 +72,7 @@ fn enabling_needs_a_majority_of_ready_nodes_and_disabling_does_not() {
 }
 
 #[test]
-fn one_outlier_node_controls_neither_phase_nor_step() {
+fn one_node_reporting_an_absurd_step_cannot_set_the_phase_or_step() {
     let (switch, honest, odd) = (on(Phase::Required), router(7, Phase::Required), router(u64::MAX, Phase::Off));
     assert_eq!(switch.turned(true, &[&honest, &honest], 1000), switch);
     assert_eq!(switch.turned(true, &[&honest, &odd, &honest], 1000), Switch { step: 1000, ..switch });
@@ -80,7 +80,7 @@ fn one_outlier_node_controls_neither_phase_nor_step() {
 }
 
 #[test]
-fn the_status_names_the_node_that_others_wait_for() {
+fn status_names_the_node_that_blocks_the_encryption_rollout() {
     let waiting = with(router(7, Phase::Prepared), |report| report.checking = true);
     let blocked = with(waiting.clone(), |report| report.unreached = vec!["d".into()]);
     let (late, simulated) = (router(6, Phase::Off), Member::default());

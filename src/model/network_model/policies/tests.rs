@@ -71,7 +71,7 @@ fn allow_rules_are_additive_and_both_ends_must_allow() {
 }
 
 #[test]
-fn peers_are_pods_namespaces_or_blocks() {
+fn peers_match_by_pod_selector_namespace_selector_or_ip_block() {
     let (db, web, lab_web, lab_job) = (pod("shop", "db"), pod("shop", "web"), pod("lab", "web"), pod("lab", "job"));
     let sources =
         [at(&web), at(&lab_web), at(&lab_job), End::Address(ip("192.0.2.1")), End::Address(ip("192.0.2.200"))];
@@ -95,7 +95,7 @@ fn peers_are_pods_namespaces_or_blocks() {
 }
 
 #[test]
-fn ports_are_numbers_ranges_or_names_in_the_destination() {
+fn ports_match_by_number_range_or_named_port_of_the_destination_pod() {
     let (db, web) = (pod("shop", "db"), pod("shop", "web"));
     let tried = [(Tcp, 80), (Tcp, 8080), (Udp, 8080), (Sctp, 9000)];
     for (ports, expected) in [

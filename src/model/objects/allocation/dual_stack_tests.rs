@@ -267,7 +267,7 @@ fn ipv6_cidrs_must_be_valid_or_absent() {
 }
 
 #[test]
-fn a_node_has_a_range_of_each_family() {
+fn dual_stack_node_gets_one_pod_cidr_per_ip_family() {
     let network = Network { pods: "10.1.4.0/22".parse().unwrap(), ..Network::DEFAULT };
     let network = network.with_ipv6(Some("fd12::/60"), Some("fd13::/112")).unwrap();
     let full_ipv6: Vec<String> = (0..16).map(|number| format!("fd12:0:0:{number:x}::/64")).collect();

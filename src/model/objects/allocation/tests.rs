@@ -268,7 +268,7 @@ fn address_ranges_parse_and_enumerate_their_addresses() {
 }
 
 #[test]
-fn records_name_their_holder() {
+fn ip_and_port_allocation_records_round_trip_with_their_owning_service() {
     let me = Holder { namespace: "n".into(), name: "a".into() };
     for resource in [
         ServiceResource::Address("10.96.0.5".parse().unwrap()),
@@ -367,7 +367,7 @@ fn each_node_gets_one_unique_pod_cidr() {
 }
 
 #[test]
-fn records_of_ranges_can_be_read_back() {
+fn pod_cidr_and_cluster_network_records_round_trip() {
     let (now, range) = (jiff::Timestamp::UNIX_EPOCH, "10.1.5.0/24".parse().unwrap());
     let record: Value = serde_json::from_slice(PodRanges::record(&range, "n", "u", now).unwrap().bytes()).unwrap();
     let key = PodRanges::key(&range);

@@ -124,7 +124,7 @@ fn unknown_and_duplicate_fields_are_found_at_any_depth() {
 }
 
 #[test]
-fn the_last_of_two_keys_counts_and_types_are_filled_in() {
+fn last_duplicate_key_wins_and_missing_api_version_and_kind_are_filled_in() {
     let (value, _) = decode(of("ConfigMap"), br#"{"data":{"a":"1","a":"2"}}"#).unwrap();
     assert_eq!(value, json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "2"}}));
 }
@@ -224,7 +224,7 @@ fn canonical_form_matches_upstream() {
 }
 
 #[test]
-fn canonicalizing_changes_equals_canonicalizing_everything() {
+fn canonicalizing_only_changed_fields_equals_canonicalizing_the_whole_object() {
     let (pod, mut old) = (of("Pod"), json!({"spec": {"containers": [{"name": "c"}]}}));
     canonicalize(pod, &mut old).unwrap();
     for (key, change) in [

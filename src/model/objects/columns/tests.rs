@@ -218,7 +218,7 @@ fn init_container_status_takes_precedence() {
 }
 
 #[test]
-fn sidecars_count_as_containers() {
+fn sidecars_are_counted_in_the_ready_and_restarts_columns() {
     let object = json!({
         "spec": {"initContainers": [{"name": "s", "restartPolicy": "Always"}], "containers": [{"name": "c"}]},
         "status": {"phase": "Running",
@@ -230,7 +230,7 @@ fn sidecars_count_as_containers() {
 }
 
 #[test]
-fn wide_rows_of_pods() {
+fn wide_pod_row_shows_ip_node_and_readiness_gates() {
     let object = json!({
         "metadata": {"name": "p", "creationTimestamp": BORN},
         "spec": {"nodeName": "n1", "containers": [], "readinessGates": [{"conditionType": "a"}, {"conditionType": "b"}]},
@@ -246,7 +246,7 @@ fn wide_rows_of_pods() {
 }
 
 #[test]
-fn rows_of_nodes() {
+fn node_row_shows_status_roles_addresses_and_versions() {
     let node = |spec: Value, conditions: Value, labels: Value| {
         let cells = row(
             "Node",
@@ -282,7 +282,7 @@ fn rows_of_nodes() {
 }
 
 #[test]
-fn rows_of_workloads() {
+fn deployment_and_replica_set_rows_show_replica_counts_images_and_selector() {
     let spec = json!({"replicas": 3, "selector": {"matchLabels": {"app": "web"}, "matchExpressions": [
             {"key": "tier", "operator": "In", "values": ["b", "a"]}, {"key": "zone", "operator": "NotIn", "values": ["x"]},
             {"key": "old", "operator": "DoesNotExist"}, {"key": "live", "operator": "Exists"}]},
@@ -308,7 +308,7 @@ fn rows_of_workloads() {
 }
 
 #[test]
-fn rows_of_small_kinds() {
+fn simple_kinds_show_their_columns_and_kinds_without_a_printer_show_creation_time() {
     let metadata = json!({"name": "x", "creationTimestamp": BORN});
     for (kind, object, cells) in [
         (
@@ -343,7 +343,7 @@ fn rows_of_small_kinds() {
 }
 
 #[test]
-fn rows_of_events() {
+fn event_row_shows_times_source_and_count_from_legacy_or_series_fields() {
     let base = json!({"metadata": {"name": "e"}, "type": "Normal", "reason": "Pulled", "message": " pulled\n",
         "involvedObject": {"kind": "Pod", "name": "p", "fieldPath": "spec.containers{c}"}});
     let event = |change: Value| {

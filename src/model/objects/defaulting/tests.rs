@@ -27,7 +27,7 @@ fn filled(kind: &str, mut value: Value) -> Value {
 }
 
 #[test]
-fn values_of_the_wrong_shape_are_left_alone() {
+fn defaulting_does_not_panic_on_values_of_the_wrong_type() {
     for value in [
         json!(null),
         json!([]),
@@ -243,7 +243,7 @@ fn qos_class_follows_resources() {
 }
 
 #[test]
-fn admission_adds_account_and_tolerations() {
+fn pod_admission_adds_the_default_service_account_and_node_failure_tolerations() {
     let mut pod = json!({"spec": {}});
     admission_defaults(of("Pod"), &mut pod);
     let toleration =

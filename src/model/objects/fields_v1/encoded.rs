@@ -85,7 +85,7 @@ mod tests {
     use crate::property_tests::pick;
 
     #[test]
-    fn operations_equal_those_on_decoded_sets() {
+    fn union_and_difference_on_encoded_sets_equal_those_on_decoded_sets() {
         let mut random = StdRng::seed_from_u64(3);
         let mut some = || {
             let mut set = FieldSet::default();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_are_not_normalized() {
+    fn non_canonical_encodings_are_detected_as_not_normalized() {
         for value in [
             json!({".": {}, "f:a": {}}),
             json!({"f:a": {".": {}}}),

@@ -253,7 +253,7 @@ fn corrupted_samples_are_rejected_or_handled_safely() {
 }
 
 #[test]
-fn the_deepest_body_fits_a_small_stack() {
+fn body_at_the_depth_limit_is_decoded_on_a_1_mib_stack() {
     let levels = canonical::DEPTH_MAX - 2;
     let body = format!("{{\"a\":{}{}}}", "{\"b\":".repeat(levels) + "1", "}".repeat(levels));
     let run = move || {

@@ -21,7 +21,7 @@ fn a_nameless_object_is_not_created() {
 }
 
 #[test]
-fn creation_sets_what_only_the_server_writes() {
+fn create_overwrites_server_owned_metadata_and_status() {
     let meta = |mut extra: Value| {
         extra["uid"] = json!("u");
         extra["creationTimestamp"] = json!(NOW);

@@ -48,7 +48,7 @@ fn then(kind: &Kind, live: &Value, applied: &Value, manager: &str) -> Value {
 }
 
 #[test]
-fn bad_requests_are_refused() {
+fn apply_with_an_invalid_field_manager_or_body_is_rejected() {
     let long = "x".repeat(129);
     for (manager, applied, code, text) in [
         ("", map(json!({})), 422, "fieldManager: Required value: is required for apply patch"),
@@ -95,7 +95,7 @@ fn bad_requests_are_refused() {
 }
 
 #[test]
-fn the_first_apply_creates() {
+fn apply_creates_a_missing_object_and_owns_the_applied_fields() {
     let object = first(config_map(), &map(json!({"a": "1", "gone": null})), "m");
     assert_eq!(object["data"], json!({"a": "1"}));
     assert_eq!(
@@ -160,7 +160,7 @@ fn field_owned_by_another_manager_is_a_conflict() {
 }
 
 #[test]
-fn conflicts_name_updaters_with_their_version() {
+fn conflict_message_names_the_updating_manager_its_api_version_and_subresource() {
     let mut live = deploy(json!({"replicas": 1}));
     managed_fields::update(deployment(), None, &mut live, "kubectl-client-side-apply", NOW, None).unwrap();
     let status =
@@ -267,7 +267,7 @@ fn reapplying_list_elements_with_empty_or_omitted_keys_adds_no_duplicates() {
 }
 
 #[test]
-fn sets_merge_by_value() {
+fn set_list_elements_are_merged_and_owned_by_value() {
     let with =
         |list: Value| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "finalizers": list}});
     let live = first(config_map(), &with(json!(["x/a", "x/b"])), "m");
@@ -293,7 +293,7 @@ fn no_op_apply_keeps_timestamps() {
 }
 
 #[test]
-fn untracked_objects_get_a_first_owner() {
+fn existing_fields_without_managed_fields_are_owned_by_before_first_apply() {
     let live = map(json!({"a": "1"}));
     let status = apply(config_map(), Some(&live), &map(json!({"a": "2"})), "m", false, LATER, None).unwrap_err();
     assert_eq!(status.message, "Apply failed with 1 conflict: conflict with \"before-first-apply\" using v1: .data.a");
@@ -319,7 +319,7 @@ fn equivalent_value_representation_is_not_a_change() {
 }
 
 #[test]
-fn status_belongs_to_its_subresource() {
+fn status_is_applied_only_through_the_status_subresource() {
     let mut wanted = deploy(json!({"replicas": 1}));
     wanted["status"] = json!({"replicas": 7});
     let live = first(deployment(), &wanted, "m");

@@ -60,7 +60,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn elements_that_share_a_key_stay_apart() {
+    fn list_elements_with_the_same_merge_key_are_not_merged_with_each_other() {
         let (udp, tcp) = (json!({"port": 53, "protocol": "UDP"}), json!({"port": 53, "protocol": "TCP"}));
         let both = json!([udp, tcp]);
         let twice = json!([{"ip": "10.0.0.1", "hostnames": ["a"]}, {"ip": "10.0.0.1", "hostnames": ["b"]}]);

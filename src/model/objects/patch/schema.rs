@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_are_named_by_their_keys_and_defaults() {
+    fn list_elements_are_identified_by_their_keys_with_defaults_for_omitted_ones() {
         let ports = message("k8s.io.api.core.v1.Container").field("ports").expect("ports");
         for (item, step) in [
             (json!({"containerPort": 80}), Ok("k:{\"containerPort\":80,\"protocol\":\"TCP\"}")),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_of_custom_resources_are_named_by_their_keys_and_defaults() {
+    fn custom_resource_list_elements_are_identified_by_their_keys_with_defaults() {
         let list = |keys: &[(String, Option<Value>)]| MergeSchema::List {
             keys: keys.to_vec(),
             element: Box::new(MergeSchema::Leaf),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn atomic_messages_are_leaves() {
+    fn atomic_structs_maps_and_lists_are_leaves_of_the_merge_schema() {
         let deployment = Schema::Struct(message("k8s.io.api.apps.v1.DeploymentSpec"));
         assert!(matches!(deployment.child("selector"), Some((Schema::Leaf, true))));
         assert!(matches!(deployment.child("template"), Some((Schema::Struct(_), true))));

@@ -114,7 +114,7 @@ fn lists_of_objects_merge_by_their_key() {
 }
 
 #[test]
-fn ports_pair_by_number_alone() {
+fn container_ports_are_merged_by_number_regardless_of_protocol() {
     let original = containers(json!([{"name": "a", "ports": [
         {"containerPort": 53, "protocol": "TCP"}, {"containerPort": 80, "protocol": "TCP"}]}]));
     let patch = containers(json!([{"name": "a", "ports": [{"containerPort": 53, "protocol": "UDP"}]}]));
@@ -126,7 +126,7 @@ fn ports_pair_by_number_alone() {
 }
 
 #[test]
-fn atomic_lists_replace() {
+fn atomic_lists_are_replaced_as_a_whole() {
     let original = json!({"spec": {"tolerations": [{"key": "a"}], "containers": [{"name": "a", "args": ["x", "y"]}]}});
     let patch = json!({"spec": {"tolerations": [{"key": "b"}], "containers": [{"name": "a", "args": ["z"]}]}});
     assert_eq!(
@@ -195,7 +195,7 @@ fn set_element_order_directive_is_honored() {
 }
 
 #[test]
-fn retain_keys_clears_the_other_strategy() {
+fn retain_keys_directive_removes_unlisted_fields() {
     let original = json!({"spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1}}}});
     let patch = json!({"spec": {"strategy": {"$retainKeys": ["type"], "type": "Recreate"}}});
     assert_eq!(patched("Deployment", original, patch).unwrap(), json!({"spec": {"strategy": {"type": "Recreate"}}}));

@@ -13,7 +13,7 @@ use super::*;
 /// `--image=debug:1 --container=extra --profile=general`, to a server that answered `captured/pod.json` for the pod
 /// `full`. That pod sets every field of the spec but `ephemeralContainers`, which a copy loses, and rare volume sources.
 #[test]
-fn a_whole_pod_of_kubectl_reads_as_the_pod_it_copied() {
+fn pod_captured_from_kubectl_debug_decodes_to_its_json_original() {
     let mut expected: Value = serde_json::from_str(include_str!("captured/pod.json")).unwrap();
     // What a copy is not: it has another name and no owner, and the container that was asked for.
     expected["metadata"]["name"] = json!("copy");
@@ -73,7 +73,7 @@ fn seconds(seconds: i64) -> Bytes {
 }
 
 #[test]
-fn a_node_as_a_typed_client_writes_it() {
+fn protobuf_node_from_a_typed_client_decodes_to_the_equivalent_json() {
     let taint = message().text(1, "k").text(2, "").text(3, "NoSchedule").message(4, seconds(1_784_880_000));
     let spec = message()
         .text(1, "10.1.0.0/24")
@@ -135,7 +135,7 @@ fn a_node_as_a_typed_client_writes_it() {
 }
 
 #[test]
-fn a_replica_set_as_a_typed_client_writes_it() {
+fn protobuf_replica_set_from_a_typed_client_decodes_to_the_equivalent_json() {
     let requirement = message().text(1, "tier").text(2, "In").text(3, "web").text(3, "api");
     let selector = message().message(1, message().text(1, "app").text(2, "web")).message(2, requirement);
     let labels = message().text(1, "app").text(2, "web");

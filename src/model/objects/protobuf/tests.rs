@@ -163,7 +163,7 @@ fn random_bytes_do_not_panic() {
 }
 
 #[test]
-fn many_tiny_values_are_refused() {
+fn body_with_too_many_values_is_rejected() {
     let mut spec = message();
     for _ in 0..=VALUES_MAX {
         spec = spec.raw(&[0x12, 0]);
@@ -206,7 +206,7 @@ fn unknown_field_numbers_are_reported_with_their_path() {
 }
 
 #[test]
-fn a_config_map_reads_as_its_json() {
+fn config_map_decodes_to_the_equivalent_json() {
     let object = message()
         .message(
             1,
@@ -285,7 +285,7 @@ fn deployment_keeps_significant_zero_values() {
 }
 
 #[test]
-fn secrets_leases_events_and_times() {
+fn secrets_leases_and_events_decode_with_base64_data_and_formatted_times() {
     let secret = message().message(1, named("s")).message(2, message().text(1, "k").bytes(2, b"v\0")).text(3, "Opaque");
     assert_eq!(
         read("v1", "Secret", secret).unwrap(),
@@ -314,7 +314,7 @@ fn secrets_leases_events_and_times() {
 }
 
 #[test]
-fn options_scales_and_lists() {
+fn delete_options_scales_evictions_and_lists_decode_to_the_equivalent_json() {
     for api_version in ["v1", "apps/v1", "meta.k8s.io/v1"] {
         let options = message().int(1, 0).message(2, message().text(1, "u")).text(4, "Background").text(5, "All");
         assert_eq!(

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn broken_bytes_are_refused() {
+    fn malformed_wire_data_is_rejected_with_the_specific_error() {
         for (bytes, fault) in [
             (&b"\x08"[..], Fault::Truncated),
             (b"\x08\x80", Fault::Truncated),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_read() {
+    fn reader_decodes_fields_of_every_wire_type() {
         let mut reader = Reader::new(
             b"\x08\x96\x01\x12\x02hi\x1b\x08\x01\x1c\x25\x01\x00\x00\x00\x29\x02\x00\x00\x00\x00\x00\x00\x00",
         );

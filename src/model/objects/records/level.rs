@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_has_the_level_that_was_written() {
+    fn cluster_level_record_round_trips_and_a_malformed_one_is_rejected() {
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         assert_eq!(read_record(&record(7, "u", now).unwrap()), Ok(7));
         let damaged =

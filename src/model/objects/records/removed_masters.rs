@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_found_by_the_id_of_its_master() {
+    fn removed_master_id_round_trips_through_its_record_key() {
         record(7, "m", "u", Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(id_of(&record_key(7)), Some(7));
         assert_eq!(id_of(&Key::new("configmaps", "", "7")), None);

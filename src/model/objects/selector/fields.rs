@@ -152,7 +152,7 @@ mod tests {
     use crate::kind;
 
     #[test]
-    fn fields_match_what_the_kind_supports() {
+    fn field_selectors_match_supported_fields_and_reject_other_fields_and_bad_syntax() {
         let of = |name: &str| kind::all().iter().find(|kind| kind.kind == name).unwrap();
         for (kind, text, message) in [
             ("Pod", "spec.foo=a", "field label not supported: spec.foo"),

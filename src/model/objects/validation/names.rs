@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn good_names_pass() {
+    fn valid_names_pass_each_name_rule() {
         let rows: &[(Rule, &[&str])] = &[
             (dns_label, &["a", "0", "a-b", "a--b"]),
             (dns_subdomain, &["a", "a.b", "kube-root-ca.crt"]),

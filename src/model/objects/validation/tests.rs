@@ -237,7 +237,7 @@ fn bad_pods_are_refused() {
 }
 
 #[test]
-fn bad_parts_of_containers_are_refused() {
+fn invalid_nested_container_fields_are_rejected() {
     let at = "spec.containers[0]";
     for (part, expected) in [
         (json!({"ports": [{"containerPort": 0}]}), vec!["ports[0].containerPort: Required value"]),
@@ -452,7 +452,7 @@ fn bad_volumes_are_refused() {
 }
 
 #[test]
-fn bad_placements_are_refused() {
+fn invalid_affinity_tolerations_and_spread_constraints_are_rejected() {
     let needed = |term: Value| json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": term}}}});
     let node = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
     for (spec, expected) in [

@@ -78,7 +78,7 @@ fn claim_selector_matches_volume_labels() {
 }
 
 #[test]
-fn a_volume_that_a_claim_names_must_fit() {
+fn volume_named_by_a_claim_must_match_its_size_class_access_modes_and_claim_ref() {
     for (change, words) in [
         (json!({}), None),
         (json!({"spec.capacity.storage": "1Gi"}), Some("requested PV is too small")),

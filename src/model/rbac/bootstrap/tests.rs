@@ -65,7 +65,7 @@ fn bootstrap_objects_are_valid_and_unique() {
 }
 
 #[test]
-fn every_binding_finds_its_role() {
+fn every_built_in_binding_refers_to_an_existing_role() {
     let index = cluster();
     for (kind, object) in built_in().iter().filter(|(kind, _)| kind.is_binding()) {
         let namespace = object["metadata"]["namespace"].as_str().unwrap_or("");

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn both_halves_of_a_joint_configuration_must_agree() {
+    fn joint_configuration_needs_a_majority_of_both_voter_sets() {
         let configs = [BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
         assert!(!is_quorum(&configs, &BTreeSet::from([1, 2])));
         assert!(!is_quorum(&configs, &BTreeSet::from([1, 2, 3])));

@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_lease_expires_unless_it_is_renewed() {
+    async fn quorum_lease_expires_unless_renewed_by_a_recent_acknowledgement() {
         let start = Instant::now() + Duration::from_secs(100);
         let at = |ms| start + Duration::from_millis(ms);
         let mut lease = QuorumLease::new(Duration::from_millis(350), Duration::from_millis(350), start);

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_writes_in_close_succession_are_a_stream() {
+    async fn streaming_mode_is_active_only_while_writes_arrive_in_close_succession() {
         let (mut pace, start) = (Pace::default(), Instant::now());
         pace.record_entry(start);
         assert!(!pace.is_streaming(), "the first write");

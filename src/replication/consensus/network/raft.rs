@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_response_confirms_no_more_than_was_sent() {
+    fn late_append_response_acknowledges_only_the_entries_that_were_sent() {
         let at = |index| Some(LogId::new(CommittedLeaderId::new(3, 1), index));
         assert_eq!(translate_response(Success, at(7), at(7)), Success);
         assert_eq!(translate_response(Success, at(7), at(9)), PartialSuccess(at(7)), "the rest has still to be sent");

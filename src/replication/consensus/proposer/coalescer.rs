@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ready_requests_share_the_next_entry() {
+    async fn concurrently_submitted_requests_are_batched_into_one_log_entry() {
         let coalescer = Coalescer::new();
         drop(coalescer.submit(transaction(Origin::Client("u".into()), 1, 0)).unwrap());
         for id in 2..5 {

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_ends_with_a_commit_of_a_current_leader() {
+    fn rolled_back_flag_clears_only_after_catching_up_with_a_current_leaders_commit() {
         let mut known = Ledger::new(1, "c", None);
         known.record_rollback(Mark { term: 5, committed: Some(at(5, 20)) }, 3);
         for (term, committed) in [(4, at(4, 30)), (5, at(5, 19)), (6, at(5, 30))] {

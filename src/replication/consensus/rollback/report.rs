@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terms_never_fall_along_a_log() {
+    fn log_ids_conflict_if_one_log_cannot_contain_both() {
         let at = |(term, index)| LogId::new(CommittedLeaderId::new(term, 1), index);
         let cases = [
             ((3, 9), false),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_belongs_to_one_tenure() {
+    fn overlapping_index_ranges_of_different_leader_tenures_contradict_each_other() {
         let span = |first, last, incarnation| Span { first, last, incarnation };
         let own = span(10, 30, 1);
         assert!(

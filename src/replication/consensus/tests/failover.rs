@@ -55,7 +55,7 @@ fn full_cluster_restart_loses_no_data() {
 }
 
 #[test]
-fn a_single_master_restarts_at_once() {
+fn single_master_serves_its_data_promptly_after_a_restart() {
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].write("a", "1").unwrap();
     for _ in 0..3 {

@@ -38,7 +38,7 @@ fn masters_that_join_late_get_a_snapshot() {
 }
 
 #[test]
-fn admission_is_idempotent_and_ids_are_not_shared() {
+fn adding_a_member_is_idempotent_and_a_duplicate_id_is_rejected() {
     let cluster = Cluster::new(3);
     let follower = cluster.followers()[0];
     let known = cluster.nodes[2].member();
@@ -89,7 +89,7 @@ fn is_found(cluster: &Cluster, position: usize) -> bool {
 }
 
 #[test]
-fn a_master_with_a_new_address_takes_part_again() {
+fn master_restarted_at_a_new_address_rejoins_the_cluster() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let moved = cluster.followers_of(leader)[0];
@@ -109,7 +109,7 @@ fn a_master_with_a_new_address_takes_part_again() {
 }
 
 #[test]
-fn masters_that_moved_find_each_other_through_the_one_that_stayed() {
+fn masters_with_new_addresses_reconnect_through_the_one_that_kept_its_address() {
     let mut cluster = Cluster::new(3);
     cluster.nodes[0].write("a", "1").unwrap();
     let stayed = cluster.wait_leader();
@@ -146,7 +146,7 @@ fn masters_that_all_moved_reconnect_through_configured_addresses() {
 }
 
 #[test]
-fn a_master_that_goes_back_to_its_address_is_found_there() {
+fn master_that_returns_to_its_original_address_is_contacted_there_again() {
     let mut cluster = Cluster::new(5);
     let [stays, moves, ..] = cluster.followers()[..] else { panic!("four followers") };
     (0..5).filter(|position| *position != stays).for_each(|position| cluster.nodes[position].kill());
@@ -164,7 +164,7 @@ fn a_master_that_goes_back_to_its_address_is_found_there() {
 }
 
 #[test]
-fn a_dead_learner_is_replaced_by_one_of_its_name() {
+fn dead_learner_is_replaced_by_a_new_member_with_the_same_name() {
     let mut cluster = Cluster::new(1);
     let dead = cluster.join();
     let name = cluster.nodes[dead].member().name;
@@ -215,7 +215,7 @@ fn remove(cluster: &Cluster, id: u64) -> Result<(), Error> {
 }
 
 #[test]
-fn removal_keeps_the_quorum() {
+fn member_removal_that_would_lose_quorum_is_rejected() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let [dead, alive] = cluster.followers()[..] else { panic!("two followers") };

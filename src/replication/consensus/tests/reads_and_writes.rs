@@ -58,7 +58,7 @@ fn proposals_are_committed_rejected_or_deduplicated_through_leader_and_follower(
 }
 
 #[test]
-fn many_writers_share_entries() {
+fn concurrent_writes_are_batched_into_fewer_log_entries() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let before = cluster.nodes[leader].live().consensus.status().last_log;

@@ -139,7 +139,7 @@ fn a_rolled_back_master_does_not_vote_until_it_has_caught_up() {
 }
 
 #[test]
-fn two_rolled_back_masters_elect_the_third() {
+fn cluster_loses_no_write_when_two_of_three_masters_are_rolled_back() {
     let mut cluster = Cluster::new(3);
     for position in [0, 1] {
         take_snapshot(&mut cluster, position);
@@ -215,7 +215,7 @@ fn different_entries_with_the_same_log_id_mark_a_master_as_diverged() {
 }
 
 #[test]
-fn the_only_master_with_committed_entries_stops_and_keeps_them() {
+fn diverged_master_with_the_only_copy_of_committed_entries_halts_and_keeps_them() {
     // Few later writes leave the others behind it; after many, their logs no longer reach back to its entries.
     for (snapshot_every, later) in [(10_000, 1), (20, 80)] {
         let (a, b, c) = (0, 1, 2);
@@ -265,7 +265,7 @@ fn first_master_restored_to_before_the_joins_stops_no_other_master() {
 }
 
 #[test]
-fn a_clone_is_refused_until_the_original_has_stopped() {
+fn cloned_master_cannot_start_until_the_original_has_stopped() {
     for masters in [1, 3] {
         let mut cluster = Cluster::new(masters);
         write(&cluster, 0, "a", 1);
@@ -318,7 +318,7 @@ fn sole_voter_stays_leader_after_a_pause_longer_than_the_quorum_lease() {
 }
 
 #[test]
-fn a_damaged_table_file_is_named() {
+fn startup_error_names_the_corrupted_sst_file() {
     let mut cluster = Cluster::new(1);
     for number in 0..120 {
         let data: String = (0..12).map(|_| format!("{:032x}", base::random::u128())).collect();

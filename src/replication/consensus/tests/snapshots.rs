@@ -201,7 +201,7 @@ fn a_snapshot_streams_while_writes_go_on() {
 }
 
 #[test]
-fn a_leader_that_dies_in_the_middle_of_a_snapshot_is_replaced() {
+fn follower_catches_up_from_a_new_leader_if_the_old_one_dies_during_a_snapshot() {
     let (mut cluster, leader, other, behind) = lagging();
     cluster.start(behind);
     wait_for_part_of_a_snapshot(&cluster.nodes[behind]);

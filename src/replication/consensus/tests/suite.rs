@@ -85,7 +85,7 @@ async fn applied_rows_are_flushed_before_the_next_job_or_when_idle() {
 }
 
 #[tokio::test]
-async fn a_leader_that_restarts_must_win_again() {
+async fn own_committed_vote_is_read_back_uncommitted_so_a_restarted_leader_campaigns_again() {
     let (_folder, mut log, _machine) = Builder.build().await.unwrap();
     for (vote, read) in [
         (Vote::new_committed(3, 0), Vote::new(3, 0)),
@@ -98,7 +98,7 @@ async fn a_leader_that_restarts_must_win_again() {
 }
 
 #[tokio::test]
-async fn a_leaders_entries_are_readable_at_once_and_on_disk_soon() {
+async fn entries_appended_by_a_leader_are_readable_immediately_and_synced_afterwards() {
     let (_folder, mut log, machine) = Builder.build().await.unwrap();
     log.save_vote(&Vote::new_committed(3, 0)).await.unwrap();
     log.blocking_append((0..100).map(|index| entry(3, index))).await.unwrap();

@@ -131,7 +131,7 @@ fn journal_skips_side_effects_status_updates_and_leases() {
 }
 
 #[test]
-fn a_deletion_names_who_asked_for_it() {
+fn deletion_is_attributed_to_the_user_who_requested_it() {
     let mut world = World::at_level(2);
     let owned = |owner: &str| json!({"ownerReferences": [{"uid": owner, "controller": true}]});
     let deleting = || json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
@@ -148,7 +148,7 @@ fn a_deletion_names_who_asked_for_it() {
 }
 
 #[test]
-fn an_entry_gets_a_row_only_when_its_event_is_compacted() {
+fn journal_entry_is_stored_as_a_row_only_once_its_watch_event_is_compacted() {
     let mut world = World::at_level(2);
     for count in 0..6 {
         world.write(editor("ann"), vec![put("configmaps", "a", json!({"labels": {"count": count.to_string()}}))]);
@@ -175,7 +175,7 @@ fn a_recovered_state_keeps_its_journal() {
 }
 
 #[test]
-fn commands_apply_to_a_reader_copy() {
+fn journal_of_a_reader_copy_still_expires_and_records_entries() {
     let mut world = World::at_level(2);
     world.write(editor("ann"), vec![put("configmaps", "a", json!({}))]);
     world.write(editor("ann"), vec![put("configmaps", "a", json!({"annotations": {"a": "x".repeat(1000)}}))]);
@@ -187,7 +187,7 @@ fn commands_apply_to_a_reader_copy() {
 
 /// One master only applies the log; the other one also restarts and installs snapshots.
 #[test]
-fn restarts_and_snapshots_change_nothing_in_a_random_log() {
+fn restarts_and_snapshot_installs_do_not_change_the_journal_of_a_random_log() {
     for seed in 1..=4_u64 {
         let mut drawn = seed;
         let mut draw = |below: u64| {
@@ -242,7 +242,7 @@ fn long_deletion_cascade_is_attributed_to_its_user_throughout() {
 }
 
 #[test]
-fn a_large_object_does_not_push_out_others() {
+fn repeated_changes_to_a_large_object_do_not_evict_other_journal_entries() {
     let mut world = World::at_level(2);
     world.write(editor("ann"), vec![put("configmaps", "quiet", json!({}))]);
     for count in 0..40 {
@@ -253,7 +253,7 @@ fn a_large_object_does_not_push_out_others() {
 }
 
 #[test]
-fn a_name_that_is_created_and_deleted_in_a_loop_stays_within_its_limit() {
+fn create_delete_loop_stays_within_the_per_object_journal_limit() {
     let mut world = World::at_level(2);
     for _ in 0..ENTRIES_PER_OBJECT_MAX {
         world.write(editor("flood"), vec![put("configmaps", "a", json!({}))]);
@@ -263,7 +263,7 @@ fn a_name_that_is_created_and_deleted_in_a_loop_stays_within_its_limit() {
 }
 
 #[test]
-fn limits_drop_the_oldest_entries_and_refuse_no_write() {
+fn journal_count_age_and_byte_limits_drop_old_entries_and_reject_no_write() {
     let mut world = World::at_level(2);
     world.write(editor("ann"), vec![put("configmaps", "quiet", json!({}))]);
     for count in 0..ENTRIES_PER_OBJECT_MAX + 5 {

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_has_its_gvk_and_a_patch_that_names_field_validation() {
+    fn each_kind_has_a_schema_and_a_patch_operation_with_all_parameters_and_media_types() {
         for kind in kind::all() {
             let path = if kind.group.is_empty() { "api/v1".into() } else { format!("apis/{}", kind.api_version()) };
             let document = body(&format!("/openapi/v3/{path}"));
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_keys_are_those_of_the_table() {
+    fn list_schemas_declare_their_patch_merge_keys_and_list_map_keys() {
         let document = body("/openapi/v3/apis/apps/v1");
         let containers = &document["components"]["schemas"]["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"];
         assert_eq!(containers["x-kubernetes-patch-merge-key"], "name");

@@ -77,7 +77,7 @@ async fn pod_is_replaced_once_the_stop_deadline_after_the_last_renewal_passes() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handover_requires_the_lease_to_be_unchanged() {
+async fn failover_deletes_the_pod_only_on_the_precondition_of_an_unchanged_node_lease() {
     let scene = Scene::start().await;
     let (pod, uid) = scene.leased("db", json!({})).await;
     scene.promise(&uid);
@@ -118,7 +118,7 @@ async fn pod_without_a_stop_deadline_waits_until_its_node_is_out_of_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ready_node_keeps_its_pod_and_a_pod_can_opt_out() {
+async fn pod_does_not_fail_over_while_its_node_is_ready_or_after_it_opts_out() {
     let scene = Scene::start().await;
     let (pod, uid) = scene.leased("db", json!({})).await;
     scene.promise(&uid);

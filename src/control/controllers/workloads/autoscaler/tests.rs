@@ -150,7 +150,7 @@ fn requests_come_from_containers_sidecars_or_pod_level_resources() {
 }
 
 #[test]
-fn object_and_external_metrics_are_totals() {
+fn object_and_external_metrics_derive_replicas_from_a_total_value() {
     for (field, current, pods, total, expected) in [
         ("value", 2, "- -", 30, 6),
         ("value", 2, "- -", 11, 2),

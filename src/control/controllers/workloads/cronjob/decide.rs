@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_concurrency_policy_decides_about_active_jobs() {
+    fn concurrency_policy_allows_skips_or_replaces_while_a_job_is_active() {
         let policy = |name: &str| json!({"concurrencyPolicy": name});
         for (spec, expected) in [
             (policy("Allow"), "+11:00 - a:R1 "),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn finished_jobs_are_counted_and_the_oldest_deleted() {
+    fn finished_jobs_leave_the_active_list_and_are_deleted_beyond_the_history_limits() {
         let now = moment("10:59:00");
         for (spec, known, seen, expected) in [
             (json!({}), vec!["C1", "R2"], "C1 R2", "+ - a:R2 SawCompletedJob"),

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_doubles_and_expires() {
+    fn pod_backoff_doubles_per_failure_and_resets_after_a_quiet_period() {
         let (mut backoff, start) = (PodBackoff::default(), Instant::now());
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let seconds = |wait: Option<Duration>| wait.map(|wait| wait.as_secs());

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn old_pods_are_replaced_within_the_bounds() {
+    fn rolling_update_replaces_old_pods_within_max_surge_and_max_unavailable() {
         for (surge, unavailable, seen, expected) in [
             (json!(0), json!(1), "r|r|r", "+ -0a x"),
             (json!(0), json!(2), "r|r|r", "+ -0a,1a x"),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_nodes() {
+    fn status_counts_scheduled_ready_available_and_updated_nodes() {
         let mut spec = set("RRRCN", json!(0), json!(1));
         let seen = pods("R|r|P|R|");
         let (found, wait) = status(&spec, &json!({"collisionCount": 1}), 7, &seen, at(NOW));
@@ -425,7 +425,7 @@ mod tests {
 
     /// From any state an update completes, and never makes more pods unavailable than allowed.
     #[test]
-    fn an_update_stays_within_its_bounds_and_completes() {
+    fn update_from_random_states_respects_max_unavailable_and_completes() {
         let mut draw = crate::tests::dice(11);
         for _ in 0..300 {
             let size = 1 + draw(5);

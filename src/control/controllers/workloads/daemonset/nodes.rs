@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tracked_nodes_give_the_step_and_status_of_a_full_scan() {
+    async fn incremental_node_tracking_gives_the_same_step_and_status_as_a_full_scan() {
         let (store, direct) = DirectProposer::start();
         let names: Vec<String> = (0..5).map(|index| format!("n{index}")).collect();
         direct.write(vec![put(&json!({"apiVersion": "apps/v1", "kind": "DaemonSet",
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pod_whose_event_was_compacted_is_found() {
+    async fn node_tracker_finds_a_pod_whose_watch_event_was_compacted() {
         let (store, direct) = DirectProposer::start();
         let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet",
             "metadata": {"name": "s", "namespace": "d", "uid": "s"}, "spec": {"selector": {"matchLabels": {"app": "s"}}}});

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_has_the_deployments_annotations_and_its_earlier_numbers() {
+    fn replica_set_inherits_deployment_annotations_and_records_its_revision_history() {
         let pairs =
             |list: &[(&str, &str)]| list.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let wanted = Deployment {

@@ -201,7 +201,7 @@ impl World {
 }
 
 #[test]
-fn a_rolling_update_keeps_its_bounds_at_every_step() {
+fn rolling_update_respects_max_surge_and_max_unavailable_at_every_step() {
     for (replicas, surge, unavailable) in [
         (5, json!("25%"), json!("25%")),
         (5, json!(1), json!(0)),
@@ -232,7 +232,7 @@ fn a_rolling_update_keeps_its_bounds_at_every_step() {
 }
 
 #[test]
-fn an_interrupted_rollout_keeps_its_bounds() {
+fn interrupted_rollout_respects_max_surge_and_max_unavailable() {
     for seed in 1..60 {
         let mut world = World::new(deployment(6, rolling(json!(2), json!(1)), "a"), seed);
         world.settle(|_| {});
@@ -290,7 +290,7 @@ fn recreate_ends_all_old_pods_before_the_first_new_one() {
 }
 
 #[test]
-fn the_history_counts_revisions_also_after_rollbacks_and_is_truncated() {
+fn rollback_gets_a_new_revision_and_history_is_truncated_to_its_limit() {
     let mut world = World::new(deployment(2, rolling(json!(1), json!(1)), "a"), 3);
     world.settle(|_| {});
     for image in ["b", "c"] {
@@ -310,7 +310,7 @@ fn the_history_counts_revisions_also_after_rollbacks_and_is_truncated() {
 }
 
 #[test]
-fn a_complete_deployment_needs_no_step() {
+fn sync_of_a_complete_deployment_changes_nothing() {
     let mut world = World::new(deployment(3, rolling(json!("25%"), json!("25%")), "a"), 11);
     world.settle(|_| {});
     world.decide();
@@ -349,7 +349,7 @@ fn scaled(replicas: i64, surge: i64, new: Option<i64>, old: &[i64]) -> Vec<i64> 
 }
 
 #[test]
-fn a_change_of_size_is_shared_in_proportion() {
+fn scaling_is_distributed_proportionally_across_replica_sets() {
     // As in upstream's `sync_test.go`: the new size, the surge, and the sizes of the sets before and after.
     type Row = (i64, i64, Option<i64>, &'static [i64], &'static [i64]);
     let rows: [Row; 9] = [
@@ -411,7 +411,7 @@ fn replica_set_name_collision_increments_collision_count_and_the_retry_succeeds(
 }
 
 #[test]
-fn the_status_follows_the_rollout() {
+fn progressing_and_available_conditions_follow_the_rollout() {
     let mut world = World::new(deployment(2, rolling(json!(1), json!(0)), "a"), 1);
     let reason = |step: &Step, kind: &str| conditions::field(&step.status, kind, "reason").to_owned();
     let made = world.decide();

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn surplus_healthy_pods_may_be_disrupted() {
+    fn disruptions_allowed_is_the_number_of_healthy_pods_above_the_desired_count() {
         // A capital is a healthy pod. Expected, desired, healthy, allowed.
         for (spec, seen, expected) in [
             (json!({}), "", "0 0 0 0"),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_scale_no_disruption_is_allowed() {
+    fn no_disruption_is_allowed_if_the_expected_pod_count_cannot_be_computed() {
         let old = json!({"disruptionsAllowed": 3, "currentHealthy": 5, "disruptedPods": {"p": "t"}});
         for (spec, why) in [
             (json!({"maxUnavailable": 1}), "jobs.batch does not implement the scale subresource"),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn disrupted_pods_are_unhealthy_until_the_timeout() {
+    fn disrupted_pods_count_as_unhealthy_until_their_entry_times_out() {
         let at = |second: i64| Timestamp::from_second(second).unwrap();
         let told = |seconds: &[(&str, i64)]| -> Value {
             let pods =

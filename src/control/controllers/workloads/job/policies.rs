@@ -101,7 +101,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_first_rule_that_matches_a_failure_decides() {
+    fn first_matching_pod_failure_policy_rule_decides_the_action() {
         let codes = |action: &str, operator: &str, values: &[i64], name: Value| json!({"action": action, "onExitCodes": {"operator": operator, "values": values, "containerName": name}});
         let disrupted =
             json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]});

@@ -137,7 +137,7 @@ fn pods_are_created_until_enough_have_succeeded() {
 }
 
 #[test]
-fn deadlines_end_a_job_and_back_off_delays_its_pods() {
+fn active_deadline_fails_a_job_and_failure_backoff_delays_new_pods() {
     let started = |ago: i64| json!({"startTime": time::format(Timestamp::from_second(NOW - ago).unwrap())});
     let limited = spec(json!({"activeDeadlineSeconds": 60}));
     assert_eq!(plan(&limited, &started(59), &pods("RR"), now()).wait, Some(1));
@@ -173,7 +173,7 @@ fn deadlines_end_a_job_and_back_off_delays_its_pods() {
 }
 
 #[test]
-fn restarts_in_place_count_against_the_limit() {
+fn container_restarts_count_against_the_backoff_limit() {
     let spec = spec(json!({"backoffLimit": 3, "template": {"spec": {"restartPolicy": "OnFailure"}}}));
     let mut seen = pods("RR");
     (seen[0].restarts, seen[1].restarts) = (1, 1);
@@ -197,7 +197,7 @@ fn a_resumed_job_has_a_new_start_time() {
 }
 
 #[test]
-fn pods_end_by_phase_or_deletion() {
+fn pod_counts_as_finished_when_it_succeeds_fails_or_is_terminating() {
     let ends: Vec<Option<End>> = pods("RPSFL").iter().map(|pod| pod.end(&spec(json!({})))).collect();
     assert_eq!(ends, [None, None, Some(End::Succeeded), Some(End::Failed), Some(End::Failed)]);
     assert_eq!(pods("L")[0].end(&spec(json!({"podReplacementPolicy": "Failed"}))), None);

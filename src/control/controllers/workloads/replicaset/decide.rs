@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_active_pods_count() {
+    fn terminating_and_finished_pods_do_not_count_as_replicas() {
         let pods = [
             pod("a"),
             PodInfo { terminating: true, ..pod("b") },
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_useful_pod_is_deleted_first() {
+    fn scale_down_deletes_pods_in_ranking_order_with_unscheduled_and_unready_first() {
         let related = HashMap::from([("n1".to_owned(), 1), ("n2".to_owned(), 5)]);
         let order = [
             PodInfo { node: String::new(), phase: Phase::Pending, ready_since: None, ..pod("unassigned") },
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_partial_progress_may_be_reported_late() {
+    fn status_change_is_deferrable_only_if_it_is_partial_progress() {
         let old = json!({"observedGeneration": 1, "replicas": 5, "readyReplicas": 2, "terminatingReplicas": 2});
         for (field, value, expected) in [
             ("readyReplicas", json!(4), true),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_intermediate_counts_wait_when_many_sets_change() {
+    fn status_writes_under_load_are_delayed_unless_complete_or_for_a_new_generation() {
         let status = |generation: i64, ready: i64| serde_json::json!({"observedGeneration": generation, "replicas": 5, "readyReplicas": ready, "availableReplicas": ready});
         for (case, old, new, quiet, busy) in [
             ("a pod is lost", status(1, 5), status(1, 4), Duration::ZERO, BUSY_INTERVAL),

@@ -353,7 +353,7 @@ mod tests {
 
     /// From any state, steps stay within their bounds and lead to the desired state.
     #[test]
-    fn steps_stay_within_bounds_and_complete() {
+    fn sync_from_random_states_respects_ordering_and_max_unavailable_and_converges() {
         let mut draw = crate::tests::dice(7);
         for round in 0..300 {
             let ordered = draw(2) == 0;

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn every_container_gets_the_volume_unless_it_has_its_own() {
+    fn token_volume_is_mounted_in_every_container_without_its_own_mount_at_that_path() {
         let own = json!([{"name": "mine", "mountPath": PATH}]);
         let spec = brought(
             json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}, {"name": "b", "volumeMounts": own}],
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_pull_secrets_are_taken_over_where_the_pod_has_none() {
+    fn pod_inherits_pull_secrets_and_the_deprecated_account_name_only_where_unset() {
         let account = json!({"imagePullSecrets": [{"name": "s"}], "automountServiceAccountToken": false});
         let spec = brought(json!({"serviceAccount": "robot"}), account.clone());
         assert_eq!(

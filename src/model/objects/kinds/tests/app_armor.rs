@@ -12,7 +12,7 @@ fn annotated(value: Value) -> Value {
 }
 
 #[test]
-fn the_annotation_becomes_the_field_of_a_new_pod() {
+fn app_armor_annotation_is_copied_to_the_security_context_on_pod_creation() {
     for (annotation, expected) in [
         ("unconfined", json!({"type": "Unconfined"})),
         ("runtime/default", json!({"type": "RuntimeDefault"})),

@@ -100,7 +100,7 @@ fn named(length: usize) -> Value {
 }
 
 #[test]
-fn a_quadratic_loop_is_detected() {
+fn complexity_check_detects_a_quadratic_loop() {
     let names = |length: usize| -> Vec<String> { (0..length).map(|at| format!("e{at}")).collect() };
     assert!(is_superlinear::<Vec<String>>(&names, &|names| {
         black_box((0..names.len()).filter(|&at| names[..at].contains(&names[at])).count());
@@ -139,7 +139,7 @@ fn no_list_or_map_of_any_kind_takes_quadratic_time() {
 }
 
 #[test]
-fn no_pair_of_lists_takes_quadratic_time() {
+fn processing_objects_with_two_related_long_lists_takes_subquadratic_time() {
     type Case = (&'static str, &'static [Step], fn(usize) -> Value);
     let cases: [Case; 17] = [
         (

@@ -11,7 +11,7 @@ fn differs(found: &[String], expected: &[&str], row: &str) -> Option<String> {
 }
 
 #[test]
-fn samples_are_accepted() {
+fn sample_objects_of_every_kind_pass_validation() {
     for sample in super::samples::samples() {
         let name = sample["kind"].as_str().unwrap();
         assert_eq!(refusals(name, json!({})), Vec::<String>::new(), "{name}");
@@ -19,7 +19,7 @@ fn samples_are_accepted() {
 }
 
 #[test]
-fn bad_objects_are_refused() {
+fn invalid_objects_are_rejected_with_the_field_path_and_reason() {
     let rows: Vec<(&str, Value, &[&str])> = vec![
         ("Service", json!({"metadata": {"name": "1a"}}), &["metadata.name: Invalid value: \"1a\": a DNS-1035 label"]),
         ("Service", json!({"spec": {"ports": null}}), &["spec.ports: Required value"]),

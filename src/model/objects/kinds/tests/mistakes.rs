@@ -26,7 +26,7 @@ fn container(part: Value, volumes: Value, expected: &[&str]) {
 }
 
 #[test]
-fn a_stateful_set_mounts_its_own_claims() {
+fn stateful_set_volume_mounts_may_refer_to_its_volume_claim_templates() {
     let claim = |name: &str| {
         json!({"metadata": {"name": name},
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
@@ -68,7 +68,7 @@ fn a_stateful_set_mounts_its_own_claims() {
 }
 
 #[test]
-fn host_ports_are_filled_in_when_pods_are_made() {
+fn host_network_host_port_may_be_omitted_but_must_otherwise_equal_container_port() {
     let ports =
         |port: Value| json!({"hostNetwork": true, "containers": [{"name": "c", "image": "i", "ports": [port]}]});
     let unnamed = json!({"containerPort": 7472, "name": "metrics"});
@@ -354,7 +354,7 @@ fn secrets_without_the_keys_their_type_requires_are_rejected() {
 }
 
 #[test]
-fn an_ingress_has_one_class_with_a_name() {
+fn ingress_class_name_must_be_valid_and_match_the_class_annotation() {
     check(
         "Ingress",
         json!({"spec": {"ingressClassName": ""}}),
@@ -370,7 +370,7 @@ fn an_ingress_has_one_class_with_a_name() {
 }
 
 #[test]
-fn scaling_without_policies_is_refused() {
+fn autoscaler_scaling_policies_may_be_omitted_but_not_empty() {
     let scaling = |policies: Value| json!({"spec": {"behavior": {"scaleDown": {"policies": policies}}}});
     check(
         "HorizontalPodAutoscaler",
@@ -381,7 +381,7 @@ fn scaling_without_policies_is_refused() {
 }
 
 #[test]
-fn autoscalers_with_absurd_targets_are_refused() {
+fn autoscalers_with_invalid_min_replicas_targets_or_tolerance_are_rejected() {
     let external =
         |target: Value| json!([{"type": "External", "external": {"metric": {"name": "m"}, "target": target}}]);
     let pods = json!([{"type": "Pods", "pods": {"metric": {"name": "m"}, "target": {"type": "Value", "value": "1"}}}]);

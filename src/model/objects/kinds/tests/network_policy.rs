@@ -65,7 +65,7 @@ fn ports_are_validated_as_upstream() {
 }
 
 #[test]
-fn stored_cidrs_stay_valid_at_any_position_and_get_a_warning() {
+fn update_keeps_an_existing_ambiguous_cidr_with_a_warning_and_rejects_a_new_one() {
     let old = || egress(json!([block("10.1.2.3/8", &[])]));
     let moved = egress(json!([block("FD00::/64", &[]), block("10.1.2.3/8", &[])]));
     assert_errors(&update_refusals(KIND, old(), moved.clone()), &[]);

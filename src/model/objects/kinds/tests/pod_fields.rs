@@ -214,7 +214,7 @@ fn all_fields() -> BTreeMap<String, Vec<FieldPath>> {
 }
 
 #[test]
-fn every_field_is_in_exactly_one_list() {
+fn every_pod_field_is_classified_once_as_implemented_partial_unsupported_or_rejected() {
     let mut listed: Vec<String> = IMPLEMENTED.iter().flat_map(|(_, message, fields)| names(message, fields)).collect();
     listed.extend(unsupported().into_iter().chain(refused_names()));
     listed.extend(partial().into_iter().map(|(name, ..)| name.to_owned()));
@@ -249,7 +249,7 @@ fn words(folder: &Path) -> BTreeSet<String> {
 
 /// A necessary condition only. The behaviour is tested where it is implemented, and against a kubelet.
 #[test]
-fn implemented_fields_are_read_by_their_component() {
+fn every_implemented_pod_field_is_named_in_its_components_source() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let (mut known, mut unread) = (BTreeMap::new(), Vec::new());
     for (folder, message, fields) in IMPLEMENTED {
@@ -268,7 +268,7 @@ fn implemented_fields_are_read_by_their_component() {
 }
 
 #[test]
-fn refused_fields_are_refused() {
+fn disallowed_ephemeral_container_fields_are_rejected_as_forbidden() {
     let old = created("Pod", json!({}));
     for (field, value) in refused() {
         let mut new = old.clone();

@@ -94,7 +94,7 @@ fn free_form_json_in_any_kind_survives_storage() {
 }
 
 #[test]
-fn managed_fields_do_not_count_against_the_limit_of_objects() {
+fn managed_fields_are_exempt_from_the_limit_on_nested_json_objects() {
     let data: Value = (0..100_001).map(|at| (at.to_string(), json!({}))).collect();
     let object = json!({"metadata": {"managedFields": [{"fieldsV1": data}]}});
     assert!(canonical::check_extent(&object).is_ok());
@@ -127,7 +127,7 @@ fn autoscaler_annotations_of_the_wrong_type_are_not_stored_as_fields() {
 }
 
 #[test]
-fn the_longest_grace_period_can_be_shortened() {
+fn pod_with_a_huge_grace_period_stays_decodable_after_a_forced_delete() {
     let pod = created("Pod", json!({"spec": {"terminationGracePeriodSeconds": 300_000_000_000_i64}}));
     let delete = |pod: &Value, grace| match lifecycle::prepare_delete(
         of("Pod"),

@@ -124,7 +124,7 @@ fn bad_workloads_are_refused() {
 }
 
 #[test]
-fn bad_configuration_is_refused() {
+fn invalid_config_maps_and_secrets_and_changes_to_immutable_fields_are_rejected() {
     let named = |rest: Value| with(json!({"metadata": {"name": "a", "namespace": "n"}}), rest);
     let megabyte = "x".repeat(1024 * 1024 + 1);
     for (kind, value, expected) in [
@@ -240,7 +240,7 @@ fn bad_configuration_is_refused() {
 }
 
 #[test]
-fn the_list_of_faults_is_bounded() {
+fn number_of_reported_validation_errors_is_capped() {
     let ports: Vec<Value> = (0..1000).map(|_| json!({"containerPort": 0})).collect();
     let mut value = container(json!({"ports": ports}));
     defaulting::apply(of("Pod"), &mut value);
