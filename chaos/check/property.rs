@@ -293,7 +293,7 @@ fn without_revisions(mut operations: Vec<Operation>) -> Vec<Operation> {
 }
 
 #[test]
-fn the_fast_search_agrees_with_the_plain_one() {
+fn fast_linearizability_search_agrees_with_the_reference_search() {
     let kinds: [fn(&mut Random) -> Vec<Operation>; 2] = [guesses, near_misses];
     for (kind, rounds) in kinds.into_iter().zip([20_000, 4_000]) {
         let mut random = Random(7);

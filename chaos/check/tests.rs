@@ -7,7 +7,7 @@ use super::{Verdict, Wanted, all, coverage, linear, observed, revisions, summary
 const CREATE: &str = "a create 1 0-1 done 5";
 
 #[test]
-fn revisions_only_grow() {
+fn revision_check_detects_regressions_reused_revisions_and_stale_reads() {
     let cases: &[Case] = &[
         (
             "growing",
@@ -47,7 +47,7 @@ fn revisions_only_grow() {
 }
 
 #[test]
-fn watches_are_ordered_and_complete() {
+fn watch_check_detects_missing_duplicate_reordered_and_invented_events() {
     let cases: &[Case] = &[
         ("complete", &[CREATE, "a write 2 2-3 done 7", "a delete 4-5 done 9", "watch w 0-9 5:a=1 7:a=2 9:a=gone"], &[]),
         (
@@ -247,7 +247,7 @@ fn campaign_with_too_few_operations_fails_the_coverage_check() {
 }
 
 #[test]
-fn the_summary_counts_every_answer() {
+fn summary_counts_operations_by_type_and_outcome() {
     let history = history(&[
         "a create 1 0-1 done 5",
         "a create 2 0-1 refused",

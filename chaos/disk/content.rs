@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn undo_equals_a_full_copy_for_any_order_of_operations() {
+    fn content_matches_a_reference_model_under_random_writes_syncs_and_power_cuts() {
         // A fixed linear congruence: the same operations in each run.
         let mut seed = 20_261_124_u64;
         let mut next = |below: u64| {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn appending_keeps_no_copies() {
+    fn appending_saves_no_undo_data() {
         let mut content = Content::default();
         for _ in 0..1000 {
             content.write(content.length(), &[7; 999]);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_failed_sync_stay_lost() {
+    fn bytes_of_a_failed_sync_are_lost_in_a_power_cut_despite_a_later_sync() {
         let mut content = Content::default();
         content.write(0, b"good");
         content.sync();

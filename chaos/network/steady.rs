@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_keep_their_rate_after_a_slow_answer() {
+    fn client_sends_no_catch_up_burst_after_a_slow_response() {
         const INTERVAL: Duration = Duration::from_millis(10);
         let (done, asked) = (Arc::new(AtomicBool::new(false)), AtomicUsize::new(0));
         let ends = done.clone();

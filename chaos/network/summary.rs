@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_judged_by_the_last_failure() {
+    fn scenario_passes_only_if_requests_ran_and_none_failed_after_the_allowed_time() {
         let seconds = Duration::from_secs;
         let tally = |count, failed, last| Tally {
             count,

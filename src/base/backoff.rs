@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_only_shortens() {
+    fn jitter_never_lengthens_the_delay() {
         let mut backoff = Backoff::new(ms(100), 1.0, ms(100), 0.3);
         for _ in 0..100 {
             let delay = backoff.next_delay();

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mount_points_are_read_as_the_kernel_writes_them() {
+    fn octal_escapes_in_mount_points_are_decoded() {
         for (text, path) in [("/a/b", "/a/b"), (r"/a\040b\134c", r"/a b\c"), (r"/a\04", r"/a\04"), (r"/\777", r"/\777")]
         {
             assert_eq!(unescape(text.as_bytes()), Path::new(path));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_system_follows_the_optional_fields() {
+    fn file_system_type_and_options_are_parsed_after_optional_fields() {
         let mounts: Vec<_> = parse(b"1 0 0:1 /r /p rw shared:1 master:2 - cgroup none rw,cpu,dir=/d\n").collect();
         assert_eq!(mounts.len(), 1);
         let mount = mounts[0];

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_are_decoded() {
+    fn query_is_percent_decoded_and_keeps_repeated_and_empty_parameters() {
         let query = Query::parse("command=sh&command=-c&&command=echo+%22a%26b%22%zz&tail=7&empty=&bare&a%3Db=c=d");
         assert_eq!(query.all("command").collect::<Vec<_>>(), ["sh", "-c", "echo \"a&b\"%zz"]);
         assert_eq!((query.get("command"), query.get("a=b")), (Some("sh"), Some("c=d")));

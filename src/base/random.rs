@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn suffix_keeps_to_its_alphabet() {
+    fn random_suffix_has_the_requested_length_and_only_allowed_characters() {
         let drawn = suffix(2000);
         assert_eq!(drawn.len(), 2000);
         assert!(drawn.bytes().all(|letter| SUFFIX_ALPHABET.contains(&letter)));

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_sent_before_a_failure_arrive() {
+    async fn bytes_received_before_a_connection_error_are_still_relayed() {
         let said = vec![7; 100_000];
         // Clients with a small and a large buffer; the server no longer reads from either.
         for room in [16, 200_000] {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_endless_sender_is_dropped_with_its_receiver() {
+    async fn relay_ends_when_the_receiver_is_gone_even_if_the_sender_never_stops() {
         let sender = || join(tokio::io::repeat(7), tokio::io::sink());
         let gone = Duration::from_secs(10);
         tokio::time::timeout(gone, relay(join(tokio::io::empty(), Broken), sender())).await.expect("an ended side");

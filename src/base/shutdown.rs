@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_is_dropped_when_the_scope_ends() {
+    async fn pending_futures_and_sleeps_are_cancelled_on_shutdown() {
         let scope = Shutdown::new();
         assert_eq!(scope.stopping().unless(async { 1 }).await, Some(1));
         assert!(scope.stopping().sleep(Duration::from_millis(1)).await);

@@ -112,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_gets_the_priority() {
+    fn each_line_of_a_message_gets_the_syslog_priority_prefix() {
         assert_eq!(with_priority(Level::WARN, "one\ntwo\n"), "<4>one\n<4>two\n");
         assert_eq!(with_priority(Level::TRACE, "one"), "<7>one");
     }
 
     #[test]
-    fn settings_are_checked_and_set_once() {
+    fn invalid_log_settings_and_a_second_initialization_are_rejected() {
         assert!(matches!(init(Format::Text, "a=b=c"), Err(Error::LogFilter { .. })));
         assert!(matches!("xml".parse::<Format>(), Err(Error::LogFormat(_))));
         init("json".parse().unwrap(), "warn").unwrap();

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_that_the_signer_would_change_is_refused() {
+    fn certificate_lifetime_outside_ten_minutes_to_one_year_is_rejected() {
         assert_eq!(
             ["9m", "10m", "365d", "366d"].map(|text| certificate_life(text).is_ok()),
             [false, true, true, false]

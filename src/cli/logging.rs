@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_for_the_agent_applies_to_its_crates() {
+    fn log_level_for_agent_also_applies_to_the_worker_crates() {
         let levels = |text: &str, target: &str| -> Vec<String> {
             let (filter, prefix) = (filter(text).unwrap(), format!("{target}="));
             filter.split(',').filter_map(|part| Some(part.strip_prefix(&prefix)?.to_owned())).collect()
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn every_crate_is_listed() {
+    fn log_filter_lists_every_workspace_crate() {
         let paths = include_str!("../../Cargo.toml").lines().filter_map(|line| line.split_once(" = { path = \"src/"));
         // The library of `cli` is named `barque`.
         let names: Vec<&str> = paths.map(|(name, _)| if name == "cli" { "barque" } else { name }).collect();

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_has_a_page() {
+    fn every_command_has_a_man_page() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().join("man1");
         man(&ManArgs { dir: Some(dir.clone()) }).unwrap();

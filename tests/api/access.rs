@@ -301,7 +301,7 @@ async fn joining_consumes_the_token() {
 }
 
 #[test]
-fn a_nodes_folder_of_another_cluster_is_refused() {
+fn node_refuses_to_start_with_a_data_directory_of_another_cluster() {
     let (one, other) = (House::new(0), House::new(0));
     let folder = tempfile::tempdir().expect("a new folder");
     let create = |house: &House| {
@@ -325,7 +325,7 @@ fn a_nodes_folder_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn a_folder_of_another_cluster_is_refused() {
+fn master_refuses_to_start_with_a_data_directory_of_another_cluster() {
     let (one, other) = (House::new(0), House::new(0));
     let tokens = [&one, &other].map(|house| {
         let hash = house.authority.serving().expect("the serving authority").hash().expect("its hash");

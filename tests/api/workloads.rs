@@ -120,7 +120,7 @@ fn no_pods_are_evicted_when_most_nodes_disappear() {
 }
 
 #[test]
-fn a_pods_own_toleration_is_honoured_on_a_dead_node() {
+fn pod_with_its_own_unreachable_toleration_stays_on_a_dead_node() {
     let cluster = failover_cluster(2);
     let [victim, other] = &cluster.nodes().unwrap()[..] else { panic!("two nodes") };
     ok(&cluster, &format!("cordon {}", other.name));

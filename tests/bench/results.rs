@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_invocation_replaces_or_extends_only_what_it_measures() {
+    fn rerun_replaces_or_appends_only_to_the_results_it_measured() {
         let folder = tempfile::tempdir().unwrap();
         let key = |system| Key::new("scheduling", "plain", 5_000, system);
         let invoke = |append: bool, runs: &[(System, f64)]| {

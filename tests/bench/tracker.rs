@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_event_requires_a_new_list() {
+    fn watch_error_event_forces_a_relist() {
         let expired = br#"{"type":"ERROR","object":{"kind":"Status","status":"Failure","code":410}}"#;
         assert_eq!(Tracked::default().apply(Subject::BoundPods, expired), None);
     }

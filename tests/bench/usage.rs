@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proc_files_are_parsed() {
+    fn cpu_ticks_and_rss_are_parsed_from_proc_files() {
         assert_eq!(cpu_ticks("7 (a) b) S 1 7 7 0 -1 4194560 900 0 3 0 120 34 5 6 20 0 9"), Some(154));
         assert_eq!(cpu_ticks(""), None);
         assert_eq!(number("VmHWM:\t 9000 kB\nVmRSS:\t  4200 kB\n", "VmRSS:"), Some(4_200));

@@ -37,7 +37,7 @@ fn run(name: &str, arguments: &[&str]) {
 }
 
 #[test]
-fn two_minutes_of_faults_break_nothing() {
+fn two_minutes_of_faults_violate_no_invariant() {
     let page = report_of(&["campaign", "--minutes", "2", "--no-snapshots"]);
     for part in
         ["Every rule held", r#"<rect class="fault""#, r#"<rect class="tenure""#, r#"<path class="answered" d="M"#]
@@ -73,82 +73,82 @@ fn injected_reliance_on_clocks_is_detected() {
 }
 
 #[test]
-fn resumed_leader_without_the_tenure_check_is_detected() {
+fn unfenced_write_of_a_deposed_leader_is_detected() {
     planted("unfenced-duty");
 }
 
 #[test]
-fn resumed_leader_within_the_tenure_check_does_no_harm() {
+fn delayed_leader_write_with_its_fencing_token_violates_no_invariant() {
     planted("slow-duty");
 }
 
 #[test]
-fn injected_hidden_quorum_loss_is_detected() {
+fn injected_read_without_a_quorum_is_detected() {
     planted("hidden-quorum-loss");
 }
 
 #[test]
-fn injected_early_level_is_detected() {
+fn injected_log_format_of_the_next_cluster_level_is_detected() {
     planted("early-level");
 }
 
 #[test]
-fn injected_kept_member_is_detected() {
+fn injected_skipped_member_removal_is_detected() {
     planted("kept-member");
 }
 
 #[test]
-fn injected_kept_keys_are_detected() {
+fn injected_acceptance_of_replaced_keys_is_detected() {
     planted("kept-keys");
 }
 
 #[test]
-fn injected_ignored_hints_are_detected() {
+fn injected_omission_of_moved_masters_addresses_is_detected() {
     planted("ignored-hints");
 }
 
 #[test]
-fn injected_short_log_is_detected() {
+fn injected_loss_of_the_log_tail_in_a_rebuild_is_detected() {
     planted("short-log");
 }
 
 #[test]
-fn injected_older_backup_is_detected() {
+fn injected_restore_of_a_state_older_than_its_backup_is_detected() {
     planted("older-backup");
 }
 
 #[test]
-fn injected_same_epoch_is_detected() {
+fn injected_recovery_without_a_new_epoch_is_detected() {
     planted("same-epoch");
 }
 
 #[test]
-fn injected_forgotten_epoch_is_detected() {
+fn injected_loss_of_the_epoch_in_a_gateway_restart_is_detected() {
     planted("forgotten-epoch");
 }
 
 #[test]
-fn injected_stale_backup_is_detected() {
+fn injected_backup_without_acknowledged_writes_is_detected() {
     planted("stale-backup");
 }
 
 #[test]
-fn injected_changed_secret_is_detected() {
+fn injected_secret_corruption_in_a_restore_is_detected() {
     planted("changed-secret");
 }
 
 #[test]
-fn injected_lost_agent_is_detected() {
+fn injected_agent_loss_after_a_restore_is_detected() {
     planted("lost-agent");
 }
 
 #[test]
-fn injected_stopped_pod_is_detected() {
+fn injected_stop_of_a_pod_newer_than_the_restored_backup_is_detected() {
     planted("stopped-pod");
 }
 
 #[test]
-fn injected_accepted_clone_is_detected() {
+fn injected_takeover_by_a_cloned_master_is_detected() {
     planted("accepted-clone");
 }
 

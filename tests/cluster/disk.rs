@@ -172,7 +172,7 @@ fn cluster_with_full_disks_rejects_growth_and_keeps_running() {
 }
 
 #[test]
-fn an_agent_goes_on_while_its_disk_is_full() {
+fn agent_with_a_full_disk_reports_disk_pressure_and_keeps_its_pods_running() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
     let place = Place::make(here, "m", "127.0.0.1", None);
@@ -227,7 +227,7 @@ fn an_agent_goes_on_while_its_disk_is_full() {
 }
 
 #[test]
-fn one_full_disk_of_three_stops_one_master_of_three() {
+fn full_disk_stops_only_its_master_and_loses_no_acknowledged_write() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
     let first = Place::for_failover(here, "first", "127.0.0.1", None);

@@ -9,7 +9,7 @@ use serde_json::Value;
 const BARQUE: &str = env!("CARGO_BIN_EXE_barque");
 
 #[test]
-fn a_settled_cluster_shows_the_work_of_its_controllers_on_every_master() {
+fn after_settle_every_master_serves_the_controllers_writes() {
     let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 3, nodes: 0, runtime: "sim" }).unwrap();
     let masters = cluster.masters().unwrap();
     for (round, master) in masters.iter().enumerate() {

@@ -80,7 +80,7 @@ fn deployment(replicas: u32) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hollow_nodes_run_pods_fail_and_leave() {
+async fn hollow_nodes_run_pods_are_adopted_after_a_crash_and_deregister_on_stop() {
     let cluster = Cluster::for_failover(Path::new(BARQUE), Shape { masters: 3, nodes: 0, runtime: "sim" }).unwrap();
     let client = cluster.masters_client().unwrap();
     let too_many = refusal(&cluster, "--nodes 600");

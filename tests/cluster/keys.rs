@@ -131,7 +131,7 @@ fn age(master: &Place, node: &Path, name: &str) {
 }
 
 #[test]
-fn certificates_are_granted_and_an_agent_renews_its_own() {
+fn approved_csr_is_issued_and_an_agent_renews_its_expiring_certificates() {
     let folder = tempfile::tempdir().expect("a folder");
     let (here, config) = (folder.path(), folder.path().join("kubeconfig"));
     let master = Place::make(here, "master-1", "127.0.0.53", None);

@@ -86,7 +86,7 @@ fn master_with_missing_files_fails_without_changing_other_files() {
 }
 
 #[test]
-fn backups_and_keys_overwrite_only_their_own_kind() {
+fn backup_and_key_export_refuse_to_overwrite_files_of_another_kind() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     place.edit("everyMinutes: 60", "everyMinutes: 0");
@@ -181,7 +181,7 @@ fn up_and_purge_leave_other_files_in_the_folder_alone() {
 }
 
 #[test]
-fn log_follows_flag_variable_and_key_and_has_journal_priorities() {
+fn log_level_precedence_is_flag_env_config_and_journal_lines_have_priorities() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     place.edit("format: text", "format: json");
@@ -216,7 +216,7 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[test]
-fn clones_are_refused_and_a_rebuild_saves_what_a_restored_master_lost() {
+fn cloned_master_is_refused_and_rebuild_recovers_writes_lost_by_a_disk_rollback() {
     let folder = tempfile::tempdir().unwrap();
     let (here, token) = (folder.path(), folder.path().join("token"));
     let a = Place::for_failover(here, "a", "127.0.0.1", None);

@@ -63,7 +63,7 @@ fn process(local: &Local, name: &str) -> Value {
 }
 
 #[test]
-fn a_copy_and_its_original_run_beside_each_other() {
+fn copied_cluster_and_its_original_run_independently() {
     let folder = tempfile::tempdir().expect("a folder");
     let original = Local(folder.path().join("a"));
     original.up();

@@ -51,7 +51,7 @@ fn node(folder: &Path, change: &Value) -> PathBuf {
 }
 
 #[test]
-fn an_occupied_port_is_named() {
+fn start_fails_with_the_address_when_a_port_is_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let held = TcpListener::bind("127.0.0.1:0").unwrap();
     let (taken, port) = (held.local_addr().unwrap().to_string(), held.local_addr().unwrap().port());
@@ -131,7 +131,7 @@ fn gateway_without_a_reachable_master_logs_it_and_keeps_running() {
 }
 
 #[test]
-fn wrong_files_and_folders_are_named() {
+fn invalid_config_files_and_paths_fail_with_an_error_that_names_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
     let file = |name: &str, text: &str| {

@@ -7,7 +7,7 @@ use harness::{Cluster, Shape};
 use testkit::require;
 
 #[test]
-fn pods_behave_as_on_kubernetes() {
+fn pod_scenarios_match_the_recorded_results_of_a_real_kubelet() {
     require!(harness::engine_answers(), "a Docker engine");
     let suite = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kubelet");
     let images = Command::new(suite.join("images.sh")).status().expect("images.sh starts");

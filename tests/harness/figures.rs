@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_as_wide_as_its_cells() {
+    fn table_columns_are_padded_to_their_widest_cell() {
         let text = table(&["a", "bb"], &[vec!["1".into(), "2".into()], vec!["333".into(), "4".into()]]);
         assert_eq!(text, "| a   | bb |\n| --- | -- |\n| 1   | 2  |\n| 333 | 4  |\n");
     }

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distribution_is_taken_from_sorted_readings() {
+    fn latency_percentiles_are_computed_from_unsorted_samples() {
         let mut latencies: Vec<Duration> = (0..=1_000).rev().map(Duration::from_secs).collect();
         let seconds = distribution(&mut latencies).map(|ms| ms / 1_000.0);
         assert_eq!(seconds, [10.0, 250.0, 500.0, 750.0, 900.0, 950.0, 990.0, 999.0]);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_and_end_of_stream_arrive_in_order_and_not_early() {
+    fn relay_delivers_bytes_and_eof_in_order_after_the_configured_delay() {
         let echo = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let round_trip = Duration::from_millis(40);
         let (ports, _relays) = Relay::in_front_of(&[echo.local_addr().unwrap().port()], round_trip).unwrap();

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn returns_the_first_value() {
+    fn until_returns_the_first_value_that_the_poll_yields() {
         let mut polls = 0;
         let third = until("the third poll", || {
             polls += 1;

@@ -97,7 +97,7 @@ fn harness_links_neither_master_nor_agent() {
 }
 
 #[test]
-fn confined_libraries_have_one_user() {
+fn each_restricted_library_is_a_dependency_of_only_its_designated_crate() {
     let all = crates();
     for (library, user) in CONFINED {
         let users = all.iter().filter(|one| one.dependencies.iter().any(|name| name == library));

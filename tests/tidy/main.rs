@@ -48,7 +48,7 @@ fn shown(path: &Path) -> String {
 }
 
 #[test]
-fn files_are_short() {
+fn no_source_file_exceeds_the_line_limit() {
     let long: Vec<String> = all_sources()
         .iter()
         .map(|path| (shown(path), fs::read_to_string(path).unwrap().lines().count()))
@@ -94,7 +94,7 @@ fn the_tutorial_kills_only_what_belongs_to_its_cluster() {
 }
 
 #[test]
-fn no_test_is_switched_off() {
+fn no_source_has_ignored_tests_or_unimplemented_stubs() {
     // In two halves, so that this file does not contain them.
     let marks = [concat!("#[ig", "nore"), concat!("todo", "!("), concat!("unimple", "mented!(")];
     let found: Vec<String> = all_sources()

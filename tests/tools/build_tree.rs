@@ -89,7 +89,7 @@ fn changed_file_is_compiled_after_the_clock_was_set_back() {
 }
 
 #[test]
-fn commit_is_passed_on_and_a_local_cluster_is_not_copied() {
+fn build_tree_gets_the_commit_id_but_no_untracked_directories() {
     let machine = Machine::new();
     let script = "cd first; mkdir .barque mine; touch .barque/key mine/key
         tests/tools/in_build_tree.sh printenv BARQUE_COMMIT; git rev-parse --short=12 HEAD";

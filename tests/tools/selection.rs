@@ -46,7 +46,7 @@ fn check(package: &str, filter: &str, failing: &str) -> Run {
 }
 
 #[test]
-fn check_runs_only_the_programs_that_define_the_name() {
+fn check_runs_only_the_test_binaries_that_define_the_filtered_name() {
     for (package, filter, selection) in [
         ("", "decides", "--package objects --package controllers --lib decides"),
         // `objects` has this name only in a comment.

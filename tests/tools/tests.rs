@@ -60,13 +60,13 @@ fn missing_old_or_incomplete_rust_toolchain_is_reported_with_a_fix() {
 }
 
 #[test]
-fn an_unknown_mode_is_refused() {
+fn install_script_prints_usage_for_an_unknown_mode() {
     let (fine, said, _) = tools("upp", false, &[]);
     assert!(!fine && said.contains("usage: install.sh build|up|"), "{said}");
 }
 
 #[test]
-fn the_table_of_fields_is_written_from_type_definitions() {
+fn field_table_generator_passes_its_python_tests() {
     let test = Path::new(env!("CARGO_MANIFEST_DIR")).join("fields/test.py");
     let output = Command::new("python3").arg("-B").arg(test).output().expect("python3");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 use super::{Mounted, sync};
 
 #[test]
-fn what_was_synced_survives() {
+fn synced_data_survives_a_power_cut() {
     let mounted = Mounted::new();
     let mut big = vec![0_u8; 64 << 20];
     big.iter_mut().enumerate().for_each(|(index, byte)| *byte = (index / 4093) as u8);
@@ -112,7 +112,7 @@ fn a_file_replaced_by_rename_is_the_old_or_the_new_one() {
 }
 
 #[test]
-fn a_rename_without_a_sync_of_the_bytes_leaves_what_was_synced() {
+fn renamed_file_with_unsynced_content_is_empty_after_a_power_cut() {
     let mounted = Mounted::new();
     mounted.write_synced("CURRENT", b"MANIFEST-1");
     fs::write(mounted.at("CURRENT.tmp"), b"MANIFEST-2").unwrap();

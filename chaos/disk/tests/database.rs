@@ -54,7 +54,7 @@ fn database_keeps_acknowledged_entries_after_a_power_cut_during_writes() {
 }
 
 #[test]
-fn a_write_costs_one_sync() {
+fn durable_database_write_issues_exactly_one_sync() {
     let mounted = Mounted::new();
     let storage = Storage::open(&mounted.at("data")).unwrap();
     let sync = |vote: u8| {

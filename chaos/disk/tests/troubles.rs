@@ -46,7 +46,7 @@ fn full_disk_rejects_new_data_until_space_is_freed() {
 }
 
 #[test]
-fn failing_writes_reach_the_writer_and_change_nothing() {
+fn injected_write_failure_returns_eio_and_leaves_the_file_unchanged() {
     let mounted = Mounted::new();
     mounted.write_synced("file", b"good");
     let mut file = OpenOptions::new().append(true).open(mounted.at("file")).unwrap();
@@ -80,7 +80,7 @@ fn bytes_whose_sync_failed_never_become_durable_in_that_file() {
 }
 
 #[test]
-fn a_sync_that_hangs_holds_up_only_its_caller() {
+fn hanging_sync_blocks_only_its_caller() {
     let mounted = Mounted::new();
     mounted.write_synced("read", &[1; 100_000]);
     fs::create_dir(mounted.at("folder")).unwrap();

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn cases_follow_the_seed_and_use_every_feature() {
+    fn random_policies_are_reproducible_by_seed_and_cover_every_feature() {
         assert!(cases(1) == cases(1) && cases(1) != cases(2));
         let text = json!(cases(1).into_iter().map(|case| case.policies).collect::<Vec<_>>()).to_string();
         for word in ["NotIn", "endPort", "\"except\":[\"", "::/", "\"web\"", "SCTP", "UDP", "kube-dns", "\"from\":[]"] {

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_kubeconfigs_begin_with_the_api_address() {
+    fn new_kubeconfig_lists_the_floating_api_address_first() {
         let listed = |view: Value| {
             let views = [(None, "a:1".parse().unwrap(), Err("dead".into())), (None, "b:1".parse().unwrap(), Ok(view))];
             servers(&views).iter().map(Address::authority).collect::<Vec<_>>()

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_for_masters_of_an_older_release_names_the_newest_authority() {
+    fn token_pins_the_newest_ca_unless_the_master_names_one() {
         let [former, newest] = ["a", "b"].map(|id| identity::Authority::generate(id).unwrap().serving().unwrap());
         let both = CaBundle::from_pem([former.pem(), newest.pem()].concat()).unwrap();
         let [former, newest] = [former, newest].map(|one| one.hash().unwrap());

@@ -244,7 +244,7 @@ users:
     }
 
     #[test]
-    fn renewal_keeps_the_users_choices() {
+    fn adding_a_cluster_again_keeps_the_users_namespace_and_current_context() {
         let mut document = Document::default();
         assert_eq!(document.add(&entries(3)), Added { context: "barque".into(), replaced_current: None });
         let first = document.clone();

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_url_of_the_one_entry_changes() {
+    fn update_changes_only_the_server_url_of_the_named_cluster_entry() {
         let replaced = |text: &str| replace(text, "own", &"a:644".parse().unwrap(), &"b:1".parse().unwrap());
         let yaml = |own: &str| {
             format!(
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_spread_over_the_running_masters() {
+    fn update_spreads_kubeconfig_entries_over_the_running_masters() {
         // Each letter is a host.
         let hosts =
             |letters: &str| -> Vec<Address> { letters.chars().map(|it| Address::new(it, 1).unwrap()).collect() };

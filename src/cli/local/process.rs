@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reused_pid_is_not_ours() {
+    fn reused_pid_with_another_start_time_does_not_count_as_alive() {
         let own = i32::try_from(std::process::id()).unwrap();
         let process = Process::of(own);
         assert!(alive(&process));

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_directories_are_appended_once() {
+    fn existing_directories_missing_from_path_are_appended_once() {
         let root = tempfile::tempdir().unwrap();
         let (real, link, absent) = (root.path().join("real"), root.path().join("link"), root.path().join("absent"));
         std::fs::create_dir(&real).unwrap();

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_values_of_a_node_name_their_key() {
+    fn errors_for_invalid_node_settings_name_the_config_key() {
         let check = |name: &str, address: &str, share, (key, value): (&str, &str)| {
             let labels = BTreeMap::from([(key.to_owned(), value.to_owned())]);
             let error = check_node(name, address.parse().unwrap(), share, &labels).err();

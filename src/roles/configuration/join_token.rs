@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_changed_character_is_detected() {
+    fn truncated_or_altered_join_token_is_detected() {
         let invitation = sample();
         let (text, plain) = (invitation.expose(), invitation.token.expose());
         for position in 0..text.len() {

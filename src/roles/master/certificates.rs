@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_api_serves_under_its_service_ip_and_its_floating_address() {
+    async fn serving_certificate_covers_the_service_ip_and_floating_address_after_reissue() {
         let authority = Arc::new(Authority::generate("test").unwrap());
         let record = Record {
             version: 1,

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_overwrites_no_other_keys_and_no_data() {
+    fn restore_refuses_a_directory_with_data_or_different_keys() {
         let [own, other] = ["own", "other"].map(|id| Authority::generate(id).unwrap());
         let interrupted = folder_with(&["data.new/FORMAT"]);
         own.save(&interrupted.path().join(AUTHORITY)).unwrap();

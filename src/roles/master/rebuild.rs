@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_rebuilt_while_others_can_be_reached() {
+    fn rebuild_is_refused_while_another_master_responds() {
         let check = |answering: &[&str], voters| {
             let names: Vec<String> = answering.iter().map(|name| (*name).to_owned()).collect();
             check_silence(&names, voters).err().map(|error| error.to_string()).unwrap_or_default()

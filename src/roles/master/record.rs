@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_save_is_completed_once_the_keys_are_there() {
+    fn interrupted_record_save_is_completed_only_if_the_keys_were_written() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
         std::fs::write(dir.join(PENDING), r#"{"version": 1, "cluster": "c1", "id": 7, "founder": true}"#).unwrap();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_replacement_is_completed() {
+    fn data_directory_replacement_is_completed_after_an_interruption_at_any_step() {
         let files = |dir: &Path| {
             let mut names: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
             names.sort();

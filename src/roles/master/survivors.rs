@@ -137,7 +137,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn contact_with_another_master_counts_while_it_is_fresh() {
+    fn only_recent_contact_with_another_master_shows_that_it_survives() {
         let answer = |url: &str, condition: &str, last: &str| {
             let master = json!({"url": url, "condition": condition, "last_ok": last});
             in_contact(&json!({"now": "2026-01-01T00:00:30Z", "masters": [master]}), "https://a:1")

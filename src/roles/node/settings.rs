@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reservations_are_quantities_and_a_shutdown_ends_before_systemd_forces_it() {
+    fn invalid_reserved_quantities_and_overlong_shutdown_grace_are_rejected() {
         let file = |cpu: &str| ReservedFile { cpu: Some(cpu.into()), memory: Some("0".into()), ..Default::default() };
         let expected = agent::Reserved { cpu_milli: Some(1500), memory: Some(0), ..Default::default() };
         assert_eq!(reserved(&file("1.5")).unwrap(), expected);

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_becomes_an_error() {
+    fn status_response_becomes_an_error_with_its_code_reason_and_message() {
         let body = r#"{"kind":"Status","code":409,"reason":"AlreadyExists","message":"pods \"a\" already exists"}"#;
         let error = response(409, body).json("POST /x").unwrap_err();
         assert!(error.is_already_exists() && !error.is_conflict());
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_status_without_a_code_is_understood() {
+    fn watch_error_without_a_code_is_classified_by_reason_or_as_500() {
         let gone = serde_json::json!({"kind": "Status", "reason": "Expired", "message": "too old"});
         assert!(status_error(&gone).is_expired());
         assert_eq!(status_error(&Value::Null).code(), Some(500));

@@ -640,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_calls_are_refused() {
+    fn request_with_a_malformed_path_is_rejected() {
         assert!(matches!(build(&Call::get("pods")), Err(Error::Request(_))));
         assert!(matches!(build(&Call::get("/pods with space")), Err(Error::Request(_))));
         let request = build(&Call::get("/pods").json(&serde_json::json!({}))).unwrap();

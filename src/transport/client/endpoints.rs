@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_choice_is_sticky_and_moves_on_failure() {
+    fn current_master_changes_only_when_it_fails() {
         let endpoints = three();
         endpoints.succeeded(&address(2));
         assert_eq!(order(&endpoints), [1, 2, 3], "success elsewhere is no reason to move");
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_fail_the_oldest_failure_is_tried_first() {
+    fn least_recently_failed_master_is_tried_first_when_all_have_failed() {
         let endpoints = three();
         for number in [2, 1, 3] {
             endpoints.failed(&address(number), "frozen");
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_masters_stay_and_are_tried_last() {
+    fn configured_masters_are_kept_and_tried_after_discovered_ones() {
         let endpoints = Endpoints::restore(vec![address(1)], [1, 9].map(address)).unwrap();
         endpoints.replace([2, 1].map(address)).unwrap();
         assert_eq!(order(&endpoints), [1, 2, 9]);

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_older_marker_of_the_same_epoch_proves_a_rollback() {
+    fn rollback_is_detected_only_from_a_lower_revision_in_the_same_epoch() {
         let marker = |uid: &str, revision, epoch: &str| Marker {
             path: "/lease".to_owned(),
             uid: uid.to_owned(),

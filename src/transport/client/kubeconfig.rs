@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_private_and_missing_ones_are_named() {
+    fn saved_kubeconfig_is_private_and_a_missing_one_is_reported() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kubeconfig");
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn json_and_foreign_clusters_are_read() {
+    fn json_kubeconfig_is_parsed_and_unrelated_clusters_are_ignored() {
         let sample = sample();
         let data = STANDARD.encode(sample.trust.pem());
         let json = serde_json::json!({

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_carry_the_revision() {
+    fn watch_path_requests_bookmarks_and_the_given_resource_version() {
         assert_eq!(watch_path("/pods", None), "/pods?watch=true&allowWatchBookmarks=true");
         let path = watch_path("/pods?fieldSelector=a", Some("7"));
         assert_eq!(path, "/pods?fieldSelector=a&watch=true&allowWatchBookmarks=true&resourceVersion=7");

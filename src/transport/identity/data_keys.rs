@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_replaced_by_age_and_by_number_of_writes() {
+    fn key_rotation_is_due_after_90_days_or_at_the_write_limit() {
         let rows = [(0, 0, false), (89, 0, false), (90, 0, true), (0, 1 << 28, true), (0, (1 << 28) - 1, false)];
         for (day, changes, due) in rows {
             assert_eq!(is_due(at(0), changes, at(day)), due, "{changes} changes, day {day}");

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_names_or_addresses() {
+    fn tls_server_name_must_be_a_dns_name_or_an_ip_address() {
         for host in ["localhost", "10.0.0.1", "[::1]", "::1", "api.example.org"] {
             assert!(host_server_name(host).is_ok(), "{host}");
         }

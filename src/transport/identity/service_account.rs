@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_claims_are_refused() {
+    fn malformed_or_inconsistent_claims_are_rejected() {
         let whole = json!(claims());
         let mut hostile: Vec<Value> = vec![json!(null), json!([]), json!("x"), json!({})];
         for (path, value) in [

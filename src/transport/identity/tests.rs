@@ -162,7 +162,7 @@ async fn insecure_client_connects_without_verification_and_is_anonymous() {
 }
 
 #[tokio::test]
-async fn a_pin_of_another_cluster_is_refused_with_a_reason() {
+async fn server_with_a_ca_other_than_the_join_tokens_is_rejected_with_a_reason() {
     let authority = authority();
     let server =
         tls::api_server(&authority.clients().unwrap(), reloadable(authority.api_serving(1, &[]).unwrap())).unwrap();
@@ -174,7 +174,7 @@ async fn a_pin_of_another_cluster_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn agents_accept_certificates_of_masters_and_nodes_only_and_under_their_own_name() {
+async fn agent_tls_accepts_only_master_and_node_certificates_and_verifies_the_node_name() {
     let authority = authority();
     let own = reloadable(agent(&authority, "n1"));
     let server = tls::agent_server(&authority.clients().unwrap(), own).unwrap();

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_text_is_refused() {
+    fn malformed_join_tokens_are_rejected() {
         let good = JoinToken::new(JoinRole::Master, HASH).expose();
         let bad = [
             String::new(),
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn an_altered_role_gains_nothing() {
+    fn node_token_edited_to_the_master_role_is_rejected() {
         let token = JoinToken::new(JoinRole::Node, HASH);
         let record = token.record(at(100), None);
         let forged: JoinToken = token.expose().replace("barque.node.", "barque.master.").parse().unwrap();

@@ -56,7 +56,7 @@ fn frames_without_headers_encode_to_the_expected_bytes() {
 
 /// Two openings as another implementation of zlib writes them, the second leaning on the first.
 #[test]
-fn header_blocks_of_another_zlib_are_read() {
+fn header_blocks_compressed_by_another_zlib_implementation_are_decoded() {
     let opening = |stream: u8, block: &[u8]| {
         let mut bytes = vec![0x80, 3, 0, 1, 0, 0, 0, 10 + block.len() as u8, 0, 0, 0, stream, 0, 0, 0, 0, 0xe0, 0];
         bytes.extend_from_slice(block);
@@ -159,7 +159,7 @@ fn header_decompression_bomb_is_rejected() {
 }
 
 #[test]
-fn a_frame_that_cannot_be_expressed_is_not_sent() {
+fn encoding_an_oversized_data_frame_fails() {
     let long = Frame::Data { stream: 1, fin: false, bytes: Bytes::from(vec![0; LENGTH_MAX + 1]) };
     let outcome = Encoder::new().unwrap().encode(&long, &mut BytesMut::new());
     assert_eq!(outcome.unwrap_err(), Error::TooLong { frame: "DATA", length: LENGTH_MAX + 1, limit: LENGTH_MAX });

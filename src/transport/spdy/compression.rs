@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn another_dictionary_garbage_and_an_ended_stream_are_refused() {
+    fn wrong_dictionary_garbage_and_a_finished_zlib_stream_fail_to_decompress() {
         let mut other = Compress::new(Compression::default(), true);
         other.set_dictionary(b"another dictionary").unwrap();
         let mut foreign = Vec::with_capacity(100);

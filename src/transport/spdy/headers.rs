@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_several_values_counts() {
+    fn multi_valued_header_returns_its_first_value() {
         let headers = Headers::decode(b"\0\0\0\x01\0\0\0\x01a\0\0\0\x03x\0y", 1).unwrap();
         assert_eq!(headers.get("a"), Some("x"));
     }

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_ends_with_a_certificate_or_a_denial() {
+    fn csr_is_pending_until_it_has_a_certificate_or_has_failed() {
         let approved = json!({"type": "Approved"});
         for (status, wanted) in [
             (json!({}), None),

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_runtime_gets_more_time_than_a_silent_or_absent_one() {
+    fn busy_runtime_is_marked_down_later_than_an_unresponsive_or_unreachable_one() {
         let refused = runtime::Error::EngineUnreachable { reason: String::new(), remedy: String::new() };
         let silent = runtime::Error::Timeout { what: String::new(), after: Duration::ZERO };
         assert_eq!(seconds_until_down(&Err(refused)), Some(30));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lists_that_time_out_do_not_make_the_runtime_down() {
+    async fn list_timeouts_mark_the_runtime_down_only_after_the_busy_limit() {
         let sim = Sim::open(runtime::Scope::new("c", "n").unwrap(), SimOptions::default()).unwrap();
         // Also when the agent starts in the middle of it.
         sim.set_busy(true);

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn annotations_name_subnets_and_foreign_hosts() {
+    fn node_annotations_list_its_subnets_and_floating_address_conflicts() {
         let mac = Mac([2, 0, 0, 0, 0, 9]);
         let states = [(50, State::Conflict(mac)), (51, State::Superseded(mac)), (52, State::Holding)];
         let states = states.map(|(last, state)| (IpAddr::from([192, 0, 2, last]), state)).into();
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_with_a_lasting_failure_is_withheld_for_a_while() {
+    fn subnet_where_announcing_keeps_failing_is_not_offered_for_a_minute() {
         let networks: Vec<IpNet> = ["192.0.2.11/24", "2001:db8::b/64"].map(|text| text.parse().unwrap()).into();
         let failed = States::from([(IpAddr::from([192, 0, 2, 50]), State::Failed("no socket".to_owned()))]);
         let (mut failures, none, start) = (Failures::default(), States::new(), Instant::now());
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handover_ends_with_the_last_address_or_at_its_deadline() {
+    async fn floating_address_handover_ends_when_none_is_left_or_at_the_deadline() {
         let shared = Announcements::default();
         assert!(shared.hand_over().now_or_never().is_some() && !*shared.is_stopping.borrow());
         shared.can_hand_over.send_replace(true);

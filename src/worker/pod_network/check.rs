@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_with_an_address_counts() {
+    fn dns_check_passes_only_on_a_matching_response_with_a_record() {
         let mut answer = [&b"\x07\x09"[..], DNS_QUESTION, b"\xc0\x0c"].concat();
         assert!(!has_address(&answer, [7, 9]), "the question");
         answer[2] |= 0x80;

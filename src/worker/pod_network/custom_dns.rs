@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_valid_rules_survive_a_restart() {
+    async fn last_valid_dns_rules_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("later").join(FILE);
         let hosts = |text: &str| Data::from([("hosts".to_owned(), text.to_owned())]);

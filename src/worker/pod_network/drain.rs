@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_withdrawn_with_the_last_change_of_its_services() {
+    fn pod_is_withdrawn_at_the_revision_where_its_last_service_drops_it() {
         let is_pod = |one: &Endpoint| one.pod.as_deref() == Some("n/p");
         let (ready, ending) = (json!({"ready": true}), json!({"ready": false, "serving": true, "terminating": true}));
         let published = json!({"ready": true, "terminating": true});
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_that_has_just_started_stops_no_pod_before_its_network_is_known() {
+    async fn drain_waits_until_a_newly_started_agent_knows_its_network_mode() {
         let (network, address) = (PodNetwork::new(true), Some(IpAddr::from([10, 1, 2, 3])));
         let pod = PodRef { namespace: "n".into(), name: "p".into(), uid: "u".into() };
         assert!(network.drain("a", &pod, address).now_or_never().is_none());
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_node_is_waited_for_longer_than_a_silent_one() {
+    fn drain_waits_longer_for_a_lagging_node_than_for_an_unresponsive_one() {
         let (start, [done, slow, silent]) = (Instant::now(), [2, 3, 4].map(|node| Ipv4Addr::new(10, 1, node, 1)));
         let mut behind = Behind::new([done, slow, silent].into(), start);
         behind.heard(done, true, start);

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_error_withdraws_the_key_only_while_peers_can_fall_back() {
+    fn local_wireguard_error_withdraws_the_public_key_unless_encryption_is_required() {
         for (phase, expected) in [(Phase::Preferred, None), (Phase::Required, Some(KEY))] {
             let status = EncryptionStatus { problem: Some("failed to run wg".to_owned()), ..Default::default() };
             let (mut follower, view) = follower(phase, status);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_is_reported_after_the_deadline_also_in_required() {
+    fn peer_without_a_handshake_is_reported_after_the_deadline_even_if_encryption_is_required() {
         for phase in [Phase::Prepared, Phase::Required] {
             let unreached = [("b".to_owned(), Unreached::DuplicateKey)].into();
             let (mut follower, view) = follower(phase, EncryptionStatus { unreached, ..Default::default() });
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsaved_phase_is_not_confirmed_and_the_cause_is_reported() {
+    fn encryption_phase_that_fails_to_persist_is_not_confirmed_and_the_error_is_reported() {
         let saved = follower(Phase::Prepared, EncryptionStatus::default()).0.progress();
         let report = Report { step: 2, phase: Phase::Preferred, public_key: Some(KEY.to_owned()), ..Report::default() };
         let report = unsaved(report, saved, "no space left");

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_share_a_machine_share_no_port() {
+    fn health_port_binds_to_the_node_address_when_nodes_share_a_machine() {
         for (own, nodes_here, expected) in [
             ("192.0.2.1", 1, "0.0.0.0"),
             ("192.0.2.1", 2, "192.0.2.1"),

@@ -76,7 +76,7 @@ mod tests {
     use std::net::{TcpListener, UdpSocket};
 
     #[test]
-    fn listening_programs_are_found() {
+    fn bound_tcp_and_udp_ports_are_reported_as_busy_on_their_address() {
         let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
         let (tcp, udp) = (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
         let here = busy(&[Ipv4Addr::LOCALHOST], None);

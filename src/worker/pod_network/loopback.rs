@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn host_ports_at_the_nodes_loopback_address_are_open_at_its_uplink() {
+    fn host_port_on_the_nodes_loopback_address_is_mapped_to_its_uplink_address() {
         let host = |host: Option<&str>| {
             let port = HostPort {
                 host: host.map(|host| host.parse().unwrap()),

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_nodes_are_counted_by_their_routers() {
+    fn peer_metrics_count_other_nodes_with_a_pod_cidr_and_the_dead_among_them() {
         let node = |name: &str, range: &str| {
             (name.to_owned(), Arc::new(Node::read(&json!({"metadata": {"name": name}, "spec": {"podCIDR": range}}))))
         };

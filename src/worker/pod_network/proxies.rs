@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tcp_ports_of_the_endpoint_count() {
+    fn only_tcp_ports_of_the_endpoint_slice_count_as_served() {
         let port = |protocol, port| SlicePort { name: String::new(), protocol, port };
         let ports = [port(Protocol::Tcp, Some(8080)), port(Protocol::Udp, Some(53))];
         assert_eq!([8080, 53, 9090].map(|number| serves(&ports, number)), [true, false, false]);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_active_proxy_extends_the_wait() {
+    fn only_a_recently_active_proxy_connection_extends_the_drain() {
         let server = SocketAddrV4::new(ip("10.1.1.9"), 8080);
         let client = |address, idle| (Connection { client: SocketAddrV4::new(ip(address), 40_000), server }, idle);
         let proxies = BTreeSet::from([ip("10.1.2.7")]);

@@ -153,7 +153,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn addresses_follow_from_the_ranges() {
+    fn router_uplink_api_and_dns_addresses_are_derived_from_the_cidrs() {
         let answer = json!({"masters": [], "network": {"pods": "10.130.0.0/16", "services": "10.70.0.0/16"}});
         let cluster = ClusterRanges::read(&answer).unwrap();
         assert_eq!(ClusterRanges::read(&json!({"masters": []})), None, "a master of an older release");

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn hostnames_are_those_of_upstream() {
+    fn pod_hostname_is_derived_as_by_the_kubelet() {
         for (spec, name, _) in names() {
             let pod = fixtures::pod(spec.clone());
             match (hostname(&pod), name) {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_behind_systemd_resolved_are_found() {
+    fn systemd_resolved_stub_is_replaced_by_its_upstream_resolv_conf() {
         assert_eq!(node_file("nameserver 127.0.0.53\noptions edns0 trust-ad\n"), "/run/systemd/resolve/resolv.conf");
         assert_eq!(node_file("# 127.0.0.53\nnameserver 192.0.2.1\n"), "/etc/resolv.conf");
     }

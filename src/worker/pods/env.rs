@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn expansion_follows_upstream() {
+    fn variable_references_expand_as_in_kubernetes() {
         let values = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
         for (text, expected) in [
             ("$(A)", "1"),

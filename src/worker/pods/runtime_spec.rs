@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_expanded_and_limits_translated() {
+    fn container_spec_has_expanded_variables_and_converted_resource_limits() {
         let spec = restarted(
             json!({"containers": [{"name": "c", "image": "i", "command": ["x", "$(A)"], "args": ["$$(A)"],
                 "resources": {"limits": {"cpu": "500m", "memory": "64Mi"}, "requests": {"cpu": "250m"}}}]}),
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_without_a_limit_gets_that_of_its_pod() {
+    fn container_without_a_limit_inherits_the_pod_level_limit() {
         let spec = json!({"resources": {"limits": {"cpu": "2", "memory": "64Mi"}},
             "containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]});
         let found = restarted(spec, &Image::default()).unwrap().resources;
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn sandboxes_get_ports_and_names() {
+    fn sandbox_spec_has_the_hostname_and_host_ports_unless_on_the_host_network() {
         let spec = json!({"hostname": "h",
             "containers": [{"name": "c", "ports": [{"containerPort": 80, "hostPort": 8080}, {"containerPort": 81}]}]});
         let made = sandbox_spec(&fixtures::pod(spec.clone()), 2, Some([127, 0, 0, 1].into())).unwrap();

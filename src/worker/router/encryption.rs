@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_32_bytes_of_base64_are_a_key() {
+    fn public_key_must_be_32_base64_encoded_bytes_and_not_all_zero() {
         let text = encode_key(&[7; 32]);
         let key: PublicKey = text.parse().unwrap();
         assert_eq!(serde_json::to_value(key).unwrap(), text.as_str());

@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_its_addresses_and_ranges() {
+    fn node_is_parsed_with_its_ip_addresses_pod_cidr_and_readiness() {
         let node = Node::read(&json!({
             "metadata": {"name": "a"}, "spec": {"podCIDR": "10.1.2.0/24"},
             "status": {

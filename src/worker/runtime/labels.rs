@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn names_differ_by_attempt_and_are_acceptable_to_an_engine() {
+    fn container_names_are_unique_per_attempt_and_use_only_valid_characters() {
         let scope = Scope::new("c1", "n1").unwrap();
         let (first, second) = (identity(), Identity { attempt: 3, ..identity() });
         assert_eq!(first.engine_name(&scope), "barque_c_web-0_shop_app_2_u-1_n1_c1");

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_program_for_each_architecture_and_none_for_others() {
+    fn pause_program_exists_only_for_amd64_and_arm64() {
         for architecture in ["amd64", "arm64"] {
             let file = elf(architecture).unwrap();
             assert_eq!(&file[..4], b"\x7fELF");

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bounded_stream_ends_at_its_limit_and_at_an_error() {
+    async fn output_stream_ends_at_its_byte_limit_or_at_the_first_error() {
         assert_eq!(read(vec![output("abc"), output("def")], Some(4)).await, ("abcd".into(), false));
         assert_eq!(read(vec![output("abc"), output("def")], Some(3)).await, ("abc".into(), false));
         assert_eq!(read(vec![output("abc")], Some(0)).await, (String::new(), false));

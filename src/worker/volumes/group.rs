@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_only_volume_does_not_fail_its_pod() {
+    fn fs_group_on_a_read_only_volume_is_not_an_error() {
         use nix::mount::{MsFlags, mount};
         let dir = tempfile::tempdir().unwrap();
         let mounted = mount(Some("barque"), dir.path(), Some("tmpfs"), MsFlags::MS_RDONLY, None::<&str>);

@@ -70,7 +70,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn volumes_are_classified_by_what_provides_them() {
+    fn volumes_are_classified_by_their_backing_storage() {
         let dir = tempfile::tempdir().unwrap();
         let folders = PodFolders::open(dir.path(), None, "c", "n", false).unwrap();
         let claim = |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-claim")}});

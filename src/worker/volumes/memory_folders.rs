@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_volumes_of_one_cluster_are_deleted() {
+    fn deleting_a_clusters_memory_volumes_keeps_those_of_other_clusters() {
         let dir = tempfile::tempdir().unwrap();
         let folders = MemoryFolders { own: dir.path().join("own"), shared: dir.path().to_owned() };
         for name in ["barque-c1-n1", "barque-c1-n2", "barque-c2-n1", "other", "own/c1/n1/u", "own/c2/n1/u"] {

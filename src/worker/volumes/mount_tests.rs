@@ -65,7 +65,7 @@ fn read(path: &Path) -> String {
 }
 
 #[test]
-fn mount_points_in_a_config_volume_survive_updates_and_hide_no_file() {
+fn nested_mount_points_in_a_config_volume_survive_updates_and_hide_no_file() {
     let mounted = Mounted::new(
         items(&["top", "covered", "d/item"]),
         json!([
@@ -122,7 +122,7 @@ fn mount_points_are_created_in_read_only_volumes_of_the_pod_only() {
 }
 
 #[test]
-fn paths_are_cleaned_and_the_last_mount_at_a_path_counts() {
+fn mount_paths_are_normalized_and_the_last_mount_at_a_path_wins() {
     let mounted = Mounted::new(
         items(&["./x", "d//y", "e/./z", "f/"]),
         json!([{"name": "inner", "mountPath": "/n/o"}, {"name": "v", "mountPath": "../m/../n//o/", "subPath": "./"}]),
@@ -132,7 +132,7 @@ fn paths_are_cleaned_and_the_last_mount_at_a_path_counts() {
 }
 
 #[test]
-fn a_missing_key_is_an_empty_folder_until_it_exists() {
+fn sub_path_of_a_missing_config_key_is_an_empty_directory_until_the_key_exists() {
     let volume = json!({"configMap": {"name": "cm", "optional": true}});
     let mounted = Mounted::new(volume, json!([{"name": "v", "mountPath": "/m", "subPath": "later"}]));
     assert_eq!(fs::read_dir(&mounted.mounts().unwrap()["/m"]).unwrap().count(), 0);
@@ -141,7 +141,7 @@ fn a_missing_key_is_an_empty_folder_until_it_exists() {
 }
 
 #[test]
-fn subpaths_follow_links_within_the_volume_and_need_their_variables() {
+fn sub_path_expr_follows_symlinks_within_the_volume_and_fails_on_unset_variables() {
     let source = |expression: &str| {
         let mounts = json!([{"name": "v", "mountPath": "/m", "subPathExpr": expression}]);
         let mounted = Mounted::new(json!({"emptyDir": {}}), mounts);

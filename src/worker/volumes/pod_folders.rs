@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_has_its_own_tmpfs_and_keeps_volumes_of_older_releases() {
+    fn agent_mounts_its_own_tmpfs_and_leaves_older_releases_volumes_in_place() {
         testkit::require!(testkit::precondition::is_root(), "root");
         let dir = tempfile::tempdir().unwrap();
         let folders = MemoryFolders { own: dir.path().join("own"), shared: dir.path().join("shared") };

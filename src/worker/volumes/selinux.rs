@@ -72,7 +72,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn files_of_the_node_and_of_servers_keep_their_labels() {
+    fn host_path_local_and_nfs_volumes_are_not_relabeled() {
         let claim = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
         let read_only = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": true}});
         let nfs = json!({"server": "s", "path": "/"});

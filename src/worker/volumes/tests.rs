@@ -77,7 +77,7 @@ fn config_volume_is_created_updated_atomically_and_removed() {
 }
 
 #[test]
-fn payloads_follow_items_modes_and_optional() {
+fn volume_files_follow_the_items_and_optional_fields_of_their_source() {
     let content = bundle(&[("k", "v"), ("l", "w")]);
     let items = json!({"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}},
         {"path": "d/cpu", "resourceFieldRef": {"containerName": "c", "resource": "limits.cpu"}}]});

@@ -106,7 +106,7 @@ fn registry(status: &'static str) -> String {
 }
 
 #[test]
-fn the_first_line_names_each_staged_cause() {
+fn first_line_of_why_names_each_staged_cause() {
     let is_possible = testkit::precondition::is_root() && harness::engine_answers();
     require!(is_possible, "root and a Docker engine");
     harness::ensure_image().expect("the test image");
@@ -139,7 +139,7 @@ fn the_first_line_names_each_staged_cause() {
 }
 
 #[test]
-fn held_evictions_and_a_full_pod_range_are_named() {
+fn why_reports_paused_evictions_and_an_exhausted_pod_cidr() {
     let site = Site::start(1, 3, "sim");
     site.apply_text(include_str!("without_events.yaml"));
     let stage = Stage { blind: site.user("blind", "--role without-events"), site };
@@ -160,7 +160,7 @@ fn held_evictions_and_a_full_pod_range_are_named() {
 
 /// Most of these are problems only after half a minute.
 #[test]
-fn refused_jobs_and_stuck_claims_and_deletions_are_named() {
+fn why_explains_jobs_over_quota_unbound_claims_and_blocked_deletions() {
     let site = Site::start(1, 0, "sim");
     site.apply_text(include_str!("without_events.yaml"));
     let stage = Stage { blind: site.user("blind", "--role without-events"), site };

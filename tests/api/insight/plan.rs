@@ -375,7 +375,7 @@ fn plan_distinguishes_a_fix_from_a_change_that_stays_blocked() {
 }
 
 #[test]
-fn a_load_balancer_is_a_problem_only_if_its_port_is_taken() {
+fn plan_reports_a_load_balancer_only_if_its_port_is_taken() {
     let site = Site::start(1, 1, "sim");
     let web = workload("Deployment", "web", &json!({}), &json!({}));
     let [first, second] =
@@ -403,7 +403,7 @@ fn repeated_variables_and_ports_are_planned_as_kubectl_applies_them() {
 }
 
 #[test]
-fn a_tenant_sees_the_pods_that_it_would_preempt_only_as_a_count() {
+fn plan_shows_a_tenant_only_the_count_of_preempted_pods_in_other_namespaces() {
     let site = Site::start(1, 1, "sim");
     let port = json!({"ports": [{"containerPort": 80, "hostPort": 10_086}]});
     site.apply(&[

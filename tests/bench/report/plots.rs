@@ -180,7 +180,7 @@ mod tests {
     use crate::results::Metrics;
 
     #[test]
-    fn each_system_gets_a_line_through_its_sizes() {
+    fn plot_has_one_line_per_system_across_cluster_sizes() {
         let rate = |system, pods, rate: f64| {
             (Key::new("scheduling", "spread", pods, system), Metrics::from([("per_second".to_owned(), vec![rate])]))
         };

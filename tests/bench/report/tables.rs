@@ -176,7 +176,7 @@ mod tests {
     use crate::results::{Key, Metrics};
 
     #[test]
-    fn only_measured_tables_are_rendered_with_medians() {
+    fn tables_show_medians_and_are_omitted_without_measurements() {
         let metrics = Metrics::from([("memory_mb".to_owned(), vec![1_300.0, 1_100.0, 1_200.0])]);
         let data = Data::from([(Key::new("operations", "idle", 0, System::Kubernetes), metrics)]);
         let expected = "## Idle cost\n\n\

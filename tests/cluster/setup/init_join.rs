@@ -43,7 +43,7 @@ fn with_interruptions(host: &Host, args: &[&str]) -> (String, usize) {
 }
 
 #[test]
-fn three_commands_make_a_cluster_that_survives_its_first_machine() {
+fn init_and_two_joins_make_a_cluster_that_survives_losing_the_first_machine() {
     require!(is_supported(), "{REQUIREMENTS}");
     require!(let Some(kubectl) = precondition::kubectl(), "kubectl");
     let lan = Lan::new();
@@ -88,7 +88,7 @@ fn three_commands_make_a_cluster_that_survives_its_first_machine() {
 }
 
 #[test]
-fn interrupted_commands_are_completed_and_use_the_token_once_per_machine() {
+fn interrupted_init_and_join_resume_and_use_the_token_once_per_machine() {
     require!(is_supported(), "{REQUIREMENTS}");
     let lan = Lan::new();
     let [first, second, third] = [(1, "a"), (2, "b"), (3, "c")].map(|(number, name)| lan.host(number, name));

@@ -42,7 +42,7 @@ fn a_leader_serves_every_metric_that_a_rule_names() {
 }
 
 #[test]
-fn the_finding_of_every_rule_is_documented() {
+fn finding_code_of_every_alert_rule_is_documented() {
     let manual = include_str!("../../../docs/operations.md");
     for rest in RULES.split("finding: ").skip(1) {
         let code = rest.split('}').next().unwrap();

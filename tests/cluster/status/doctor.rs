@@ -108,7 +108,7 @@ fn contents(dir: &Path) -> String {
 }
 
 #[test]
-fn a_foreign_process_on_a_port_is_named() {
+fn doctor_reports_the_pid_of_a_foreign_process_on_a_needed_port() {
     let machine = Machine::new();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
@@ -119,7 +119,7 @@ fn a_foreign_process_on_a_port_is_named() {
 }
 
 #[test]
-fn members_are_checked_with_either_role_and_without_a_quorum() {
+fn doctor_checks_members_from_either_role_and_without_a_quorum() {
     let machine = Machine::new();
     let (mut master, mut node, _) = machine.start();
     let ports = ["port.api", "port.peer", "port.agent"].map(|code| (code, "ok", "listens"));
@@ -137,7 +137,7 @@ fn members_are_checked_with_either_role_and_without_a_quorum() {
 }
 
 #[test]
-fn a_bundle_has_state_and_logs_but_no_secret() {
+fn support_bundle_has_state_and_logs_but_no_secret() {
     require!(testkit::precondition::kubectl().is_some(), "kubectl");
     let machine = Machine::new();
     let (_master, _node, token) = machine.start();

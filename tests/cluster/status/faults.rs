@@ -74,7 +74,7 @@ impl Site {
 }
 
 #[test]
-fn status_and_commands_follow_a_cluster_from_its_first_backup_to_its_restore() {
+fn status_reports_unsaved_keys_dead_masters_quorum_loss_and_split_restores() {
     let mut site = Site::start();
     let (kubeconfig, folder) = (site.kubeconfig.clone(), site.folder.path().to_owned());
     let (backup, keys) = (folder.join("backup"), folder.join("keys"));

@@ -35,7 +35,7 @@ fn top_and_autoscale(cluster: &Cluster) {
 }
 
 #[test]
-fn busy_containers_get_more_replicas() {
+fn hpa_scales_up_a_deployment_with_high_cpu_usage() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let mut busy = named("busy", 1);
     let container = &mut busy["spec"]["template"]["spec"]["containers"][0];

@@ -103,7 +103,7 @@ fn cp_port_forward_and_tty_attach_work() {
 }
 
 #[test]
-fn a_pod_that_runs_is_debugged_and_resized() {
+fn running_pod_gets_a_debug_container_and_is_resized_without_a_restart() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let mut served = pod("served", &["sleep", "1000001"]);
     served["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "100m", "memory": "32Mi"}});

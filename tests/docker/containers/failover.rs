@@ -6,7 +6,7 @@ use testkit::precondition::is_root;
 use super::*;
 
 #[test]
-fn a_leased_pod_moves_and_runs_twice_only_if_the_supervisor_is_broken() {
+fn pod_with_a_failover_lease_moves_and_runs_twice_only_with_a_broken_supervisor() {
     require!(is_root(), "root");
     require!(harness::engine_answers(), "a Docker engine");
     let faults = [Fault::CutAndKilled, Fault::BrokenSupervisor];

@@ -178,7 +178,7 @@ fn containers(cluster_id: &str) -> Vec<String> {
 }
 
 #[test]
-fn pods_are_real_containers() {
+fn pods_on_docker_support_logs_exec_volumes_env_and_networking() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let id = cluster.id().unwrap();
 
@@ -280,7 +280,7 @@ fn pods_are_real_containers() {
 }
 
 #[test]
-fn leader_failure_loses_nothing() {
+fn leader_failure_loses_no_write_and_restarts_no_container() {
     require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(6));
     rolled_out(&cluster);
@@ -348,7 +348,7 @@ fn pods_of_a_dead_node_are_replaced_and_the_node_can_rejoin() {
 }
 
 #[test]
-fn an_agent_that_restarts_and_masters_that_vanish_leave_containers_alone() {
+fn containers_survive_killing_and_restarting_masters_and_agents() {
     require!(let Some(cluster) = failover_cluster(), "a Docker engine");
     apply(&cluster, &deployment(3));
     rolled_out(&cluster);
@@ -370,7 +370,7 @@ fn an_agent_that_restarts_and_masters_that_vanish_leave_containers_alone() {
 
 /// One engine has one set of ports: nodes that share it bind theirs each on its own address.
 #[test]
-fn nodes_of_one_engine_have_host_ports_of_their_own() {
+fn nodes_sharing_an_engine_bind_the_same_host_port_on_their_own_addresses() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let [port] = base::ports::for_process().expect("a free port");
     let mut ports = deployment(3);

@@ -87,7 +87,7 @@ fn told(cluster: &Cluster, pod: &str, words: &[&str]) {
 }
 
 #[test]
-fn a_private_image_needs_its_secret() {
+fn private_image_needs_a_pull_secret_even_if_it_is_already_on_the_node() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     let registry = Registry::start();
     let running = |pod: &str| until_phase(&cluster, pod, "Running");

@@ -87,7 +87,7 @@ fn reserve_nearly_all_memory(cluster: &Cluster, node: &str) {
 }
 
 #[test]
-fn a_shutdown_loses_no_request_and_a_reservation_holds() {
+fn node_shutdown_loses_no_request_and_reserved_memory_is_enforced_after_restart() {
     require!(is_root(), "root");
     require!(harness::engine_answers(), "a Docker engine");
     harness::ensure_image().expect("the test image");

@@ -44,7 +44,7 @@ fn told(cluster: &Cluster, kind: &str, name: &str, words: &str) {
 }
 
 #[test]
-fn data_outlive_their_pod_and_a_volume_is_as_large_as_its_claim() {
+fn volume_data_survives_pod_deletion_and_the_claim_size_is_enforced() {
     require!(let Some(cluster) = cluster(), "a Docker engine");
     apply(&cluster, &database());
     until_phase(&cluster, "db-0", "Running");

@@ -34,7 +34,7 @@ fn compare(documented: &BTreeSet<String>, actual: &BTreeSet<String>) -> Result<(
 }
 
 #[test]
-fn the_page_lists_exactly_the_served_metrics() {
+fn metrics_page_lists_exactly_the_served_metrics() {
     // The agent's network metrics need a router.
     require!(is_root(), "root");
     require!(harness::engine_answers(), "a Docker engine");
@@ -53,7 +53,7 @@ fn the_page_lists_exactly_the_served_metrics() {
 }
 
 #[test]
-fn the_page_lists_exactly_the_alerts() {
+fn metrics_page_lists_exactly_the_configured_alerts() {
     let rules = read("config/alerts.yaml");
     let alert = |rule: &str| {
         let severity = rule.split_once("severity: ")?.1.split(',').next()?;

@@ -73,7 +73,7 @@ fn write(site: &Site, data: &Value) {
 }
 
 #[test]
-fn dns_rules_reach_pods_and_the_last_valid_ones_stay() {
+fn custom_dns_rules_apply_to_pods_and_survive_invalid_edits_and_restarts() {
     let shape = Shape { masters: 1, nodes: 2, runtime: "docker" };
     require!(let Some(cluster) = cluster(shape, Cluster::for_failover), "root and a Docker engine");
     let mut site = Site { cluster, web: Vec::new() };

@@ -152,7 +152,7 @@ fn kill(cluster: &Cluster, agents: &[Node]) {
 }
 
 #[test]
-fn other_nodes_answer_for_an_agent_that_is_away() {
+fn other_nodes_answer_for_a_dead_agents_dns_and_api_endpoints() {
     require!(let Some(site) = Site::own(), "root and a Docker engine");
     let (cluster, agents) = (&site.cluster, site.cluster.nodes().expect("a status"));
     let [away, others @ ..] = &agents[..] else { panic!("{agents:?}") };

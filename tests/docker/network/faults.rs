@@ -7,7 +7,7 @@ use testkit::require;
 use super::{BARQUE, is_possible};
 
 #[test]
-fn planted_faults_of_the_network_are_found() {
+fn network_checks_detect_injected_faults() {
     require!(is_possible(), "root and a Docker engine");
     assert!(chaos::network::planted(Path::new(BARQUE), None).expect("a cluster"));
 }

@@ -52,7 +52,7 @@ pub fn find_node(cluster: &Cluster, name: &str) -> Node {
 }
 
 #[test]
-fn policies_hold_from_the_first_packet_and_without_agent_or_masters() {
+fn network_policies_apply_from_the_first_packet_and_without_agent_or_masters() {
     let shape = Shape { masters: 1, nodes: 2, runtime: "docker" };
     require!(let Some(cluster) = cluster(shape, Cluster::for_failover), "root and a Docker engine");
     let site = Site { cluster, web: Vec::new() };

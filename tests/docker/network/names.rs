@@ -10,7 +10,7 @@ use testkit::require;
 use super::{Api, NAMESPACE, Site, servers, service};
 
 #[test]
-fn a_headless_service_names_its_ready_pods() {
+fn headless_service_resolves_to_its_ready_pods() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     // It belongs to the Service, runs, and never becomes ready.
     site.apply(&json!({
@@ -53,7 +53,7 @@ fn external_name_resolves_to_its_target() {
 }
 
 #[test]
-fn the_api_answers_pods_without_configuration() {
+fn pods_reach_the_api_through_the_kubernetes_service() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     for pod in &site.web {
         site.eventually(&format!("the API from {}", pod.node), || pod.asks_api(None));

@@ -30,7 +30,7 @@ fn a_service_is_reached_from_every_node_by_name_address_and_environment() {
 }
 
 #[test]
-fn connections_go_to_all_endpoints_or_to_the_preferred_ones() {
+fn connections_spread_over_all_endpoints_unless_traffic_distribution_is_set() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [first, second, third] = &site.web[..] else { panic!("{:?}", site.web) };
     let all = [first, second, third];
@@ -135,7 +135,7 @@ fn deleted_service_address_is_unreachable() {
 }
 
 #[test]
-fn udp_and_tcp_share_a_port_and_datagrams_follow_the_endpoint() {
+fn udp_and_tcp_on_one_service_port_both_switch_to_a_new_endpoint() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let [first, second, client] = &site.web[..] else { panic!("{:?}", site.web) };
     let chosen = site.service("chosen", 80);

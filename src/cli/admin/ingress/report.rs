@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_status_and_a_cluster_without_nodes_are_not_rolled_out() {
+    fn rollout_is_incomplete_with_a_stale_status_or_no_eligible_node() {
         assert_eq!(healthy().report().problems, [""; 0]);
         let mut stale = healthy();
         stale.proxies.metadata.generation = Some(3);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_address_is_explained_by_the_newest_event() {
+    fn missing_load_balancer_address_is_explained_by_the_newest_event() {
         let event = |time: &str, message: &str| typed(json!({"lastTimestamp": time, "message": message}));
         let service_events = vec![event("2026-01-02T00:00:00Z", "port used"), event("2026-01-01T00:00:00Z", "old")];
         let observed = Observed { service: Some(Service::default()), service_events, ..healthy() };
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_rebooted_or_dead_nodes_are_no_problem() {
+    fn pods_of_rebooted_or_dead_nodes_are_not_reported_as_problems() {
         let pod = |name: &str, phase: &str| typed(json!({"metadata": {"name": name}, "status": {"phase": phase}}));
         let report = Observed { pods: vec![pod("rebooted", "Failed"), pod("dead", "Running")], ..healthy() }.report();
         assert_eq!(report.problems, [""; 0]);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn more_addresses_than_a_gateway_can_list_are_noted() {
+    fn report_notes_when_addresses_exceed_the_gateway_status_limit() {
         let notes = |count: usize, variables: &[&str]| {
             let addresses = Vec::from_iter((0..count).map(|last| json!({"ip": format!("192.0.2.{last}")})));
             let service = Some(typed(json!({"status": {"loadBalancer": {"ingress": addresses}}})));

@@ -95,14 +95,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_run_the_pinned_minor_release() {
+    fn test_image_and_pinned_traefik_image_have_the_same_minor_version() {
         let version = |image: &'static str| image.rsplit_once(':').unwrap().1.trim_start_matches('v');
         let minor = |image| version(image).rsplit_once('.').unwrap().0;
         assert_eq!(minor(PINNED_IMAGE), minor(harness::TRAEFIK_IMAGE));
     }
 
     #[test]
-    fn older_gateway_api_releases_are_incomplete() {
+    fn gateway_api_crds_count_as_incomplete_if_a_required_resource_is_missing() {
         assert_eq!(GatewayDefinitions::of(&[]), GatewayDefinitions::Absent);
         let mut served: Vec<String> = GATEWAY_RESOURCES[0].1.iter().map(|name| format!("v1/{name}")).collect();
         served.push("v1beta1/referencegrants".into());

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_services_pods_or_addresses() {
+    fn target_parses_as_a_service_pod_or_ip_address_with_an_optional_port() {
         let port =
             |port: Option<Port>| port.map(|port| format!(" {} {:?}", port.text, port.protocol)).unwrap_or_default();
         let parse = |text: &str| match Destination::parse(text, "d") {

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_a_line_for_each_node() {
+    fn status_shows_the_encryption_phase_and_a_row_per_node() {
         assert_eq!(
             render(&status(Phase::Required, &[report(Phase::Required)])),
             "Encryption is on.\n\nNODE  READY  PHASE      KEY           PROBLEM\na     yes    Required   0123456789ab  -\n"

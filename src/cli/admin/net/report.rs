@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_named_once_with_its_remedy() {
+    fn each_fault_is_reported_once_with_a_fix() {
         let mut late = node("c", [192, 0, 2, 3], &[("a", true, true), ("b", true, true)]);
         change(&mut late, |found| found.bridged = vec!["d/old".into()]);
         let mut deaf = node("b", [192, 0, 2, 2], &[("a", false, false), ("c", true, false)]);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_follows_the_phase_of_encryption() {
+    fn suggested_fix_names_the_udp_ports_of_the_current_encryption_phase() {
         for (phase, missing, remedy) in [
             (Phase::Prepared, None, "open UDP port 4789 in"),
             (Phase::Preferred, None, "open UDP port 4789, 51871 in"),

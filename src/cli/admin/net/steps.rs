@@ -129,7 +129,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn yaml_keeps_strings_that_look_like_other_types() {
+    fn yaml_output_quotes_strings_that_look_like_other_types() {
         let value = json!({
             "labels": {"a.b/c": "true", "on": "1", "empty": "", "cidr": "fd00::/64", "plain": "web"},
             "rules": [{"from": [{"podSelector": {}}, {"x": []}], "ports": [{"port": 80}]}, "No"],

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_master_is_named_and_counted() {
+    fn dead_master_is_listed_as_unreachable_and_lowers_the_fault_tolerance() {
         let report = json!(Report::new(&observed(|views| fail(views, 2, "frozen")), |_| None));
         let expected = json!({
             "name": "m2", "id": 2, "url": "https://127.0.0.1:2", "role": "unreachable", "last_applied": 0, "lag": 0,

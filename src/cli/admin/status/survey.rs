@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn former_masters_are_asked_only_for_the_status() {
+    fn former_masters_are_queried_only_when_requested() {
         let mut restored = view(1, "leader");
         restored["health"]["former_masters"] = json!(["https://127.0.0.1:1", "https://127.0.0.1:9"]);
         let views = [at(1, Ok(restored)), at(2, Err("refused")), at(3, Err("refused"))];
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn masters_of_another_epoch_or_cluster_do_not_count() {
+    fn responses_from_masters_of_another_epoch_or_cluster_are_rejected() {
         let with = |id: u64, field: &str, value: &str| {
             let mut view = view(id, "leader");
             view[field] = json!(value);

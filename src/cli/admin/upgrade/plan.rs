@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_come_first_then_the_leader_then_nodes() {
+    fn upgrade_order_is_followers_then_leader_then_nodes() {
         let two = release("2", 2);
         let next = |masters, nodes| cluster(masters, nodes).next(&two);
         assert_eq!(next(["1", "1", "1"], ["1", "1"]), Step::Master("m2".into()));

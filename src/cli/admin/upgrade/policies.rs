@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pending_policies_come_first_then_nodes_that_do_not_enforce_them() {
+    fn summary_lists_pending_policies_before_nodes_that_cannot_enforce_them() {
         let node = |name: &str, version: &str, supports_network_policies, problem: Option<&str>| Node {
             name: name.into(),
             version: version.into(),

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_slow_sync_is_no_warning() {
+    fn sync_check_warns_of_sustained_latency_but_not_of_one_slow_sync() {
         let millis = |all: &[u64]| Ok(Some(all.iter().copied().map(Duration::from_millis).collect()));
         for (measured, status, words) in [
             (millis(&[400, 2, 2, 2, 2, 2, 2, 2, 2, 2]), Status::Ok, "2.0 ms"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_measurement_leaves_nothing_behind() {
+    fn sync_measurement_leaves_no_files_or_directories() {
         let dir = tempfile::tempdir().unwrap();
         measure(&existing(&dir.path().join("barque/master"))).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

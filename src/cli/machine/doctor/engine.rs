@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_engine_gets_its_verdict() {
+    fn unsupported_engines_fail_the_check_and_risky_settings_warn() {
         let new = || json!({"Version": "26.1.5", "ApiVersion": "1.45"});
         let options = |name: &str| json!({"SecurityOptions": ["name=seccomp,profile=builtin", format!("name={name}")]});
         let podman = json!({"ApiVersion": "1.41", "Components": [{"Name": "Podman Engine"}]});
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_does_not_answer_is_explained() {
+    fn unreachable_engine_is_reported_with_a_fix_for_each_cause() {
         let down = Unreachable::Down { socket: "/s".into(), reason: "refused".into() };
         for (error, status, words) in [
             (Unreachable::NotInstalled, Failure, "apt install docker.io"),

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_of_dockerd_decides() {
+    fn config_path_comes_from_dockerd_flags_and_unsupported_setups_are_rejected() {
         let file =
             |swarm, line: &str| config_file(swarm, &line.split_whitespace().map(String::from).collect::<Vec<_>>());
         assert_eq!(file(false, "/usr/sbin/dockerd -H fd://"), Ok(DAEMON_JSON.into()));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_and_the_mode_of_its_target_are_kept() {
+    async fn editing_a_symlinked_daemon_json_keeps_the_link_and_the_file_mode() {
         let dir = tempfile::tempdir().unwrap();
         let (link, target) = (dir.path().join("daemon.json"), dir.path().join("managed.json"));
         std::os::unix::fs::symlink("managed.json", &link).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_engine_keeps_the_option() {
+    async fn live_restore_is_not_rolled_back_when_the_engine_confirms_it_late() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("daemon.json");
         let is_enabled = async || {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_leaves_the_file_as_it_was() {
+    async fn failure_to_enable_live_restore_leaves_daemon_json_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("docker/daemon.json");
         assert!(run(&file, true).await.unwrap_err().contains("journalctl -u docker"));

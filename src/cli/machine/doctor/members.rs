@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_of_status_keep_their_code_and_remedy() {
+    fn status_findings_become_doctor_checks_with_the_same_code_and_fix() {
         let judge = |severity: Severity| judge_finding(&severity.finding("clock-offset", "Late.", "Sync."));
         assert_eq!(judge(Severity::Info), None);
         assert_eq!(judge(Severity::Warning), Some(Warning.check("cluster.clock-offset", "Late.", "Sync.")));

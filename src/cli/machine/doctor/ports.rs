@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_our_own_service_may_hold_a_port() {
+    fn port_must_be_free_before_setup_and_held_by_barque_afterwards() {
         let api = Listener { name: "api", role: Role::Master, address: "0.0.0.0:6443".parse().unwrap() };
         let master = || process(7, "/usr/bin/barque master --config f");
         for (holder, is_configured, unit_pid, status, words) in [

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn units_must_run_only_once_they_are_configured() {
+    fn inactive_systemd_unit_fails_the_check_only_if_its_role_is_configured() {
         for (installed, enabled, active_state, is_configured, status, words) in [
             (false, false, "inactive", false, Failure, "not installed"),
             (false, false, "inactive", true, Warning, "not installed"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn address_memory_and_clock_are_checked() {
+    fn unassigned_address_fails_and_low_memory_or_an_unsynchronized_clock_warns() {
         address([10, 0, 0, 1].into(), Some(ErrorKind::AddrNotAvailable)).assert(Failure, "10.0.0.1");
         address([10, 0, 0, 1].into(), None).assert(Status::Ok, "10.0.0.1");
         memory("MemTotal: 1048576 kB\nMemAvailable:  102400 kB\n").assert(Warning, "100 MiB of 1024 MiB");

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_barques_files_are_archived_and_a_repeat_finds_the_archive() {
+    fn archiving_moves_only_barque_files_and_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         for file in ["master.json", "data.before-1", "audit.log.2", "database", "notes.txt"] {
             fs::write(dir.path().join(file), "").unwrap();

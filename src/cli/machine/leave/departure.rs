@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_learner_does_not_keep_the_cluster_alive() {
+    fn sole_voter_counts_as_the_last_one_even_if_a_learner_exists() {
         let seats =
             |voters: [bool; 2]| [1, 2].map(|id| Seat { id, name: String::new(), voter: voters[usize::from(id == 2)] });
         assert!(is_last_voter(&seats([true, false]), 1));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_of_a_replacement_is_left_alone() {
+    fn node_belongs_to_another_machine_only_if_boot_id_and_address_both_differ() {
         let status = json!({"nodeInfo": {"bootID": "b"}, "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}]});
         let node: Node = decode(json!({ "status": status }), "").unwrap();
         for (boot, is_local, expected) in

@@ -117,7 +117,7 @@ mod tests {
     use configuration::NodeFile;
 
     #[test]
-    fn generated_files_parse_to_their_settings() {
+    fn generated_config_files_parse_back_to_the_same_settings() {
         for (name, address, api) in [("no", "10.0.0.1", "10.0.0.1:6443"), ("1e3", "fd00::1", "[fd00::1]:6443")] {
             let settings = Settings {
                 name: name.to_owned(),

@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_limits_the_roles() {
+    fn node_token_cannot_join_as_master_and_master_token_allows_both_roles() {
         for (wanted, token, expected) in [
             (None, JoinRole::Master, Some(Roles::Both)),
             (Some(Roles::Node), JoinRole::Master, Some(Roles::Node)),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_is_reported_with_the_local_time() {
+    fn expired_token_error_shows_the_expiry_and_this_machines_clock() {
         let at = |second| Timestamp::from_second(second).unwrap();
         assert!(check_expiry(None, at(9)).is_ok() && check_expiry(Some(at(10)), at(9)).is_ok());
         let error = check_expiry(Some(at(8)), at(9)).unwrap_err();

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_chosen_name_replaces_a_dead_member() {
+    fn name_of_a_dead_member_is_reused_only_if_given_explicitly() {
         for (host, alive, roles, is_chosen, conflicts) in [
             ("10.0.0.1", true, Roles::Both, true, true),
             ("10.0.0.1", true, Roles::Node, true, false),

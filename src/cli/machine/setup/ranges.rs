@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn given_ranges_are_validated() {
+    fn malformed_public_or_colliding_cidr_flags_are_rejected() {
         for (pods, services, expected) in [
             (Some("10.96.0.0/16"), None, "10.96.0.0/16 10.192.0.0/16"),
             (None, Some("10.244.0.0/16"), "10.192.0.0/15 10.244.0.0/16"),

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_running_voters_count_towards_tolerance() {
+    fn only_running_voters_count_towards_fault_tolerance() {
         // v: voter, l: learner, d: dead voter.
         for (members, expected, awaits) in [
             ("v", "1 master and tolerates no failure", false),

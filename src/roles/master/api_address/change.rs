@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_needs_level_2_and_replaces_no_other() {
+    async fn setting_the_api_address_needs_cluster_level_2_and_no_other_address_set() {
         let (store, direct) = DirectProposer::start();
         let (one, other) = (IpAddr::from([192, 0, 2, 100]), IpAddr::from([192, 0, 2, 101]));
         let request = |address, port| requested(&store.current(), address, port).map_err(|status| status.message);

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_forwards_an_address_of_its_network_to_where_it_listens() {
+    fn api_address_is_forwarded_to_the_listener_only_if_it_is_on_a_local_subnet() {
         let networks = ["10.0.0.1/8", "10.1.0.1/24", "192.0.2.11/24", "2001:db8::11/64", "fe80::1/64"];
         let networks = networks.map(|network| network.parse().unwrap());
         for (address, listen, expected) in [

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_replaces_only_an_earlier_file_of_its_own() {
+    fn backup_or_key_file_overwrites_only_an_older_one_of_the_same_kind_and_cluster() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let own = Authority::generate("c").unwrap();

@@ -155,20 +155,20 @@ mod tests {
     }
 
     #[test]
-    fn first_backups_of_hours_days_and_weeks_are_kept() {
+    fn retention_keeps_the_first_backup_of_each_hour_day_and_week() {
         let kept = minutes_before_today(history().into_iter().map(|(name, _)| name));
         assert_eq!(kept, [10 * 1_440, 3 * 1_440, 1_440, 0, -240, -300, -320, -340]);
     }
 
     #[test]
-    fn without_periods_only_the_latest_are_kept() {
+    fn only_the_latest_backups_are_kept_without_hourly_daily_or_weekly_retention() {
         let latest = Retention { latest: 3, hourly: 0, daily: 0, weekly: 0 };
         let kept = simulate(latest, Vec::new(), (0..10).map(|day| START + day * DAY));
         assert_eq!(kept, [7, 8, 9].map(|day| (name(START + day * DAY), 10)));
     }
 
     #[test]
-    fn burst_of_backups_or_wrong_clock_keeps_the_history() {
+    fn burst_of_backups_or_a_wrong_clock_does_not_prune_weekly_backups() {
         let weekly = history()[1].clone();
         for from in [START + 17 * DAY + 6 * HOUR, START + 500 * WEEK, 0] {
             let kept = simulate(FEW, history(), from..from + 50);

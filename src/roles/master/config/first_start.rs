@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn unusual_values_are_accepted_and_existing_masters_keep_starting() {
+    fn unusual_valid_settings_are_accepted_and_existing_masters_skip_the_checks() {
         let folder = tempfile::tempdir().unwrap();
         for (pointer, value) in [
             ("/name", json!("münchen 1")),

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_grows_only_for_a_member_that_is_stuck() {
+    fn replication_lag_grows_only_for_a_member_that_makes_no_progress() {
         let (mut tracker, start) = (LagTracker::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         for second in 0..=30 {

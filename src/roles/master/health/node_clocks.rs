@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_clock_is_reported_and_a_silent_node_is_not() {
+    fn clock_offset_is_reported_only_for_a_skewed_node_that_renews_its_lease() {
         let (store, direct) = DirectProposer::start();
         let at = |second: i64| Timestamp::from_second(1_800_000_000 + second).unwrap();
         let renew = |node: &str, second: i64| {

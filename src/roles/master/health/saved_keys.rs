@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn saved_keys_count_on_every_master_until_they_are_replaced() {
+    async fn key_backup_is_known_to_every_master_until_the_keys_are_replaced() {
         let [dir, other_master, safe] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (store, _direct) = DirectProposer::start();
         let keys = Authority::generate("c").unwrap();

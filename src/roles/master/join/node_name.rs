@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_is_taken_as_long_as_its_node_is_alive() {
+    async fn node_name_is_taken_while_its_ready_condition_is_true_or_false() {
         let (store, direct) = DirectProposer::start();
         check_free(&store, "n1").await.expect("the name is free");
         for (ready, taken) in [(None, false), (Some("True"), true), (Some("False"), true), (Some("Unknown"), false)] {

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_race_for_one_of_several_uses_is_won_by_both() {
+    async fn two_racing_joiners_both_succeed_if_the_token_has_two_uses() {
         let world = World::new(2);
         world.join_first("quick");
         world.joins("slow").await.unwrap();

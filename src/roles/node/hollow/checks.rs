@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_may_connect_to_every_master() {
+    fn open_file_limit_must_cover_a_connection_from_every_node_to_every_master() {
         assert!(open_files(5000, 3, 20_000).is_ok());
         assert!(matches!(open_files(5000, 5, 20_000), Err(Error::OpenFiles { needed: 25_064, .. })));
     }

@@ -124,7 +124,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn names_match_exactly() {
+    fn only_exact_generated_names_count_as_own_hollow_nodes() {
         let names = ["hollow-0", "hollow-9", "hollow-10", "hollow-01", "hollow-a-1", "hollow"];
         assert_eq!(names.map(|name| options(10).has_name(name)), [true, true, false, false, false, false]);
     }
@@ -136,7 +136,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn address_blocks_are_distinct_and_reserved() {
+    fn hollow_nodes_get_distinct_address_blocks_in_the_reserved_ipv4_range() {
         let options = options(1 << 16);
         let blocks: std::collections::BTreeSet<_> = (0..options.nodes).map(|it| options.first_address(it)).collect();
         assert_eq!(blocks.len(), 1 << 16);

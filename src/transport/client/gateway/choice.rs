@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_choice_is_kept() {
+    fn current_master_is_kept_while_it_is_ready() {
         assert_eq!(check("rrr", Some(2), &[]), Some(2));
         assert_eq!(check("rrr", None, &[]), Some(1));
         assert_eq!(check("rrr", Some(2), &[2]), Some(1));

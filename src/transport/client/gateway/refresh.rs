@@ -42,7 +42,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn members_are_read_as_a_whole() {
+    fn member_list_is_ignored_if_empty_or_any_entry_is_invalid() {
         let count = |status: Value| members(&status).map(|found| found.len());
         assert_eq!(count(json!({"members": [{"api": "https://a:1"}, {"id": 2, "api": "https://b:2"}]})), Some(2));
         for unusable in [json!({"members": [{"api": "https://a:1"}, {"api": ""}]}), json!({"members": []}), json!("ok")]

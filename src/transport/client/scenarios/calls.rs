@@ -27,7 +27,7 @@ async fn calls_share_one_connection_to_one_master() {
 }
 
 #[tokio::test]
-async fn a_dead_master_is_passed_over() {
+async fn reads_and_writes_fail_over_from_a_dead_master() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
     assert_eq!(client.get("/x").await.unwrap()["master"], "one");
@@ -39,7 +39,7 @@ async fn a_dead_master_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_frozen_master_is_noticed_within_seconds() {
+async fn read_fails_over_from_a_frozen_master_within_seconds() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
     client.get("/x").await.unwrap();
@@ -53,7 +53,7 @@ async fn a_frozen_master_is_noticed_within_seconds() {
 }
 
 #[tokio::test]
-async fn a_master_frozen_before_the_first_call_is_noticed_too() {
+async fn first_call_fails_over_from_an_already_frozen_master() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     one.freeze();
     let client = client(&[&one, &two]);
@@ -63,7 +63,7 @@ async fn a_master_frozen_before_the_first_call_is_noticed_too() {
 }
 
 #[tokio::test]
-async fn a_write_without_an_answer_is_unknown_and_not_repeated() {
+async fn unanswered_write_has_an_unknown_outcome_and_is_not_retried() {
     let (one, two) = (FakeMaster::start(|_| None).await, FakeMaster::ready("two").await);
     let client = client(&[&one, &two]);
     let call = Call::new(Method::POST, "/x?dry=1").json(&value!({"a": 1})).deadline(Duration::from_millis(300));
@@ -76,7 +76,7 @@ async fn a_write_without_an_answer_is_unknown_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_write_cut_off_by_a_freeze_is_unknown_unless_repeatable() {
+async fn write_to_a_master_that_freezes_is_retried_only_if_marked_repeatable() {
     for repeatable in [false, true] {
         let (one, two) = (FakeMaster::start(|_| None).await, FakeMaster::ready("two").await);
         let client = client(&[&one, &two]);
@@ -118,7 +118,7 @@ async fn server_error_is_returned_when_all_masters_are_unavailable() {
 }
 
 #[tokio::test]
-async fn unreachable_masters_are_named_with_their_faults() {
+async fn unreachable_error_lists_each_master_with_its_cause() {
     let (dead, foreign) = (
         FakeMaster::ready("dead").await,
         FakeMaster::start_with(server_tls_of(&Authority::generate("other").unwrap()), |_| None).await,
@@ -134,7 +134,7 @@ async fn unreachable_masters_are_named_with_their_faults() {
 }
 
 #[tokio::test]
-async fn refusals_are_decoded_and_not_repeated() {
+async fn not_found_responses_are_decoded_and_not_retried() {
     let refusing =
         |_| Some(json(404, &value!({"kind": "Status", "reason": "NotFound", "message": "pods \"a\" not found"})));
     let one = FakeMaster::start(refusing).await;

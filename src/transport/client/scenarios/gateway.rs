@@ -75,7 +75,7 @@ async fn led_to(running: &Running) -> String {
 }
 
 #[tokio::test]
-async fn connections_lead_to_one_ready_master() {
+async fn all_connections_go_to_the_same_ready_master() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let running = start(&[&one, &two], options()).await;
     running.all_ready().await;
@@ -120,7 +120,7 @@ async fn new_connections_go_to_the_new_leader() {
 
 /// Two misses of a probe are a long time for clients; a new leader is the sooner sign.
 #[tokio::test]
-async fn a_frozen_leader_is_given_up_once_another_one_leads() {
+async fn connections_to_a_frozen_leader_are_reset_once_a_new_leader_appears() {
     let leads = Arc::new(Mutex::new("one"));
     let (one, two) = (leading("one", &leads).await, leading("two", &leads).await);
     // No miss counts within this test.
@@ -139,7 +139,7 @@ async fn a_frozen_leader_is_given_up_once_another_one_leads() {
 }
 
 #[tokio::test]
-async fn a_frozen_master_loses_its_connections_by_reset() {
+async fn connections_to_a_frozen_master_are_reset() {
     let (one, two) = (FakeMaster::ready("one").await, FakeMaster::ready("two").await);
     let running = start(&[&one, &two], options()).await;
     running.all_ready().await;
@@ -179,7 +179,7 @@ async fn connections_wait_for_a_slow_master_until_another_one_answers() {
 }
 
 #[tokio::test]
-async fn the_wait_for_a_slow_master_is_limited() {
+async fn sole_slow_master_is_marked_down_after_the_wait_limit() {
     let one = FakeMaster::ready("one").await;
     let running = start(&[&one], Options { slow_master_wait: Duration::from_secs(1), ..options() }).await;
     running.all_ready().await;
@@ -259,7 +259,7 @@ async fn a_draining_master_keeps_its_connections_and_gets_no_new_ones() {
 }
 
 #[tokio::test]
-async fn without_any_master_connections_are_refused_in_time() {
+async fn connection_is_closed_after_the_wait_limit_if_no_master_is_up() {
     let one = FakeMaster::ready("one").await;
     let running = start(&[&one], Options { wait_max: Duration::from_millis(300), ..options() }).await;
     running.all_ready().await;
@@ -350,7 +350,7 @@ async fn shutdown_closes_open_connections() {
 }
 
 #[tokio::test]
-async fn after_a_rebuild_nothing_is_passed_to_a_master_whose_epoch_is_unknown() {
+async fn after_a_rebuild_no_connection_goes_to_a_master_whose_epoch_is_unknown() {
     // It accepts connections, and answers no probe.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options =

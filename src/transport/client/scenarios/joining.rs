@@ -17,7 +17,7 @@ fn endpoints(masters: &[&FakeMaster]) -> Endpoints {
 }
 
 #[tokio::test]
-async fn the_request_reaches_a_master_of_the_cluster() {
+async fn join_token_is_sent_only_to_a_master_with_the_pinned_ca() {
     let other = Authority::generate("other").unwrap();
     let impostor = FakeMaster::start_with(server_tls_of(&other), |_| Some(json(200, &value!({})))).await;
     let master = FakeMaster::start(|_| Some(json(200, &value!({"welcome": true})))).await;

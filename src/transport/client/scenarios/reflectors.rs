@@ -150,7 +150,7 @@ async fn frozen_master_causes_no_lost_change_and_no_relist() {
 }
 
 #[tokio::test]
-async fn a_delayed_rewatch_resumes_without_a_second_list() {
+async fn watch_resumes_after_a_random_delay_without_a_relist() {
     let cluster = Cluster::default();
     let (one, two) = (cluster.master().await, cluster.master().await);
     let (client, spread) = (client(&[&one, &two]), Duration::from_millis(200));
@@ -200,7 +200,7 @@ async fn stale_master_does_not_overwrite_newer_state() {
 }
 
 #[tokio::test]
-async fn all_reflectors_list_again_when_the_cluster_is_behind() {
+async fn all_reflectors_relist_after_the_cluster_is_rolled_back() {
     let cluster = Cluster::default();
     for name in ["a", "b", "c"] {
         cluster.put(name);
@@ -226,7 +226,7 @@ async fn all_reflectors_list_again_when_the_cluster_is_behind() {
 }
 
 #[tokio::test]
-async fn without_masters_the_last_state_stays() {
+async fn reflector_keeps_its_last_state_while_no_master_is_reachable() {
     let cluster = Cluster::default();
     cluster.put("a");
     let master = cluster.master().await;
@@ -253,7 +253,7 @@ async fn undecodable_object_is_skipped_and_later_events_arrive() {
 }
 
 #[tokio::test]
-async fn mirroring_ends_with_its_scope_or_its_last_reader() {
+async fn reflector_stops_on_shutdown_or_when_its_last_handle_is_dropped() {
     let cluster = Cluster::default();
     let master = cluster.master().await;
     let scope = Shutdown::new();

@@ -32,7 +32,7 @@ async fn next(watch: &mut Watch) -> Option<Result<WatchEvent, Error>> {
 }
 
 #[tokio::test]
-async fn events_arrive_as_they_happen() {
+async fn watch_yields_events_across_chunks_and_ends_after_an_error_event() {
     let (master, senders) = streaming().await;
     let mut watch = client(&[&master]).watch("/pods", Some("5")).await.unwrap();
     assert_eq!(watch.master(), &master.address);
@@ -64,7 +64,7 @@ async fn clean_end_of_stream_is_not_an_error_and_a_truncated_one_is() {
 }
 
 #[tokio::test]
-async fn a_frozen_master_ends_its_watches_within_seconds() {
+async fn watch_on_a_frozen_master_fails_within_seconds() {
     let ((one, senders), (two, _)) = (streaming().await, streaming().await);
     let client = client(&[&one, &two]);
     let mut watch = client.watch("/pods", None).await.unwrap();
@@ -79,7 +79,7 @@ async fn a_frozen_master_ends_its_watches_within_seconds() {
 }
 
 #[tokio::test]
-async fn a_dead_master_ends_its_watches_at_once() {
+async fn watch_on_a_killed_master_fails_at_once() {
     let ((one, senders), (two, _)) = (streaming().await, streaming().await);
     let client = client(&[&one, &two]);
     let mut watch = client.watch("/pods", None).await.unwrap();
@@ -90,7 +90,7 @@ async fn a_dead_master_ends_its_watches_at_once() {
 }
 
 #[tokio::test]
-async fn refusals_reach_the_caller_except_unavailability() {
+async fn watch_returns_410_to_the_caller_and_fails_over_on_503() {
     let gone = |_| Some(json(410, &value!({"reason": "Expired", "message": "too old"})));
     let one = FakeMaster::start(gone).await;
     assert!(client(&[&one]).watch("/pods", Some("1")).await.unwrap_err().is_expired());
@@ -101,7 +101,7 @@ async fn refusals_reach_the_caller_except_unavailability() {
 }
 
 #[tokio::test]
-async fn dropping_a_watch_frees_the_server() {
+async fn dropping_a_watch_closes_its_stream_on_the_server() {
     let (master, senders) = streaming().await;
     let client = client(&[&master]);
     let watch = client.watch("/pods", None).await.unwrap();

@@ -122,7 +122,7 @@ fn a_writer_waits_while_too_much_is_unsent() {
 }
 
 #[test]
-fn pings_are_answered_and_a_flood_of_them_is_not_read() {
+fn pings_are_answered_and_reading_pauses_while_too_many_replies_are_queued() {
     let mut state = serving(&[]);
     for id in [1, 3, 5, 7] {
         assert!(state.poll_room(&Frame::Ping { id }, waker()).is_ready());
@@ -134,7 +134,7 @@ fn pings_are_answered_and_a_flood_of_them_is_not_read() {
 }
 
 #[test]
-fn the_peer_is_pinged_only_after_it_spoke_and_once_at_a_time() {
+fn ping_is_sent_only_after_the_peers_first_frame_and_one_at_a_time() {
     let mut state = state(Side::Server);
     state.ping();
     assert_eq!(sent(&mut state), []);
@@ -165,7 +165,7 @@ fn peer_reset_closes_both_halves_and_keeps_received_data() {
 }
 
 #[test]
-fn a_reset_after_both_ends_changes_nothing() {
+fn reset_is_ignored_after_both_sides_sent_fin() {
     let mut state = serving(&[1]);
     state.receive(data(1, true, b"")).unwrap();
     state.finish(1).unwrap();
@@ -190,7 +190,7 @@ fn dropping_a_stream_discards_queued_data_and_sends_a_reset() {
 }
 
 #[test]
-fn a_finished_half_that_is_dropped_is_no_reset() {
+fn dropping_a_stream_after_fin_sends_no_reset() {
     let mut state = serving(&[1]);
     assert!(state.poll_write(1, b"abc", waker()).is_ready());
     state.finish(1).unwrap();
@@ -202,7 +202,7 @@ fn a_finished_half_that_is_dropped_is_no_reset() {
 }
 
 #[test]
-fn opening_waits_for_the_answer() {
+fn stream_open_is_pending_until_the_peer_replies_or_resets() {
     let mut state = state(Side::Client);
     assert_eq!(state.open(Headers::new()), Ok(1));
     assert_eq!(state.open(Headers::new()), Ok(3));

@@ -77,7 +77,7 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn many_streams_carry_their_own_bytes_both_ways() {
+async fn concurrent_streams_echo_their_data_without_mixing_it() {
     let ends = ends(Limits::default());
     let mut incoming = ends.incoming;
     let echo = tokio::spawn(async move {
@@ -115,7 +115,7 @@ async fn many_streams_carry_their_own_bytes_both_ways() {
 }
 
 #[tokio::test]
-async fn each_half_ends_on_its_own() {
+async fn half_closed_stream_still_carries_data_in_the_other_direction() {
     let mut ends = ends(Limits::default());
     let (mut near, mut far) = stream(&mut ends).await;
     near.write_all(b"question").await.unwrap();
@@ -148,7 +148,7 @@ async fn a_reset_reaches_the_other_side_and_no_other_stream() {
 }
 
 #[tokio::test]
-async fn a_refused_stream_is_an_error_for_whoever_opens_it() {
+async fn open_fails_with_the_reset_code_when_the_peer_refuses_the_stream() {
     let mut ends = ends(Limits::default());
     for refuse in [true, false] {
         let (opened, ()) = tokio::join!(ends.client.open(Headers::new()), async {
@@ -169,7 +169,7 @@ async fn unanswered_stream_open_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_reader_costs_bounded_memory_and_loses_nothing() {
+async fn slow_reader_applies_backpressure_without_data_loss() {
     let limits = Limits { unread: 50_000, unsent: 30_000, ..Limits::default() };
     let mut ends = ends(limits);
     let (mut near, mut far) = stream(&mut ends).await;
@@ -191,7 +191,7 @@ async fn a_slow_reader_costs_bounded_memory_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_whose_reader_is_gone_holds_nobody_up() {
+async fn stream_with_a_dropped_reader_does_not_block_other_streams() {
     let limits = Limits { unread: 1000, ..Limits::default() };
     let mut ends = ends(limits);
     let (mut near, far) = stream(&mut ends).await;
@@ -204,7 +204,7 @@ async fn a_stream_whose_reader_is_gone_holds_nobody_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_stream_that_nobody_reads_ends_the_connection_in_time() {
+async fn connection_times_out_when_a_full_stream_is_never_read() {
     let limits =
         Limits { unread: 1000, idle: Duration::from_secs(60), ping: Duration::from_secs(7), ..Limits::default() };
     let mut ends = ends(limits);
@@ -230,7 +230,7 @@ async fn stalled_or_silent_peer_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_of_pings_without_reading_is_not_read() {
+async fn ping_flood_from_a_peer_that_does_not_read_gets_backpressure() {
     let (mut peer, _server, _incoming, _ended) = exposed(Limits::default());
     let flood = encoded(&vec![Frame::Ping { id: 1 }; 1000]);
     let mut written = 0;
@@ -242,7 +242,7 @@ async fn a_flood_of_pings_without_reading_is_not_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_sent_before_the_peer_speaks_and_pings_after() {
+async fn server_sends_no_ping_before_the_clients_first_frame() {
     let (mut peer, server, _incoming, _ended) = exposed(Limits::default());
     let mut byte = [0; 12];
     let silence = tokio::time::timeout(Duration::from_secs(600), peer.read_exact(&mut byte)).await;
@@ -256,7 +256,7 @@ async fn nothing_is_sent_before_the_peer_speaks_and_pings_after() {
 }
 
 #[tokio::test]
-async fn a_drain_ends_the_connection_after_its_streams() {
+async fn draining_connection_closes_after_its_last_stream() {
     let mut ends = ends(Limits::default());
     let (mut near, mut far) = stream(&mut ends).await;
     ends.server.drain(Duration::from_secs(60));
@@ -275,7 +275,7 @@ async fn a_drain_ends_the_connection_after_its_streams() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_ends_at_its_deadline_whatever_is_open() {
+async fn drain_deadline_aborts_streams_that_are_still_open() {
     let mut ends = ends(Limits::default());
     let (_near, mut far) = stream(&mut ends).await;
     ends.server.drain(Duration::from_secs(60));
@@ -284,7 +284,7 @@ async fn a_drain_ends_at_its_deadline_whatever_is_open() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_connection_ends_its_streams() {
+async fn lost_connection_aborts_its_streams_on_both_sides() {
     let mut ends = ends(Limits::default());
     let (mut near, mut far) = stream(&mut ends).await;
     ends.client_ended.abort();
@@ -296,7 +296,7 @@ async fn the_end_of_the_connection_ends_its_streams() {
 }
 
 #[tokio::test]
-async fn hostile_frames_end_the_connection_and_are_named() {
+async fn protocol_violation_closes_the_connection_with_a_specific_error() {
     let rows: [(Vec<u8>, Error); 4] = [
         (encoded(&[opening(3), opening(3)]).to_vec(), Error::InvalidStreamId(3)),
         (encoded(&[opening(2)]).to_vec(), Error::InvalidStreamId(2)),
@@ -350,7 +350,7 @@ async fn frames_for_unknown_streams_are_ignored() {
 }
 
 #[tokio::test]
-async fn random_bytes_end_a_connection_and_nothing_else() {
+async fn random_bytes_close_the_connection_without_a_panic() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut bytes = encoded(&[opening(1), opening(3)]);

@@ -68,7 +68,7 @@ async fn text(stream: &mut Stream) -> String {
 }
 
 #[tokio::test]
-async fn connections_are_forwarded_side_by_side() {
+async fn concurrent_port_forwards_each_carry_their_own_data() {
     let (client, incoming, _server) = ends();
     serve(incoming);
     let calls = (0..20).map(|number| {

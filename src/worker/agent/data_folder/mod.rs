@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_data_folder_keeps_its_state_and_belongs_to_one_cluster() {
+    fn data_folder_persists_state_and_rejects_another_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, seen) = DataFolder::open(&options(dir.path(), "c"), false).unwrap();
         assert_eq!(seen, Seen::default());

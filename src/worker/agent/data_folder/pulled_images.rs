@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_of_an_image_is_bounded() {
+    fn credentials_recorded_per_image_are_capped() {
         let mut images = PulledImages::default();
         for at in 0..1_000 {
             images.record("i", Some(at.to_string()));

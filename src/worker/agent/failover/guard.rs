@@ -396,7 +396,7 @@ mod tests {
     use runtime::sim::{Sim, SimOptions};
 
     #[tokio::test]
-    async fn the_hardware_watchdog_is_fed_unless_a_pod_may_have_outlived_its_permit() {
+    async fn watchdog_is_not_fed_while_a_pod_may_be_running_past_its_failover_lease() {
         let dir = tempfile::tempdir().unwrap();
         let (device, sysfs) = (dir.path().join("watchdog0"), dir.path().join("sysfs"));
         fs::create_dir_all(sysfs.join("watchdog0")).unwrap();
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_expires_the_pods_that_asked_for_a_lease() {
+    fn corrupt_lease_file_expires_the_failover_lease_of_every_opted_in_pod() {
         let dir = tempfile::tempdir().unwrap();
         for (uid, annotations) in [("leased", json!({placement::failover::REQUESTED: "true"})), ("other", json!({}))] {
             let folder = PodFolders::unopened(dir.path()).pod_dir(uid);

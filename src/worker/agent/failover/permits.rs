@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_may_have_been_handed_over_is_neither_extended_nor_released() {
+    fn failover_lease_of_a_possibly_replaced_pod_is_neither_renewed_nor_released() {
         for (named, retained, removed, expected) in [
             (true, true, false, Some(70)),
             (true, false, false, Some(20)),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_grace_period_is_capped_and_counts_from_the_expiry() {
+    fn grace_period_is_capped_and_counts_from_failover_lease_expiry() {
         for (grace, now, valid, left) in
             [(3600, 19, true, 6), (3600, 20, false, 5), (3600, 23, false, 2), (3600, 99, false, 0), (1, 20, false, 1)]
         {
@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn permits_survive_a_restart_but_no_reboot() {
+    fn failover_lease_survives_an_agent_restart_but_not_a_reboot() {
         for (boot, valid) in [("b", true), ("other", false), ("", false)] {
             assert_eq!(permits(20, 30).in_boot(boot).pods["u"].is_valid(seconds(1)), valid, "{boot:?}");
         }
     }
 
     #[test]
-    fn shorter_stop_deadline_needs_a_shorter_permit() {
+    fn failover_lease_must_be_shortened_before_it_meets_a_shorter_stop_deadline() {
         let mut permits = permits(20, 30);
         assert!(!permits.covers("u", seconds(10), seconds(5)) && !permits.covers("u", seconds(20), seconds(1)));
         permits.limit(seconds(10), seconds(1));

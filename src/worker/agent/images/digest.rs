@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_registry_digest_is_preferred_to_the_id() {
+    fn image_id_is_the_registry_digest_if_the_image_has_one() {
         let both = ["mirror.example:5000/web@sha256:m", "nginx@sha256:n"];
         for (reference, digests, expected) in [
             ("nginx:1", &both[..], "docker.io/library/nginx@sha256:n"),

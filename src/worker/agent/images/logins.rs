@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_logins_are_tried_once_and_digests_differ_by_registry() {
+    fn duplicate_credentials_are_tried_once_and_their_hash_depends_on_the_registry() {
         let both = json!({"auths": {"r.example": entry("a"), "r.example/x": entry("a")}}).to_string();
         let logins = for_image(read("s", &secret(".dockerconfigjson", &both)).unwrap(), "r.example/x/y");
         assert_eq!(logins.len(), 1);

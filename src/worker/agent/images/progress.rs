@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_summed_up() {
+    fn pull_progress_sums_the_downloaded_bytes_of_all_layers() {
         let mut meter = PullMeter::default();
         assert_eq!(meter.text(), None);
         let report = |layer: &str, status: &str, current: u64| PullProgress {

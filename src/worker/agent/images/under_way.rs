@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_image_is_private_until_the_last_pull_of_its_name_has_ended() {
+    fn new_image_counts_as_private_while_any_authenticated_pull_of_its_name_runs() {
         let pulls = PrivatePulls::default();
         let (refused, accepted) = (pulls.begin("app", Some("old")), pulls.begin("app", Some("old")));
         assert!(!pulls.may_have_brought("app", "old") && !pulls.may_have_brought("other", "new"));

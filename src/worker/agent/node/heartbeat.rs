@@ -226,14 +226,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_interval_in_a_response_is_optional_and_bounded() {
+    fn heartbeat_interval_from_the_master_is_optional_and_clamped() {
         for (interval, seconds) in [(json!(null), 0), (json!(10), 0), (json!(2_000), 1), (json!(u64::MAX), 29)] {
             assert_eq!(slowdown_of(&json!({"intervalMs": interval})), Duration::from_secs(seconds), "{interval}");
         }
     }
 
     #[test]
-    fn usage_goes_only_to_masters_that_accept_it_and_as_rarely_as_heartbeats() {
+    fn usage_is_sent_at_the_heartbeat_interval_only_to_masters_that_accept_it() {
         let seconds = |answer: Value| Some(usage_recipient_of("a:1".parse().unwrap(), &answer)?.interval.as_secs());
         assert_eq!(seconds(json!({"masters": []})), None);
         assert_eq!(seconds(json!({"acceptsUsage": true})), Some(1));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_masters_are_parsed_as_a_whole() {
+    fn master_list_with_an_invalid_entry_is_ignored() {
         let count = |answer: Value| masters_of(&answer).len();
         assert_eq!(count(json!({"masters": ["https://a:1", "b:2"]})), 2);
         assert_eq!(count(json!({"masters": [{"name": "m", "url": "https://a:1"}]})), 1);

@@ -136,13 +136,13 @@ mod tests {
     use crate::limits::HEARTBEAT_SLOWDOWN_MAX;
 
     #[test]
-    fn a_small_cluster_has_the_timing_of_the_kubelet() {
+    fn default_lease_interval_and_duration_match_the_kubelet() {
         let expected = Timing { pause: Duration::from_millis(100), interval: Duration::from_secs(10), seconds: 40 };
         assert_eq!(Timing::with_slowdown(Duration::ZERO), expected);
     }
 
     #[test]
-    fn the_pause_never_delays_a_regular_renewal() {
+    fn minimum_gap_between_renewals_is_always_shorter_than_the_renewal_interval() {
         for seconds in 0..=HEARTBEAT_SLOWDOWN_MAX.as_secs() {
             let Timing { pause, interval, seconds: duration } = Timing::with_slowdown(Duration::from_secs(seconds));
             assert!(pause < interval, "{seconds}");

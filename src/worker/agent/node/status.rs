@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_memory_controller_is_a_condition_until_it_is_enabled() {
+    fn missing_memory_cgroup_controller_sets_a_node_condition_until_it_is_enabled() {
         let mut without = facts();
         without.info.features.unenforced.memory = true;
         let status = without.status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_marked_unreachable_is_recognized() {
+    fn unknown_ready_status_or_the_unreachable_taint_counts_as_marked_unreachable() {
         let ready = |status: &str| json!({"status": {"conditions": [{"type": "Ready", "status": status}]}});
         assert!(is_marked_unreachable(&ready("Unknown")) && !is_marked_unreachable(&ready("True")));
         assert!(is_marked_unreachable(&json!({"spec": {"taints": [{"key": "node.kubernetes.io/unreachable"}]}})));

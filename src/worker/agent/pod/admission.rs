@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_pods_and_the_pod_itself_are_not_counted() {
+    fn admission_ignores_the_resources_of_finished_pods_and_of_the_pod_itself() {
         let wanted = json!({"name": "c", "resources": {"limits": {"cpu": "1"}}});
         let mut ended = pod("ended", wanted.clone());
         ended.status = Some(serde_json::from_value(json!({"phase": "Succeeded"})).unwrap());

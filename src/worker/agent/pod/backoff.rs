@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_delays_double_up_to_five_minutes_and_are_reset() {
+    fn crash_backoff_doubles_up_to_five_minutes_and_resets_after_a_long_run() {
         let mut crash = CrashLoopBackoff::default();
         assert_eq!(crash.restart_at(at(5), 0), at(5), "the first crash costs nothing");
         let mut now = 5;
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_delays_double() {
+    fn retry_delay_doubles_after_each_failure() {
         let first = RetryState::after(None, "R", "m".into(), at(0), (10, 300));
         assert_eq!(first.retry_at, at(10));
         let second = RetryState::after(Some(&first), "R", "m".into(), at(10), (10, 300));

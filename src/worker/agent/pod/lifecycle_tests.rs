@@ -45,7 +45,7 @@ fn stopped(instance: &Container, reason: StopReason) -> PodRecord {
 }
 
 #[test]
-fn containers_start_in_order_unless_one_cannot() {
+fn containers_start_in_order_but_a_failed_pull_does_not_block_the_next() {
     let pod = pod(json!({"containers": [{"name": "a"}, {"name": "b"}]}));
     assert_eq!(actions(&pod, &seen(vec![]), &admitted()), ["pull:a:0", "pull:b:0"]);
     assert_eq!(actions(&pod, &seen(vec![]), &with_images(&[("b", 0)])), ["pull:a:0"]);
@@ -58,7 +58,7 @@ fn containers_start_in_order_unless_one_cannot() {
 }
 
 #[test]
-fn a_restart_in_progress_is_no_back_off_and_holds_back_later_containers() {
+fn restart_in_progress_is_not_reported_as_backoff_and_blocks_later_containers() {
     let pod = pod(json!({"containers": [{"name": "a"}, {"name": "b"}]}));
     let seen = seen(vec![first("a", exited(1, 9)), first("b", exited(1, 9))]);
     let mut record = with_images(&[("a", 1), ("b", 1)]);
@@ -117,14 +117,14 @@ fn sidecars_are_stopped_last_and_in_reverse_order() {
 }
 
 #[test]
-fn a_sidecar_that_crashes_does_not_undo_the_initialization() {
+fn sidecar_crash_does_not_rerun_completed_init_containers() {
     let pod = pod(json!({"initContainers": [sidecar("x"), {"name": "i"}], "containers": [{"name": "a"}]}));
     let seen = seen(vec![container("x", 3, 0, exited(1, 9)), first("i", exited(0, 9))]);
     assert_eq!(actions(&pod, &seen, &with_images(&[("a", 0)])), ["start:a:0@s0"]);
 }
 
 #[test]
-fn a_failed_probe_has_its_own_grace_period_and_restarts_whatever_the_exit_code() {
+fn probe_failure_uses_the_probes_grace_period_and_restarts_even_after_exit_code_0() {
     let with = |policy: &str| {
         pod(json!({"restartPolicy": policy, "containers": [
             {"name": "a", "livenessProbe": {"terminationGracePeriodSeconds": 5}, "startupProbe": {}}]}))
@@ -163,7 +163,7 @@ fn a_new_image_restarts_a_container_at_once() {
 }
 
 #[test]
-fn a_pod_that_is_deleted_by_force_gets_two_seconds() {
+fn force_deleted_pod_gets_a_two_second_grace_period() {
     let (pod, seen) = (pod(json!({"containers": [{"name": "a"}]})), seen(vec![first("a", running(1))]));
     for (forced, stop) in [(true, "stop:a0:2"), (false, "stop:a0:30")] {
         assert_eq!(short(&decide(Some(&pod), true, &seen, &PodRecord { forced, ..admitted() }, 10)), [stop]);
@@ -171,7 +171,7 @@ fn a_pod_that_is_deleted_by_force_gets_two_seconds() {
 }
 
 #[test]
-fn a_pod_that_is_deleted_before_it_ran_has_failed() {
+fn pod_deleted_before_its_containers_start_has_phase_failed() {
     let plain = deleted(pod(json!({"containers": [{"name": "a"}]})));
     let status = status_of(&plain, &seen(vec![]), &admitted(), &[]);
     assert_eq!(status["phase"], "Failed");

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_the_variables_of_upstream() {
+    fn service_env_vars_match_the_kubelets() {
         let ports = json!([{"name": "http", "port": 80}, {"name": "dns-udp", "port": 53, "protocol": "UDP"}]);
         let expected = "MY_WEB_SERVICE_HOST=10.0.0.2 MY_WEB_SERVICE_PORT=80 MY_WEB_PORT=tcp://10.0.0.2:80 \
             MY_WEB_SERVICE_PORT_HTTP=80 MY_WEB_PORT_80_TCP=tcp://10.0.0.2:80 MY_WEB_PORT_80_TCP_PROTO=tcp \
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_sees_the_api_and_its_own_namespace() {
+    fn pod_gets_env_vars_for_the_api_service_and_services_in_its_namespace() {
         let port = || json!([{"name": "https", "port": 443}]);
         let api = || service("default", "kubernetes", "10.0.0.1", port());
         let others = [

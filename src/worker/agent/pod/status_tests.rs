@@ -25,7 +25,7 @@ fn up() -> Vec<runtime::Sandbox> {
 }
 
 #[test]
-fn phases_and_reasons() {
+fn container_state_and_restart_policy_determine_phase_reason_and_readiness() {
     let retry =
         |reason: &str, attempts| RetryState { reason: reason.into(), message: "m".into(), attempts, retry_at: at(200) };
     let with_image = |retry| {
@@ -92,7 +92,7 @@ fn phases_and_reasons() {
 }
 
 #[test]
-fn a_running_pod_is_reported_in_full() {
+fn running_pod_status_has_ips_qos_class_conditions_and_container_details() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "img"}]}));
     let seen = observed(up(), vec![container("a", 1, 0, running(60)), container("a", 0, 0, exited(143, 50))]);
     let status = status_of(&pod, &seen, &admitted(), &[]);
@@ -117,7 +117,7 @@ fn a_running_pod_is_reported_in_full() {
 }
 
 #[test]
-fn a_failed_mount_or_sandbox_is_the_reason_of_a_condition() {
+fn mount_or_sandbox_failure_is_reported_in_pod_ready_to_start_containers() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "img"}]}));
     let retry = |reason: &str| {
         Some(RetryState { reason: reason.into(), message: format!("{reason}!"), attempts: 1, retry_at: at(200) })
@@ -156,7 +156,7 @@ fn probes_gate_readiness() {
 }
 
 #[test]
-fn init_containers_hold_the_others_back() {
+fn pod_is_pending_and_uninitialized_while_an_init_container_runs() {
     let pod = pod(json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}]}));
     // Waiting containers have the reason PodInitializing even after the init containers are done.
     for containers in [vec![], vec![container("i", 0, 0, exited(0, 5))]] {

@@ -66,7 +66,7 @@ fn an_eviction_limits_the_grace_period_and_may_remove_the_containers() {
 }
 
 #[test]
-fn a_pod_comes_up_step_by_step() {
+fn pod_start_order_is_admission_volumes_sandbox_image_pull_container() {
     let pod = one();
     let mut record = PodRecord::default();
     let nothing = ObservedPod::default();
@@ -89,7 +89,7 @@ fn a_pod_comes_up_step_by_step() {
 }
 
 #[test]
-fn restart_policies_and_back_off() {
+fn exited_container_restarts_according_to_restart_policy_and_backoff() {
     // (policy, exit code, restarts so far, seconds since it ended) → what happens
     let cases = [
         ("Always", 0, 0, 1, vec!["pull:a:1"], false),
@@ -110,7 +110,7 @@ fn restart_policies_and_back_off() {
 }
 
 #[test]
-fn init_containers_run_one_after_another_and_sidecars_stay() {
+fn init_containers_run_in_sequence_and_sidecars_keep_running() {
     let pod = pod(json!({
         "initContainers": [{"name": "i"}, {"name": "side", "restartPolicy": "Always"}, {"name": "j"}],
         "containers": [{"name": "a"}],
@@ -170,7 +170,7 @@ fn an_ephemeral_container_starts_once() {
 }
 
 #[test]
-fn a_running_container_gets_the_allocated_resources() {
+fn resize_updates_a_container_in_place_or_restarts_it_per_resize_policy() {
     let resized = |policy: &str, restarts: &str| {
         pod(json!({"restartPolicy": policy, "terminationGracePeriodSeconds": 7, "containers": [
             {"name": "a", "resources": {"limits": {"cpu": "2"}},
@@ -242,7 +242,7 @@ fn deleted_pod_is_torn_down_step_by_step() {
 }
 
 #[test]
-fn an_instance_that_is_being_started_is_left_alone() {
+fn created_container_is_removed_unless_its_start_is_in_progress() {
     let pod = one();
     let made = observed(up(), vec![container("a", 0, 0, runtime::State::Created)]);
     let mut record = admitted();

@@ -252,7 +252,7 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn only_a_newer_pod_with_another_status_counts_as_overwritten() {
+    fn status_counts_as_overwritten_only_if_a_newer_pod_version_differs() {
         let response = r#"{"metadata": {"resourceVersion": "5"}, "status": {"phase": "Running"}}"#;
         let response: WrittenPod = serde_json::from_str(response).unwrap();
         let written = WrittenStatus { status: Encoded::default(), result: Some((5, response.status)) };
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_for_the_final_status_ignores_replaced_ones() {
+    async fn wait_for_a_status_write_ends_only_when_the_latest_status_is_written() {
         let (newest, _wanted) = watch::channel(Encoded::new(&json!({"phase": "Running"})));
         let (done, written) = watch::channel(WrittenStatus::default());
         let task = base::task::spawn("no writer", std::future::ready(()));

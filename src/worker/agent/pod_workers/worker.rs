@@ -647,7 +647,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn pods_start_in_order_and_deleted_ones_do_not_wait() {
+    async fn start_slots_are_granted_in_fifo_order_and_a_deleted_pod_stops_waiting() {
         let permits = Arc::new(Semaphore::new(1));
         let pod = || watch::Sender::new(DesiredPod { pod: Some(Arc::default()), ..DesiredPod::default() });
         let (kept, deleted) = (pod(), pod());

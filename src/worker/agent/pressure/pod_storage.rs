@@ -150,7 +150,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn only_files_in_empty_dirs_and_the_writable_layer_count() {
+    fn only_files_in_empty_dirs_and_the_writable_layer_count_as_pod_storage() {
         let mounts = [("/claim", false), ("/claim/scratch", true)].map(|(path, counts)| (PathBuf::from(path), counts));
         for (path, has_layer, expected) in [
             ("/claim/rows", true, false),

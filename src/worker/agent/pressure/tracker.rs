@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn min_reclaim_goes_beyond_the_threshold() {
+    fn pressure_lasts_until_the_threshold_plus_min_reclaim_is_available() {
         let mut options = without_transition();
         options.min_reclaim.insert(Signal::Memory, Amount::Absolute(50));
         assert_eq!(course(&options, Signal::Memory, &[120, 99, 120, 149, 150, 120]), "-HHH--");
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_shrinks_with_the_headroom() {
+    fn polling_interval_shrinks_near_the_eviction_threshold() {
         let gib = 1 << 30;
         let millis = |available: u64| interval(&reading(Signal::NodeFs, available), 2 * gib).as_millis();
         assert_eq!([100 * gib, 4 * gib, 3 * gib, 2 * gib, gib, 0].map(millis), [1000, 500, 250, 50, 125, 50]);

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_eviction_follows_when_the_victim_is_gone() {
+    fn next_eviction_waits_until_the_previous_victim_is_gone_or_overdue() {
         use Next::{Evict, Kill, Wait};
         use Progress::{Gone, Running, Stopped};
         // Each step: the second, the progress, whether the shortage is hard, what is available, and the decision.

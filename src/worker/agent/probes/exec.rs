@@ -117,7 +117,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn probe_commands_get_the_literal_values_of_variables() {
+    fn exec_probe_command_expands_only_literal_env_values() {
         let container = serde_json::from_value(json!({"name": "c", "env": [
             {"name": "A", "value": "first"}, {"name": "A", "value": "last"}, {"name": "B", "value": "$(A)"},
             {"name": "S", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}},

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_count_results_in_a_row() {
+    fn probe_thresholds_count_consecutive_results() {
         let probe = Probe { failure_threshold: Some(2), success_threshold: Some(2), ..Probe::default() };
         let mut counter = Counter::new(&probe);
         let results = [true, true, false, true, false, false, false, true, true];

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_that_leaves_nothing_is_named_and_ignored() {
+    fn reservation_that_leaves_nothing_allocatable_is_reported_and_ignored() {
         let (machine, none) = (machine(2, 4, 1, 1), Reserved::default());
         let default = budget(&machine, &none, EvictionMargins::default(), 110);
         for (reserved, words) in [
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_limits_are_named_with_their_remedy() {
+    fn unenforced_limits_of_the_pods_cgroup_are_reported_with_a_fix() {
         let wanted = PodsLimits { memory_bytes: GIB, pids: Some(9), cpu_shares: 2 };
         for (memory_limit_bytes, pids_limit, expected) in [
             (Some(GIB), Some(9), None),

@@ -22,7 +22,7 @@ fn painter(name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_pods_and_restarted_containers_get_current_values() {
+async fn new_pods_and_restarted_containers_get_the_current_config_map_values() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -58,7 +58,7 @@ async fn new_pods_and_restarted_containers_get_current_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_masters_only_restarts_use_the_last_known_values() {
+async fn without_masters_restarts_use_cached_config_maps_and_new_pods_wait() {
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     let endpoints = Endpoints::in_order([master.address.into()]).unwrap();

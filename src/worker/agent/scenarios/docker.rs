@@ -30,7 +30,7 @@ pub(super) fn image(reference: &str) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_really_runs() {
+async fn agent_runs_a_pod_on_docker() {
     let id = format!("agent-{}", base::random::suffix(8));
     let docker = Docker::new(Scope::new(&*id, "n").unwrap(), None).unwrap();
     testkit::require!(docker.ping().await.is_ok(), "a Docker engine");

@@ -244,7 +244,7 @@ pub(super) async fn phase(cluster: &Cluster, pod: &str, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_driver_is_called_in_order() {
+async fn csi_volume_is_staged_first_and_unstaged_last_across_an_agent_restart() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     prepare(&cluster);
@@ -336,7 +336,7 @@ impl Waiting {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_whose_driver_never_came_can_be_deleted() {
+async fn pod_waiting_for_an_unregistered_csi_driver_can_be_deleted() {
     let waiting = Waiting::start(|_| {}).await;
     delete(&waiting.cluster, "a").await;
     waiting.agent.stop().await;

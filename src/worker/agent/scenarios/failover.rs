@@ -96,7 +96,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_leased_pod_stops_without_masters_and_it_starts_again_with_them() {
+async fn only_pods_with_a_failover_lease_stop_without_masters_and_restart_on_their_return() {
     let (scene, master) = Scene::start().await;
     let agent = scene.agent(SHORT, true).await;
     let lease = scene.leased().await;
@@ -114,7 +114,7 @@ async fn only_a_leased_pod_stops_without_masters_and_it_starts_again_with_them()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_lease_is_enforced_at_the_start_and_a_stale_list_restarts_nothing() {
+async fn agent_start_stops_a_pod_with_an_expired_lease_and_a_stale_list_does_not_restart_it() {
     let (scene, master) = Scene::start().await;
     let agent = scene.agent(SHORT, true).await;
     scene.leased().await;
@@ -150,7 +150,7 @@ async fn an_expired_lease_is_enforced_at_the_start_and_a_stale_list_restarts_not
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_within_the_lease_stops_nothing_and_opting_out_releases_the_pod() {
+async fn agent_restart_within_the_lease_stops_no_pod_and_opting_out_releases_the_lease() {
     let (scene, _master) = Scene::start().await;
     let agent = scene.agent(LONG, true).await;
     scene.leased().await;

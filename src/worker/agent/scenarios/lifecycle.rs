@@ -102,7 +102,7 @@ async fn respond(mut connection: Connection, status: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn post_start_holds_back_the_next_container() {
+async fn next_container_waits_for_the_post_start_hook() {
     let node = Node::start().await;
     let mut port = node.sim.serve(7000);
     let hook = json!({"lifecycle": {"postStart": {"httpGet": {"port": 7000}}}});
@@ -178,7 +178,7 @@ async fn a_failed_post_start_hook_stops_the_container_after_its_pre_stop_hook() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sidecars_run_their_hooks_at_once_and_get_their_signals_in_reverse_order() {
+async fn sidecars_run_pre_stop_hooks_at_once_and_are_signaled_last_in_reverse_order() {
     let node = Node::start().await;
     let mut port = node.sim.serve(7000);
     let ignores_signal = "trap '' TERM; serve";

@@ -66,7 +66,7 @@ async fn master_list_is_updated_used_and_kept_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_follows_the_list() {
+async fn gateway_fails_over_to_a_master_from_the_updated_list() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let (first, second) = (Master::start(&cluster).await, Master::start(&cluster).await);
     let [port] = base::ports::for_process().unwrap();
@@ -103,7 +103,7 @@ async fn a_configured_master_is_used_when_all_learned_ones_are_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lease_follows_the_interval_that_the_masters_ask_for() {
+async fn node_lease_duration_scales_with_the_requested_heartbeat_interval() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

@@ -225,7 +225,7 @@ async fn tokens_are_renewed_in_time_and_used_while_no_master_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_agent_adopts_what_runs_and_stops_what_was_deleted() {
+async fn restarted_agent_adopts_running_pods_and_stops_those_deleted_meanwhile() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -286,7 +286,7 @@ async fn an_ephemeral_container_runs_once_and_is_adopted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_pod_is_resized_or_gets_the_reason_why_not() {
+async fn running_pod_is_resized_in_place_or_the_resize_is_reported_as_infeasible() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
@@ -335,7 +335,7 @@ async fn a_running_pod_is_resized_or_gets_the_reason_why_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unavailable_or_empty_masters_stop_no_container() {
+async fn containers_keep_running_when_masters_are_down_or_have_lost_their_state() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(1000));
     let master = Master::start(&cluster).await;
     let address = master.address;

@@ -41,7 +41,7 @@ impl Drop for DeadMount {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_server_stops_only_the_pod_that_needs_it() {
+async fn dead_nfs_server_blocks_only_the_pod_that_mounts_it() {
     let dir = tempfile::tempdir().unwrap();
     let point = dir.path().join("mounts/uid-dead/files");
     require!(let Some(_dead) = mount_dead(&point), "root and FUSE");

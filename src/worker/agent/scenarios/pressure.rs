@@ -37,7 +37,7 @@ async fn failed(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_the_kernel_kills_for_the_node_is_evicted_and_one_at_its_own_limit_restarts() {
+async fn node_oom_kill_evicts_the_pod_and_limit_oom_kill_restarts_it() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let mut changes = cluster.changes();
@@ -64,7 +64,7 @@ async fn a_pod_that_the_kernel_kills_for_the_node_is_evicted_and_one_at_its_own_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_fills_the_disk_is_evicted_and_the_agent_goes_on() {
+async fn pod_that_fills_the_disk_is_evicted_and_the_agent_keeps_running() {
     testkit::require!(testkit::precondition::is_root(), "root");
     let dir = tempfile::tempdir().unwrap();
     tmpfs::mount_at(dir.path(), "size=3m").unwrap();

@@ -80,7 +80,7 @@ async fn redirecting(request: Request<Incoming>, status: u16) -> Result<Response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_probes_follow_redirects_of_the_pod_and_warn_of_others() {
+async fn http_probe_follows_same_host_redirects_and_warns_of_others() {
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     let (sim, healthy) = (sim(), Arc::new(AtomicBool::new(false)));
@@ -151,7 +151,7 @@ async fn the_address_of_a_simulated_pod_is_never_dialed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn simulated_programs_that_name_a_port_answer_there_only() {
+async fn probes_reach_a_simulated_server_only_on_its_port() {
     let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     let (dir, sim) = (tempfile::tempdir().unwrap(), sim());

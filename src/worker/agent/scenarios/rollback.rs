@@ -99,7 +99,7 @@ async fn a_rollback_is_detected_after_the_cluster_has_passed_its_former_revision
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_others_change_or_delete_is_no_rollback() {
+async fn node_lease_changed_or_deleted_by_others_is_not_taken_for_a_rollback() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

@@ -24,7 +24,7 @@ async fn ask(port: u16, method: &str, path: &str, token: Option<&str>) -> (u16, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_opens_only_the_metrics_that_its_user_may_read() {
+async fn bearer_token_grants_access_only_to_metrics_that_its_user_may_read() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

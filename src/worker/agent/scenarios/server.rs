@@ -155,7 +155,7 @@ async fn logs_and_exec_are_served_to_masters_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn output_is_passed_on_while_input_waits() {
+async fn exec_does_not_deadlock_when_stdin_is_blocked_on_unread_output() {
     // One piece is more than the program can read before its output has to be taken.
     const PIECE_BYTES: usize = 512 * 1024;
     const PIECES: usize = 2 * crate::limits::STDIN_PIECES_MAX;

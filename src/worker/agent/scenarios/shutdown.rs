@@ -42,7 +42,7 @@ async fn ended(agent: Agent) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reboot_ends_ordinary_pods_then_critical_ones_and_admits_nothing() {
+async fn reboot_stops_ordinary_pods_before_critical_ones_and_starts_no_new_pod() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;

@@ -206,7 +206,7 @@ async fn exec_works_over_every_spdy_protocol_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn attach_joins_the_container_over_spdy() {
+async fn attach_carries_stdin_and_stdout_over_spdy() {
     let mut spec = server();
     spec["containers"][0]["command"] = json!(["cat"]);
     spec["containers"][0]["stdin"] = json!(true);
@@ -345,7 +345,7 @@ async fn ports_are_forwarded_within_a_websocket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ports_are_forwarded_over_channels_as_the_python_client_asks() {
+async fn port_forward_works_over_websocket_channels_without_spdy() {
     let world = World::with(listening()).await;
     let headers = websocket("v4.channel.k8s.io");
     for (query, words) in [("", "\\\"port\\\" is required"), ("?ports=7,x", "invalid port \\\"x\\\"")] {
@@ -386,7 +386,7 @@ async fn ports_are_forwarded_over_channels_as_the_python_client_asks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_gets_a_plain_connection_to_a_port() {
+async fn dial_endpoint_upgrades_to_a_raw_tcp_connection_to_a_pod_port() {
     let world = World::with(listening()).await;
     let port = world.agent.port;
     let upgrade = [("Connection", "Upgrade"), ("Upgrade", "tcp")];

@@ -87,7 +87,7 @@ mod tests {
     use crate::pod::fixtures::at;
 
     #[test]
-    fn options_are_read_and_checked() {
+    fn log_options_are_parsed_and_invalid_ones_are_rejected() {
         let read = |text: &str| log_options(&Query::parse(text), at(100));
         let all = read("follow=true&tailLines=5&sinceSeconds=10&timestamps=1&limitBytes=9").unwrap();
         assert!(all.follow && all.timestamps);

@@ -76,7 +76,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     #[test]
-    fn a_volume_that_does_not_respond_takes_one_thread_and_hides_no_other() {
+    fn hung_volume_uses_one_thread_and_does_not_block_stats_of_other_volumes() {
         let key = |uid: &str| (uid.to_owned(), Part::Volume { name: "data".into(), claim: None, is_ephemeral: false });
         let (server, calls) = (Arc::new(Mutex::new(())), Arc::new(AtomicUsize::new(0)));
         let volume = |uid: &'static str| {

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_directory_delays_only_its_own_figure() {
+    fn huge_directory_does_not_delay_the_measurement_of_other_volumes() {
         let (huge, small) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let files = 3 * WALK_STEP_ENTRIES;
         for number in 0..files {

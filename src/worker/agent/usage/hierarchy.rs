@@ -112,7 +112,7 @@ mod tests {
         34 25 0:29 / /mnt/memory rw - cgroup cgroup rw,memory\n";
 
     #[test]
-    fn a_container_is_found_under_either_driver_on_v2() {
+    fn container_cgroup_v2_is_found_with_the_systemd_and_cgroupfs_drivers() {
         for (membership, expected) in [
             ("0::/system.slice/docker-c1.scope\n", Some("/system.slice/docker-c1.scope")),
             ("0::/system.slice/docker-c1.scope/init.scope\n", Some("/system.slice/docker-c1.scope")),

@@ -110,13 +110,13 @@ mod tests {
     }
 
     #[test]
-    fn idle_waiting_and_stolen_time_is_not_usage() {
+    fn cpu_usage_excludes_idle_iowait_and_steal_time() {
         assert_eq!(parse_cpu("cpu  1 2 4 1000 2000 8 16 4000 0 0\ncpu0 1 1 1 1 1 1 1\n"), Some(31 * TICK_NANOS));
         assert_eq!(parse_cpu("cpu  1 2\n"), None);
     }
 
     #[test]
-    fn this_machine_can_be_read() {
+    fn memory_pids_and_cpu_of_the_host_are_read_from_proc() {
         assert_eq!(parse_threads("0.10 0.20 0.30 1/250 4711\n"), Some(250));
         let (memory, ids) = (memory().unwrap(), process_ids().unwrap());
         assert!(memory.available < memory.total && 0 < ids.used && ids.used < ids.max, "{memory:?} {ids:?}");

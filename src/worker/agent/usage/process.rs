@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writable_layer_is_that_of_the_root_mount() {
+    fn writable_layer_is_the_upperdir_of_the_root_overlay_mount() {
         let other = "2 1 0:2 / /mnt rw - overlay overlay rw,upperdir=/other\n";
         let root = "1 0 0:1 / / rw master:1 - overlay overlay rw,lowerdir=/a:/b,upperdir=/s/7/fs,workdir=/s/7/work\n";
         assert_eq!(parse_writable_layer(&format!("{other}{root}")), Some("/s/7/fs".into()));

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_result_does_not_depend_on_the_size_of_the_steps() {
+    fn disk_usage_does_not_depend_on_the_walks_batch_size() {
         let dir = tempfile::tempdir().unwrap();
         let mut paths = vec![dir.path().to_owned()];
         for outer in 0..60 {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn links_and_holes_add_no_bytes() {
+    fn disk_usage_ignores_symlink_targets_extra_hard_links_and_sparse_holes() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = |name: &str| dir.path().join(name);
         fs::write(outside.path().join("large"), vec![1; 1 << 20]).unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_may_be_deeper_than_a_path_is_long() {
+    fn tree_deeper_than_path_max_is_measured() {
         let dir = tempfile::tempdir().unwrap();
         let (name, mut directory) = ("d".repeat(200), open(CWD, dir.path()).unwrap().0);
         for _ in 0..50 {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn rotated_logs_count() {
+    fn log_usage_includes_rotated_files() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["c.log", "c.log.1", "c.log.2.gz", "config.json"] {
             fs::write(dir.path().join(name), [1; 5000]).unwrap();

@@ -166,7 +166,7 @@ fn with_db(masters: &Masters, limits: Limits) -> Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unrelated_change_sends_a_node_nothing() {
+async fn unrelated_pod_or_policy_change_sends_no_update_to_the_node() {
     let masters = Masters::new();
     let (mut node, mut idle) = (with_db(&masters, Limits::default()), Node::new(&masters, 3, Limits::default()));
     let mut web = pod("web", "web", "n2", "10.244.2.2");
@@ -187,7 +187,7 @@ async fn an_unrelated_change_sends_a_node_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_peer_costs_the_same_in_a_larger_cluster() {
+async fn cost_of_adding_a_peer_is_independent_of_the_number_of_pods() {
     let mut costs = Vec::new();
     for pods in [10, 200] {
         let masters = Masters::new();
@@ -248,7 +248,7 @@ async fn local_sandbox_address_overrides_the_masters_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_the_masters_have_lost_stays_isolated_while_it_has_a_sandbox() {
+async fn pod_unknown_to_the_masters_stays_isolated_while_it_has_a_sandbox() {
     let masters = Masters::new();
     let mut node = with_db(&masters, Limits::default());
     let before = node.enforcement().await;
@@ -261,7 +261,7 @@ async fn a_pod_that_the_masters_have_lost_stays_isolated_while_it_has_a_sandbox(
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_beyond_the_limits_are_refused_and_reported_and_the_rest_goes_on() {
+async fn policy_over_the_peer_limits_allows_nothing_and_is_reported_while_others_still_apply() {
     let masters = Masters::new();
     let mut node = with_db(&masters, Limits { entries: 6, groups: 2, members: 2 });
     masters.put(&pod("web", "web", "n2", "10.244.2.2"));
@@ -294,7 +294,7 @@ fn add_greedy_namespace(masters: &Masters, selectors: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn namespace_beyond_the_limits_does_not_affect_others() {
+async fn namespace_over_the_policy_size_limits_does_not_affect_other_namespaces() {
     let all = Limits::default();
     for limits in [Limits { members: 20, ..all }, Limits { groups: 4, ..all }, Limits { entries: 31, ..all }] {
         let masters = Masters::new();
@@ -329,7 +329,7 @@ async fn selectors_without_an_index_cost_a_bounded_number_of_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_group_with_named_ports_keeps_no_members() {
+async fn peer_group_over_the_member_limit_resolves_no_named_ports() {
     let masters = Masters::new();
     let mut node = with_db(&masters, Limits { members: 1, ..Limits::default() });
     let to_web = json!([{"to": [{"podSelector": {"matchLabels": {"app": "web"}}}], "ports": [{"port": "http"}]}]);

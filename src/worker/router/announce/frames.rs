@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_survive_encoding() {
+    fn frames_round_trip_through_encoding() {
         for frame in samples() {
             let bytes = frame.encode();
             assert!((FRAME_MIN..=1280).contains(&bytes.len()), "{frame:?}");

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_of_routers_and_containers_are_internal() {
+    fn docker_bridges_and_router_uplinks_count_as_internal_interfaces() {
         assert!(["docker0", "bq0123456789", "br-0123456789ab"].into_iter().all(is_internal));
         assert!(!["eth0", "br-lan", "br0", "bond0.7", "bq0"].into_iter().any(is_internal));
     }

@@ -157,7 +157,7 @@ fn a_planned_handover_has_no_gap_and_waits_for_no_probe() {
 }
 
 #[test]
-fn an_address_without_a_successor_is_dropped() {
+fn unassigned_address_is_no_longer_answered_without_a_new_holder() {
     for mut lan in lans() {
         lan.assign(0, Some(1));
         lan.run(1000);
@@ -235,7 +235,7 @@ fn a_superseded_holder_returns_when_its_successor_is_gone() {
 }
 
 #[test]
-fn the_address_of_a_foreign_host_is_not_taken_until_it_is_free() {
+fn address_in_use_by_another_host_is_not_claimed_until_it_is_free() {
     for mut lan in lans() {
         lan.has_foreign_host = true;
         lan.assign(0, Some(1));
@@ -251,7 +251,7 @@ fn the_address_of_a_foreign_host_is_not_taken_until_it_is_free() {
 }
 
 #[test]
-fn a_holder_yields_to_a_host_that_announces_and_answers() {
+fn holder_yields_only_to_a_host_that_announces_the_address_and_answers_probes() {
     for (answers, expected) in [(true, State::Conflict(FOREIGN)), (false, State::Holding)] {
         for mut lan in lans() {
             lan.assign(0, Some(1));
@@ -266,7 +266,7 @@ fn a_holder_yields_to_a_host_that_announces_and_answers() {
 }
 
 #[test]
-fn a_holder_of_another_cluster_is_a_foreign_host() {
+fn address_held_by_another_cluster_is_a_conflict() {
     for mut lan in lans() {
         lan.hosts[0] = Machine::new(mac(0), 8, lan.now);
         lan.assign(0, Some(1));

@@ -104,7 +104,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     #[test]
-    fn a_client_that_floods_delays_others_by_one_message() {
+    fn flooding_client_delays_other_clients_by_at_most_one_message() {
         let client = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
         let mut queue = Queue::new(3, 4);
         (0..1000).for_each(|number| queue.push(client(1), number));

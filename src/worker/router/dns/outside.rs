@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn few_clients_wait_for_a_zone_whose_servers_are_silent() {
+    async fn pending_queries_are_capped_while_a_zones_servers_do_not_respond() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let zone = Arc::new(Upstream::new(PathBuf::new()).for_zone("test", &[server.local_addr().unwrap()]));
         let outside = Arc::new(Outside::new());

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_tables_of_masters_are_removed() {
+    fn only_api_forwarding_tables_are_selected_for_removal() {
         let listed = "table ip nat\ntable ip barque-api-6443\ntable ip barque-0a1b\ntable ip6 barque-api-7\n\
                       table inet barque-api-mine\n";
         assert_eq!(own_tables(listed).collect::<Vec<_>>(), ["ip barque-api-6443", "ip6 barque-api-7"]);

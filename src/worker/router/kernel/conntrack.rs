@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_time_follows_from_state_and_remaining_timeout() {
+    fn tcp_idle_time_is_derived_from_conntrack_state_and_remaining_timeout() {
         const ESTABLISHED: u8 = 3;
         for (state, left, idle) in
             [(ESTABLISHED, 431_999, 1), (ESTABLISHED, 431_000, 1000), (ESTABLISHED, 299, 1), (TIME_WAIT, 100, 20)]

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_added_once_and_only_where_packets_may_be_dropped() {
+    fn iptables_rules_are_added_once_and_only_to_chains_that_may_drop_packets() {
         let names = Names::new("c", "a");
         let peers = BTreeSet::from([(Ipv4Addr::new(192, 0, 2, 12), 4789)]);
         let open = "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-P OUTPUT ACCEPT";

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_reached_by_the_host_or_by_vxlan() {
+    fn peers_on_this_host_are_routed_via_the_uplink_and_others_via_vxlan() {
         let address = Ipv4Addr::new(192, 0, 2, 11);
         let setup = setup("a", 2, address);
         let near = Names::new(&setup.cluster, "b").uplink;

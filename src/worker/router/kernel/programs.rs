@@ -154,13 +154,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_crash_is_an_error() {
+    async fn program_killed_by_a_signal_returns_an_error_naming_the_signal() {
         let error = run("sh", &["-c", "kill -KILL $$"], None, "").await.unwrap_err().to_string();
         assert!(error.contains("SIGKILL"), "{error}");
     }
 
     #[test]
-    fn a_failure_names_its_command() {
+    fn batch_error_quotes_the_command_that_failed() {
         let said = "RTNETLINK answers: File exists\nCommand failed -:2\n";
         assert!(explain(said, "link add a\nlink add b\n").ends_with("(link add b)"));
         assert_eq!(explain("Error: syntax\n", "x"), "Error: syntax");

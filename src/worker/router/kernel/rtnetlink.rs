@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unusable_and_temporary_addresses_are_unstable() {
+    fn temporary_tentative_and_deprecated_ipv6_addresses_count_as_unstable() {
         for (text, flags, stable) in [
             ("192.0.2.1", AddressHeaderFlags::Secondary, true),
             ("2001:db8::1", AddressHeaderFlags::Permanent, true),

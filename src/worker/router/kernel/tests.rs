@@ -233,7 +233,7 @@ fn pods_reach_each_other_on_one_host_and_between_hosts() {
 }
 
 #[test]
-fn only_a_file_without_a_namespace_is_replaced() {
+fn non_namespace_file_is_replaceable_but_an_unreadable_path_is_an_error() {
     testkit::require!(can_route(), "root, ip and nft");
     let setup = setup("a", 2, Ipv4Addr::LOCALHOST);
     assert!(!here(super::fits(Path::new("/proc/self/status"), &setup)).unwrap());

@@ -161,7 +161,7 @@ mod tests {
     use crate::encryption::encode_key;
 
     #[test]
-    fn only_a_peer_with_a_key_of_its_own_gets_encrypted_packets() {
+    fn only_peers_with_a_unique_public_key_get_encrypted_traffic() {
         let host = |last| Ipv4Addr::new(192, 0, 2, last);
         let key = |byte, accepts| PeerKey { key: encode_key(&[byte; 32]).parse().unwrap(), accepts };
         let nodes = [

@@ -102,7 +102,7 @@ fn many_policies_of_one_pod_share_their_lookups() {
 }
 
 #[test]
-fn a_large_policy_is_not_copied_for_each_set_of_policies() {
+fn large_policy_appears_once_in_the_table_when_pods_share_it() {
     let blocks = scattered(100).map(|address| Peer::Block { cidr: address.into(), except: Vec::new() });
     let large = [rule(&Vec::from_iter(blocks), &[])];
     let all = (0..40).fold(Enforcement::default(), |all, number| {
@@ -138,7 +138,7 @@ fn rules_with_empty_peer_or_port_lists_allow_nothing() {
 }
 
 #[test]
-fn huge_rules_need_few_sets_and_linear_text() {
+fn huge_rule_yields_few_nft_sets_and_a_script_of_linear_size() {
     let count = 20_000;
     let blocks = scattered(count).map(|address| Peer::Block { cidr: address.into(), except: Vec::new() });
     let peers = Vec::from_iter(blocks.chain((0..count).map(|number| group(&number.to_string()))));
@@ -174,7 +174,7 @@ fn merged_sets_do_not_duplicate_large_groups() {
 }
 
 #[test]
-fn only_connections_that_a_former_peer_may_not_open_are_revoked() {
+fn only_connections_of_removed_peers_that_no_rule_allows_are_revoked() {
     let [gone, stays, stranger] = ["10.1.3.7", "10.1.3.8", "10.1.3.9"].map(address);
     let (local, node) = (IpAddr::V4(pod(0)), address("192.0.2.1"));
     let rules = [rule(&[group("g")], &[]), rule(&[], &[ports(Tcp, 80, 80)])];

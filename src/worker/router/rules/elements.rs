@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_that_move_to_another_part_do_not_change() {
+    fn diff_ignores_elements_that_only_moved_between_parts() {
         let element = |last: u8| (Key::Address([10, 0, 0, last].into()), Value::Member);
         let elements = |parts: &[&[u8]]| {
             let mut all = Elements::default();

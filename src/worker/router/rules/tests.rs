@@ -120,7 +120,7 @@ fn check(rules: &Rules, cases: &[(&str, &str, &str)]) {
 }
 
 #[test]
-fn ready_endpoints_are_used_else_terminating_ones_that_serve() {
+fn serving_terminating_endpoints_are_used_only_if_none_is_ready() {
     let state = |address, ready, serving, terminating| Endpoint { ready, serving, terminating, ..pod(address) };
     let hint = |address, nodes: &[&str], zones: &[&str]| {
         let list = |names: &[&str]| (!names.is_empty()).then(|| names.iter().map(|name| (*name).to_owned()).collect());
@@ -267,7 +267,7 @@ fn local_external_traffic_policy_applies_only_to_external_clients() {
 }
 
 #[test]
-fn the_host_hands_its_ports_to_the_router_unless_it_listens_itself() {
+fn node_and_host_ports_are_forwarded_unless_a_host_process_listens_on_them() {
     let node_ports = [(Protocol::Tcp, 30080), (Protocol::Udp, 30080), (Protocol::Tcp, 30022)];
     let ports = node_ports.iter().zip(80..).map(|((protocol, node), number)| port("", *protocol, number, Some(*node)));
     let exposed = Service { ports: ports.collect(), ..service("s", "10.96.0.20") };
@@ -311,7 +311,7 @@ fn the_host_hands_its_ports_to_the_router_unless_it_listens_itself() {
 }
 
 #[test]
-fn a_load_balancers_address_serves_allowed_clients_without_node_ports_too() {
+fn load_balancer_ip_works_without_node_ports_and_honors_source_ranges() {
     let balanced = |name, address, balancer: &[&str]| Service {
         balancer: balancer.iter().map(|one| IpAddr::V4(ip(one))).collect(),
         ..service(name, address)
@@ -367,7 +367,7 @@ fn session_affinity_spans_all_addresses_of_a_service() {
 }
 
 #[test]
-fn pods_of_dead_nodes_are_avoided_while_there_are_others() {
+fn endpoints_on_dead_nodes_are_used_only_if_there_are_no_others() {
     let services = vec![service("s", "10.96.0.20"), service("lost", "10.96.0.21")];
     let slices = vec![slice("s", vec![pod("10.1.2.2"), pod("10.1.3.2")]), slice("lost", vec![pod("10.1.3.2")])];
     let dead = Node { ranges: vec!["10.1.3.0/24".parse().unwrap()], ..Node::default() };

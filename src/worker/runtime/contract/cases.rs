@@ -169,7 +169,7 @@ pub async fn stop_signals_first_and_kills_after_the_grace_period(fixture: &Fixtu
     assert_eq!((exit.code, exit.signal, exit.oom_killed), (137, Some(9), false));
 }
 
-pub async fn signals_reach_the_program(fixture: &Fixture) {
+pub async fn kill_delivers_a_valid_signal_only_to_a_running_container(fixture: &Fixture) {
     let id = fixture.run(SERVER).await;
     fixture.printed(&id, "ready").await;
     assert_fails!(fixture.runtime.kill(&id, "SIGNONSENSE").await, Error::Invalid { .. });
@@ -379,7 +379,7 @@ pub async fn host_port_conflict_is_reported(fixture: &Fixture) {
     assert_fails!(fixture.runtime.run_sandbox(clash).await, Error::Invalid { .. });
 }
 
-pub async fn an_address_can_be_chosen(fixture: &Fixture) {
+pub async fn sandbox_with_an_assigned_address_reports_it_and_maps_no_host_ports(fixture: &Fixture) {
     let [host_port] = base::ports::for_process().unwrap();
     let port = PortMapping { host_ip: None, host_port, container_port: 80, protocol: Protocol::Tcp };
     let chosen = |name| crate::SandboxSpec { address: Some(CHOSEN), ports: vec![port.clone()], ..sandbox_spec(name) };

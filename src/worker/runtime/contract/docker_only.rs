@@ -228,7 +228,7 @@ pub async fn the_engine_honors_the_stop_timeout(fixture: &Fixture) {
     in_time("the stop of the sandbox", fixture.runtime.stop_sandbox(&sandbox.id, Duration::ZERO)).await.unwrap();
 }
 
-pub async fn host_networking_has_no_address(fixture: &Fixture) {
+pub async fn host_network_sandbox_shares_the_host_namespace_and_has_no_pod_ip(fixture: &Fixture) {
     let spec = SandboxSpec { host_network: true, ..sandbox_spec("web") };
     let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
     assert_eq!((sandbox.address, sandbox.host_network), (None, true));
@@ -325,7 +325,7 @@ pub async fn long_log_line_has_one_timestamp(fixture: &Fixture) {
     }
 }
 
-pub async fn a_followed_log_has_its_last_line_without_a_line_feed(fixture: &Fixture) {
+pub async fn followed_log_includes_a_last_line_that_lacks_a_newline(fixture: &Fixture) {
     // 40 KiB, so that it is several messages. The engine loses the last one in most runs.
     let last = "0123456789".repeat(1 << 12);
     let sandbox = fixture.sandbox("web").await;

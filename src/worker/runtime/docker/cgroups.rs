@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_does_not_stop_a_container_that_can_have_cgroups_of_its_own() {
+    fn systemd_oom_policy_is_set_only_for_unprivileged_containers() {
         for (oom_group, privileged, expected) in
             [(OomGroup::Systemd, false, true), (OomGroup::Systemd, true, false), (OomGroup::AfterStart, false, false)]
         {

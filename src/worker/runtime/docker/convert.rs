@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_joins_its_sandbox_and_keeps_its_limits() {
+    fn container_config_has_the_sandboxs_namespaces_and_its_memory_and_log_limits() {
         let mut spec = ContainerSpec {
             pod: pod(),
             name: "app".into(),
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn engine_states_are_read() {
+    fn docker_container_states_map_to_created_running_or_exited() {
         let engine = |status, code, error: &str| ContainerState {
             status: Some(status),
             exit_code: Some(code),

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_negotiated() {
+    fn api_version_is_capped_at_the_supported_maximum_and_old_ones_are_rejected() {
         assert_eq!(choose_api("1.41"), Some((1, 41)));
         assert_eq!(choose_api("1.99"), Some(API_MAX));
         assert_eq!(choose_api("2.0"), Some(API_MAX));
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_absent_engine_is_explained() {
+    async fn missing_socket_and_unsupported_docker_host_errors_suggest_a_fix() {
         let scope = Scope::new("c", "n").unwrap();
         let docker = Docker::new(scope.clone(), Some("unix:///nonexistent/docker.sock")).unwrap();
         let error = docker.ping().await.unwrap_err();

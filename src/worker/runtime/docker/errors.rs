@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_ports_are_named() {
+    fn port_in_use_error_carries_the_port_from_each_docker_message_format() {
         let allocated = "driver failed programming external connectivity on endpoint x (abc): \
                          Bind for 0.0.0.0:8080 failed: port is already allocated";
         let proxied = "driver failed programming external connectivity on endpoint x (abc): \

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_process_has_exited_before_it_is_reaped() {
+    async fn zombie_process_counts_as_exited() {
         assert!(!has_exited(Pid::this()).await);
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_processes_in_the_cgroup_of_the_container_count() {
+    fn process_belongs_to_a_container_only_if_its_cgroup_has_the_container_id() {
         let id = "ab".repeat(32);
         assert!(is_in_container(&format!("4:memory:/docker/{id}\n"), &id));
         assert!(is_in_container(&format!("0::/system.slice/docker-{id}.scope\n"), &id));

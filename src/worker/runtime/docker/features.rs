@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn security_modules_are_those_that_the_engine_uses() {
+    fn apparmor_and_selinux_support_is_read_from_the_engines_security_options() {
         for (options, ignores_apparmor, selinux) in [
             (json!(["name=apparmor,profile=default", "name=seccomp,profile=builtin"]), false, false),
             (json!(["name=apparmor"]), false, false),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_limit_that_the_engine_discards_needs_no_resize() {
+    async fn limit_that_the_engine_cannot_enforce_does_not_trigger_a_resize() {
         let memory = Resources { memory_limit_bytes: Some(64 << 20), ..Default::default() };
         let quota = Resources { cpu_limit_nanos: Some(500_000_000), ..Default::default() };
         let shares = Resources { cpu_shares: Some(512), ..Default::default() };

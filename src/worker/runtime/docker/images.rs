@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_compared_as_the_engine_shortens_them() {
+    fn image_names_match_after_normalizing_the_default_registry_and_tag() {
         for (pulled, tag, same) in [
             ("nginx", "nginx:latest", true),
             ("docker.io/library/nginx:1", "nginx:1", true),

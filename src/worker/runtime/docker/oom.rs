@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_event_after_the_wait_corrects_the_list() {
+    async fn late_oom_event_marks_the_listed_container_as_oom_killed() {
         let engine = engine(&[]);
         assert!(!lists_oom_killed(&engine).await);
         engine.facts.lock().unwrap().events.push(("oom", ""));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_recent_sigkill_is_waited_for() {
+    fn oom_event_is_awaited_only_after_a_recent_sigkill() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let killed =
             Exit { signal: Some(SIGKILL), started: Some(at(50)), finished: Some(at(100)), ..Default::default() };

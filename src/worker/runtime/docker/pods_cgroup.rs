@@ -267,7 +267,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_name_suits_the_driver_and_rootless_engines_have_none() {
+    fn pods_cgroup_name_depends_on_the_cgroup_driver_and_is_absent_when_rootless() {
         let scope = Scope::new("c1", "node-1.lan").unwrap();
         for (info, expected) in [
             (json!({"CgroupDriver": "systemd", "CgroupVersion": "2"}), Some((2, "node_1.lan.slice"))),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_gets_no_swap_and_keeps_a_memory_limit_that_cannot_be_lowered() {
+    fn slice_sets_memory_max_and_disables_swap_only_if_given_a_memory_limit() {
         let limits = PodsLimits { memory_bytes: 7, pids: Some(9), cpu_shares: 3072 };
         let properties = |memory, version| slice_properties(&limits, memory, version).join(" ");
         assert_eq!(properties(Some(7), 2), "CPUWeight=300 TasksMax=9 MemoryMax=7 MemorySwapMax=0");

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_containers_state_follows_from_the_time() {
+    fn simulated_container_exits_when_its_run_time_has_elapsed() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let spec =
             ContainerSpec { command: ["sh", "-c", "sleep 10; exit 3"].map(str::to_owned).into(), ..Default::default() };

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_blocks_that_differ_are_found() {
+    fn extent_diff_finds_exactly_the_changed_blocks() {
         let mut seed = 17;
         for _ in 0..2_000 {
             let before: Vec<Option<u64>> =

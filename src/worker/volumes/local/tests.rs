@@ -82,7 +82,7 @@ async fn volume_has_the_requested_size_and_is_created_once() {
 }
 
 #[tokio::test]
-async fn a_volume_grows_before_a_pod_starts_with_it_and_keeps_its_data() {
+async fn pending_expansion_is_applied_at_mount_and_keeps_the_data() {
     require!(has_loop_devices(), "root and loop devices");
     let world = World::new(true).await;
     let (volumes, small) = (&world.volumes, volume("one", 32, true));

@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_read_whatever_their_pieces_and_refused_beyond_the_file() {
+    fn frames_parse_from_any_chunking_and_are_rejected_past_the_end_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         fs::write(&path, b"0123456789").unwrap();

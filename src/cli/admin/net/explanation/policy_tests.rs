@@ -145,7 +145,7 @@ fn the_suggested_policies_are_valid_and_allow_only_that_port() {
 }
 
 #[test]
-fn replicas_share_one_suggestion_with_lasting_labels_and_a_free_name() {
+fn replicas_get_one_suggested_policy_with_stable_labels_and_an_unused_name() {
     let mut facts = cluster(vec![policy("d", "allow-web-1-to-api-ingress", json!({"podSelector": {}}))]);
     add_second_endpoint(&mut facts, None);
     let found = explain(&facts);
@@ -217,7 +217,7 @@ fn policies_that_are_not_enforced_are_a_warning() {
 }
 
 #[test]
-fn the_pod_itself_and_its_node_are_always_allowed() {
+fn traffic_to_the_pod_itself_and_its_node_is_allowed_under_deny_all() {
     let mut facts = cluster(vec![deny("d", "Egress"), deny("d", "Ingress")]);
     for address in ["10.1.2.2", "192.0.2.1", "10.1.2.254"] {
         aim(&mut facts, address, Protocol::Tcp, 80);

@@ -38,7 +38,7 @@ fn set(views: &mut [Value; 3], ids: &[usize], path: &str, value: &Value) {
 const ALL: &[usize] = &[1, 2, 3];
 
 #[test]
-fn a_healthy_cluster_has_no_findings_whatever_its_release() {
+fn healthy_cluster_has_no_findings_even_without_newer_status_fields() {
     check(&observed(|_| ()), &[], &[]);
     let without = |fields: &[&str]| {
         observed(|views| {
@@ -52,7 +52,7 @@ fn a_healthy_cluster_has_no_findings_whatever_its_release() {
 }
 
 #[test]
-fn a_lost_quorum_differs_from_an_election_and_from_a_partial_view() {
+fn quorum_loss_is_distinguished_from_an_election_and_from_client_side_timeouts() {
     let two_fail = |views: &mut [Value; 3]| [2, 3].into_iter().for_each(|id| fail(views, id, REFUSED));
     let lost = ["no-quorum", "master-unreachable", "master-unreachable"];
     // The leader has not stepped down yet.
@@ -86,7 +86,7 @@ fn a_lost_quorum_differs_from_an_election_and_from_a_partial_view() {
 }
 
 #[test]
-fn an_unreachable_master_is_named_with_its_reason() {
+fn unreachable_master_is_reported_with_the_cause() {
     let codes = ["no-fault-tolerance", "master-unreachable"];
     check(&observed(|views| fail(views, 2, REFUSED)), &codes, &["m2 is unreachable: Connection refused", "remove m2"]);
     check(&observed(|views| fail(views, 2, "not valid yet; check the clocks")), &codes, &["timedatectl"]);
@@ -98,7 +98,7 @@ fn an_unreachable_master_is_named_with_its_reason() {
 }
 
 #[test]
-fn other_clusters_are_named() {
+fn masters_of_another_cluster_or_an_earlier_epoch_are_reported() {
     let foreign = observed(|views| fail(views, 3, "the certificate was issued by another authority"));
     check(&foreign, &["other-cluster", "no-fault-tolerance"], &["master m3, serves another cluster"]);
     let mut twins = observed(|_| ());
@@ -124,7 +124,7 @@ fn lagging_masters_are_reported() {
 }
 
 #[test]
-fn rollbacks_and_clones_are_named() {
+fn rolled_back_diverged_and_cloned_masters_are_reported() {
     let rolled_back = with(&[2], "rolled_back", json!(true));
     check(&rolled_back, &["no-fault-tolerance", "master-rolled-back"], &["m2 was rolled back"]);
     let waiting = observed(|views| {
@@ -138,7 +138,7 @@ fn rollbacks_and_clones_are_named() {
 }
 
 #[test]
-fn a_master_that_cannot_hold_the_api_address_is_named() {
+fn master_that_cannot_hold_the_floating_api_address_is_reported() {
     let facts = |problem: Value| json!({"address": "192.0.2.100:6443", "holds": false, "problem": problem});
     check(&with(ALL, "api_address", facts(Value::Null)), &[], &[]);
     check(&with(&[1], "api_address", facts(json!("no nft"))), &["api-address-down"], &["m1", "192.0.2.100", "no nft"]);
@@ -146,7 +146,7 @@ fn a_master_that_cannot_hold_the_api_address_is_named() {
 }
 
 #[test]
-fn full_and_slow_disks_are_named() {
+fn full_disks_slow_syncs_and_state_near_its_size_limit_are_reported() {
     for (free_mib, codes) in
         [(0_u64, &["disk-full"][..]), (1_023, &["disk-full"]), (2_047, &["disk-filling"]), (2_048, &[])]
     {
@@ -159,7 +159,7 @@ fn full_and_slow_disks_are_named() {
 }
 
 #[test]
-fn the_clock_that_differs_from_most_is_named() {
+fn clock_that_differs_from_the_majority_is_reported() {
     let node = with(&[1], "health.node_clock_offsets", json!({"n1": -300}));
     check(&node, &["node-clock-offset"], &["node n1 is 300 s behind"]);
     let offset = "clock_offset_seconds";
@@ -170,7 +170,7 @@ fn the_clock_that_differs_from_most_is_named() {
 }
 
 #[test]
-fn certificates_outside_their_validity_or_near_its_end_are_named() {
+fn expired_expiring_and_not_yet_valid_certificates_are_reported() {
     let (soon, past) = (json!("2030-06-20T12:00:00Z"), json!("2030-05-01T00:00:00Z"));
     let replace = ["barque keys replace"];
     check(&with(ALL, "health.authority.not_before", soon.clone()), &["authority-invalid"], &replace);
@@ -193,7 +193,7 @@ fn certificates_outside_their_validity_or_near_its_end_are_named() {
 }
 
 #[test]
-fn missing_stale_and_failing_backups_are_named() {
+fn missing_stale_and_failing_backups_are_reported() {
     let old = json!("2030-06-01T09:00:00Z");
     check(&with(ALL, "backups", json!({})), &["no-backup", "no-backup-copy"], &["barque backup create"]);
     check(&with(&[1, 2], "backups", json!({})), &[], &[]);
@@ -214,7 +214,7 @@ fn missing_stale_and_failing_backups_are_named() {
 }
 
 #[test]
-fn an_unfinished_upgrade_is_named_once_all_masters_support_the_next_level() {
+fn unfinished_upgrade_is_reported_once_all_masters_support_the_next_level() {
     let level = |cluster: u32| json!({"cluster": cluster, "known": 2});
     check(&with(ALL, "level", level(1)), &["upgrade-unfinished"], &["NetworkPolicies are not enforced"]);
     check(&with(&[1, 2], "level", level(1)), &[], &[]);

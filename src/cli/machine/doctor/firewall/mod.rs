@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_of_encryption_is_required_only_while_it_is_in_use() {
+    fn wireguard_port_must_be_open_only_while_encryption_is_on() {
         let node = Target { vxlan_port: Some(4789), ..Target::default() };
         let judge = |ports: &str, is_encrypting| {
             let zones = format!("public (default)\n  ports: {ports}\n\ntrusted\n  interfaces: bq+\n");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn firewalld_is_judged_by_the_zone_of_the_machines_link() {
+    fn firewalld_check_uses_the_zone_of_the_machines_interface() {
         let zones = |ports: &str, trusted: &str| {
             format!(
                 "docker (active)\n  target: ACCEPT\n  interfaces: docker0\n\ninternal (active)\n  target: default\n  interfaces: eth0\n  \

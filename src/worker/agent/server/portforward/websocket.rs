@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_read_and_bounded() {
+    fn port_list_is_parsed_and_missing_invalid_or_too_many_ports_get_400() {
         let read = |text: &str| requested_ports(&Query::parse(text)).map_err(|status| (status.code, status.message));
         assert_eq!(read("port=80&port=443,8080"), Ok(vec![80, 443, 8080]));
         let many = vec!["7"; FORWARD_PORTS_MAX + 1].join(",");

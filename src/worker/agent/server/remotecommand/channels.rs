@@ -143,7 +143,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn messages_are_read_by_channel() {
+    fn client_messages_are_parsed_by_channel_number_and_invalid_ones_are_ignored() {
         let size = TerminalSize { width: 80, height: 24 };
         let cases: [(&[u8], bool, ClientMessage<'_>); 8] = [
             (b"\0hello", true, ClientMessage::Stdin(b"hello")),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn output_and_exit_status_have_their_channels() {
+    fn output_and_exit_status_are_encoded_with_their_channel_numbers() {
         let piece = Output { source: Source::Stderr, bytes: Bytes::from_static(b"x") };
         assert_eq!(output_message(&piece), b"\x02x");
         let (newest, oldest) = (Subprotocol::of(PROTOCOLS[0]), Subprotocol::of(""));

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sessions_of_idle_clients_end() {
+    async fn session_times_out_if_the_client_opens_no_streams_or_stays_idle() {
         let wishes = StreamOptions { stdout: true, ..StreamOptions::default() };
         for (opens, least) in [(false, STREAMS_DEADLINE), (true, SESSION_IDLE_MAX)] {
             let (near, far) = duplex(1024);

@@ -164,7 +164,7 @@ mod tests {
     use tokio::io::duplex;
 
     #[test]
-    fn only_exact_paths_are_open_and_only_to_get() {
+    fn token_access_is_limited_to_get_on_exact_metrics_and_stats_paths() {
         for (method, path, wanted) in [
             (Method::GET, "/metrics", Some("metrics")),
             (Method::GET, "/metrics/resource", Some("metrics")),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_bearer_tokens_are_read() {
+    fn authorization_header_yields_a_token_only_for_the_bearer_scheme() {
         for (value, token) in
             [("Bearer a.b", Some("a.b")), ("bearer  a", Some("a")), ("Bearer ", None), ("Basic a", None), ("a", None)]
         {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_connections_are_limited_and_closed() {
+    async fn idle_scraper_connections_are_capped_and_time_out() {
         // No request arrives, so the client is never used.
         let client = Client::new(Endpoints::parse("127.0.0.1:1").unwrap(), identity::tls::insecure_client().unwrap());
         let scrapers = Scrapers::new(Arc::new(client), "n");

@@ -212,7 +212,7 @@ fn data(message: &Message) -> String {
 }
 
 #[tokio::test]
-async fn hosts_and_rewrites_are_answered_without_name_servers() {
+async fn custom_hosts_and_rewrites_resolve_without_upstream_servers() {
     let node = Node::start(None).await;
     let hosts = "192.0.2.1 nas.test www.example.org\n2001:db8::1 nas.test\n192.0.2.2 *.apps.test\n10.96.0.7 web.test";
     let long = vec!["a".repeat(60); 4].join(".");

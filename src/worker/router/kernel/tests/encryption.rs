@@ -245,7 +245,7 @@ fn connections_survive_each_step_of_turning_encryption_on_and_off() {
 }
 
 #[test]
-fn required_encryption_is_adopted_repaired_and_fails_closed() {
+fn required_encryption_survives_a_restart_is_repaired_and_fails_closed() {
     testkit::require!(can_encrypt(), "root, ip, nft, IPv6, wg and wireguard-go");
     let [mut east, west] = machines("closed");
     east.switch(Phase::Required, &west);
@@ -308,7 +308,7 @@ fn required_encryption_is_adopted_repaired_and_fails_closed() {
 }
 
 #[test]
-fn nodes_that_share_a_machine_keep_plain_routes_and_open_its_firewall() {
+fn encryption_skips_nodes_on_the_same_machine_and_opens_their_wireguard_ports() {
     let has_all = can_encrypt() && program("iptables").is_some();
     testkit::require!(has_all, "root, ip, nft, iptables, IPv6, wg and wireguard-go");
     let [east, west] = &machines("shared");
@@ -336,7 +336,7 @@ fn nodes_that_share_a_machine_keep_plain_routes_and_open_its_firewall() {
 }
 
 #[test]
-fn a_key_is_private_and_survives() {
+fn wireguard_key_file_is_private_reused_and_rejected_if_truncated() {
     testkit::require!(can_encrypt(), "root, ip, nft, IPv6, wg and wireguard-go");
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("wireguard.key");

@@ -150,7 +150,7 @@ fn services_and_external_hosts_are_reached_or_refused_over_ipv6() {
 }
 
 #[test]
-fn replies_with_two_hops_reach_pods_and_those_with_one_do_not() {
+fn reply_with_ttl_2_reaches_a_pod_and_one_with_ttl_1_does_not() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);
@@ -177,7 +177,7 @@ fn replies_with_two_hops_reach_pods_and_those_with_one_do_not() {
 }
 
 #[test]
-fn datagrams_over_ipv6_follow_their_endpoint() {
+fn ipv6_udp_flow_switches_to_the_new_endpoint_when_endpoints_change() {
     testkit::require!(can_route_ipv6(), "root, ip, nft and IPv6");
     let scene = Scene::new();
     let _cleanup = Cleanup(&scene.machine, &["six"]);

@@ -129,7 +129,7 @@ fn incremental_planner_agrees_with_a_fresh_one() {
 }
 
 #[test]
-fn a_change_among_thousands_of_services_is_a_few_elements() {
+fn endpoint_change_among_thousands_of_services_updates_only_a_few_nft_elements() {
     let of = |count: usize, pods: &[&str]| {
         let name = |number: usize| format!("s{number}");
         let address = |number: usize| format!("10.96.{}.{}", 1 + number / 250, 1 + number % 250);

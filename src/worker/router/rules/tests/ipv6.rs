@@ -102,7 +102,7 @@ fn commands(rules: &Rules, view: &View, own: &Own) -> BTreeSet<String> {
 }
 
 #[test]
-fn both_families_get_the_same_decisions() {
+fn ipv6_rules_are_equivalent_to_ipv4_rules_for_dual_stack_services() {
     for seed in 0..100 {
         let view = Numbers(seed).view();
         let pod_port = HostPort {
@@ -129,7 +129,7 @@ fn both_families_get_the_same_decisions() {
 }
 
 #[test]
-fn only_services_and_endpoints_with_ipv6_addresses_count() {
+fn ipv6_rules_include_only_ipv6_services_and_routable_ipv6_endpoints() {
     let ipv6 = |address: &str| Endpoint { address: address.parse().unwrap(), ..pod("10.1.2.2") };
     let exposed = |name: &str, address: &str, node_port| Service {
         addresses: vec![address.parse().unwrap()],

@@ -38,7 +38,7 @@ fn exchange([client, server]: &[UdpSocket; 2]) {
 }
 
 #[test]
-fn incremental_changes_give_the_fresh_table_and_the_expected_verdicts() {
+fn incremental_updates_match_a_full_load_and_give_the_expected_verdicts() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let (scene, scratch) = (Scene::new("steps"), Place::new("steps-fresh"));
     let Scene { east, web, client, far, .. } = &scene;
@@ -243,7 +243,7 @@ fn a_server_cannot_revive_a_revoked_connection() {
 }
 
 #[test]
-fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
+fn repair_neither_waits_for_a_running_policy_load_nor_retries_a_failed_one() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("busy");
     let Scene { east, web, client, .. } = &scene;
@@ -265,7 +265,7 @@ fn a_check_neither_waits_for_a_load_nor_repeats_a_refused_one() {
 }
 
 #[test]
-fn a_peer_that_left_while_the_agent_was_away_is_revoked() {
+fn connections_of_a_peer_removed_while_the_agent_was_down_are_cut() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let mut scene = Scene::new("away");
     let Scene { east, web, client, far, .. } = &mut scene;
