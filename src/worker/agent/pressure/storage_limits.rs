@@ -127,4 +127,18 @@ mod tests {
             assert_eq!(found.map(|it| it.failure.message).unwrap_or_default(), expected, "{spec} {usage:?}");
         }
     }
+
+    #[test]
+    fn overhead_is_added_to_a_nonzero_total_limit() {
+        let message = |limits: Value, used: u64| {
+            let container = json!({"name": "a", "resources": {"limits": limits}});
+            let pod = fixtures::pod(json!({"containers": [container], "overhead": {"ephemeral-storage": "5Mi"}}));
+            check(&pod, &stats([used, 0, 0])).map(|it| it.failure.message).unwrap_or_default()
+        };
+        let exceeded = "Pod ephemeral local storage usage exceeds the total limit of containers 15Mi.";
+        assert_eq!(message(json!({"ephemeral-storage": "10Mi"}), 15), "");
+        assert_eq!(message(json!({"ephemeral-storage": "10Mi"}), 16), exceeded);
+        assert_eq!(message(json!({"ephemeral-storage": "0"}), 99), "");
+        assert_eq!(message(json!({}), 99), "");
+    }
 }
