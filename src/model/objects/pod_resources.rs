@@ -106,12 +106,19 @@ pub fn pod_total(spec: &Value, side: &str) -> Amounts {
 
 /// [`pod_total`] with the overhead of the pod; for limits only where there is a limit other than zero.
 pub fn pod_total_with_overhead(spec: &Value, side: &str) -> Amounts {
-    let (mut sum, mut overhead) = (pod_total(spec, side), amounts(&spec["overhead"]));
+    let (mut sum, overhead) = (pod_total(spec, side), amounts(&spec["overhead"]));
     if side == "limits" {
-        overhead.retain(|name, _| sum.get(name).is_some_and(|limit| limit.sign() != 0));
+        add_overhead_to_limits(&mut sum, overhead);
+    } else {
+        sum.add_all(&overhead);
     }
-    sum.add_all(&overhead);
     sum
+}
+
+/// Adds the overhead of a pod to those of its total limits that are not zero.
+pub fn add_overhead_to_limits(limits: &mut Amounts, mut overhead: Amounts) {
+    overhead.retain(|name, _| limits.get(name).is_some_and(|limit| limit.sign() != 0));
+    add(limits, &overhead);
 }
 
 /// [`pod_total`] without the pod-level resources.

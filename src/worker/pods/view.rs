@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use objects::pod_phase;
-use objects::pod_resources::Amounts;
+use objects::pod_resources::{self, Amounts, InitContainer};
 use objects::qos::{self, Requirements};
 use runtime::PodRef;
 use std::borrow::Cow;
@@ -173,10 +173,28 @@ pub fn qos_class(pod: &Pod) -> &str {
     })
 }
 
+/// The limits of a pod: its [`pod_resources::total`], with its overhead where a limit is not zero.
+pub fn total_limits(pod: &Pod) -> Amounts {
+    let containers = spec(pod).containers.iter().map(|container| limits(container.resources.as_ref()));
+    let init = init_containers(pod).iter().map(|container| InitContainer {
+        amounts: limits(container.resources.as_ref()),
+        is_sidecar: is_sidecar(container),
+    });
+    let pod_level = limits(spec(pod).resources.as_ref());
+    let mut total =
+        pod_resources::total(containers, init, pod_level.iter().map(|(name, limit)| (name.as_str(), *limit)));
+    pod_resources::add_overhead_to_limits(&mut total, amounts(spec(pod).overhead.as_ref()));
+    total
+}
+
+fn limits(resources: Option<&ResourceRequirements>) -> Amounts {
+    amounts(resources.and_then(|resources| resources.limits.as_ref()))
+}
+
 fn requirements(resources: Option<&ResourceRequirements>) -> Requirements {
     Requirements {
         requests: amounts(resources.and_then(|resources| resources.requests.as_ref())),
-        limits: amounts(resources.and_then(|resources| resources.limits.as_ref())),
+        limits: limits(resources),
     }
 }
 

@@ -12,11 +12,12 @@ use super::conditions::is_critical;
 use crate::pod::termination::Eviction;
 use crate::stats::PodStats;
 
+const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 /// The largest page size. The kernel rounds the size of a tmpfs up to whole pages.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 
 /// The eviction of a pod that exceeds the `sizeLimit` of an emptyDir, the sum of its containers' limits of
-/// `ephemeral-storage`, or the limit of one container.
+/// `ephemeral-storage` plus its overhead, or the limit of one container.
 pub(crate) fn check(pod: &Pod, stats: &PodStats) -> Option<Eviction> {
     let message = empty_dir(pod, stats).or_else(|| total(pod, stats)).or_else(|| container(pod, stats))?;
     let eviction = Eviction { is_disruption: false, removes_containers: true, ..Eviction::immediate(message) };
@@ -35,18 +36,7 @@ fn empty_dir(pod: &Pod, stats: &PodStats) -> Option<String> {
 }
 
 fn total(pod: &Pod, stats: &PodStats) -> Option<String> {
-    // As with requests: an init container runs beside the sidecars before it, and the others beside all sidecars.
-    let (mut running, mut peak) = (Quantity::ZERO, Quantity::ZERO);
-    let larger = |one: Quantity, other: Quantity| if one.to_bytes() >= other.to_bytes() { one } else { other };
-    for init in view::init_containers(pod) {
-        let together = limit_of(init).map_or(running, |limit| limit.plus(running));
-        peak = larger(peak, together);
-        if view::is_sidecar(init) {
-            running = together;
-        }
-    }
-    let running = view::spec(pod).containers.iter().filter_map(limit_of).fold(running, |sum, limit| limit.plus(sum));
-    let limit = larger(running, peak);
+    let limit = view::total_limits(pod).remove(EPHEMERAL_STORAGE)?;
     (limit.sign() > 0 && exceeds(stats.ephemeral_storage?.bytes, limit))
         .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}."))
 }
@@ -62,7 +52,7 @@ fn container(pod: &Pod, stats: &PodStats) -> Option<String> {
 }
 
 fn limit_of(container: &Container) -> Option<Quantity> {
-    positive(container.resources.as_ref()?.limits.as_ref()?.get("ephemeral-storage")?)
+    positive(container.resources.as_ref()?.limits.as_ref()?.get(EPHEMERAL_STORAGE)?)
 }
 
 fn positive(text: &Text) -> Option<Quantity> {
