@@ -100,7 +100,7 @@ fn without_position(error: serde_json::Error) -> serde_json::Error {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::Pod;
+    use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
     use serde_json::json;
 
     use super::*;
@@ -124,6 +124,22 @@ mod tests {
     fn error_from_decoding_a_parsed_value_has_no_line_or_column() {
         let error = from_value::<Pod>(json!({"spec": 7})).unwrap_err();
         assert_eq!(error.to_string(), "invalid type: integer `7`, expected PodSpec");
+    }
+
+    #[test]
+    fn field_keeps_the_reserved_key_in_a_map_of_strings() {
+        #[derive(Deserialize)]
+        struct Record {
+            #[serde(deserialize_with = "field")]
+            volume: PersistentVolume,
+        }
+
+        impl View for Record {}
+
+        let csi =
+            json!({"driver": "d", "volumeHandle": "h", "volumeAttributes": {"$serde_json::private::RawValue": "x"}});
+        let record: Record = from_value(json!({"volume": {"spec": {"csi": csi}}})).unwrap();
+        assert_eq!(json!(record.volume.spec.unwrap().csi), csi);
     }
 
     #[test]
