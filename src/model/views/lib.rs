@@ -16,6 +16,7 @@ use std::borrow::Borrow;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 pub use crate::slim_pod::SlimPod;
 
@@ -68,12 +69,15 @@ pub fn items<T: View>(list: &Value) -> serde_json::Result<Vec<T>> {
     }
 }
 
-/// For `#[serde(deserialize_with = "views::field")]` on a field of a Kubernetes type.
+/// For `#[serde(deserialize_with = "views::field")]` on a field of a Kubernetes type. An optional field also needs
+/// `default`. It does not work below `flatten` or in an untagged or internally tagged enum.
 ///
 /// # Errors
 /// As [`from_value`].
 pub fn field<'de, T: View, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-    from_value(Value::deserialize(deserializer)?).map_err(Error::custom)
+    // Not through a `Value`, which would interpret the key that `serde_json` reserves.
+    let text = Box::<RawValue>::deserialize(deserializer)?;
+    from_bytes(text.get().as_bytes()).map_err(without_position).map_err(Error::custom)
 }
 
 fn read_all<T: View>(mut parser: Parser<'_>) -> serde_json::Result<T> {
