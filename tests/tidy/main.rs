@@ -4,6 +4,7 @@ mod import_cycles;
 mod layers;
 mod links;
 mod test_code;
+mod typed_views;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -104,3 +104,19 @@ impl ClaimedVolumes {
         self.0.values().filter_map(|claimed| Some(LocalVolume::of(&claimed.volume)?.ok()?.name))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn record_is_read_and_written_in_the_format_of_earlier_releases() {
+        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv"},
+            "spec": {"csi": {"driver": "d", "volumeHandle": "h", "volumeAttributes": {"a": "b"}}}});
+        let record = json!({"data": {"volume": volume, "path": "/mnt/data"}});
+        let read: ClaimedVolumes = serde_json::from_str(&record.to_string()).unwrap();
+        assert_eq!(serde_json::to_value(read).unwrap(), record);
+    }
+}
