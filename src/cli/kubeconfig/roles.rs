@@ -43,10 +43,15 @@ struct Binding {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Listed {
+    #[serde(deserialize_with = "views::field")]
     metadata: ObjectMeta,
+    #[serde(deserialize_with = "views::field")]
     role_ref: RoleRef,
+    #[serde(default, deserialize_with = "views::field")]
     subjects: Option<Vec<Subject>>,
 }
+
+impl views::View for Listed {}
 
 impl Binding {
     fn collection(&self) -> String {
@@ -158,11 +163,11 @@ fn wanted(user: &str, grant: &Grant<'_>) -> Vec<Binding> {
 async fn bindings_of(client: &Client, user: &str) -> Result<Vec<Binding>, Error> {
     let mut found = Vec::new();
     for resource in ["clusterrolebindings", "rolebindings"] {
-        let items = client.list(&format!("{API}/{resource}")).await?["items"].take();
-        let items: Option<Vec<Listed>> = serde_json::from_value(items)
+        let list = client.list(&format!("{API}/{resource}")).await?;
+        let items: Vec<Listed> = views::items(&list)
             .map_err(|error| client::Error::Answer { what: resource.to_owned(), reason: error.to_string() })?;
         let names_user = |item: &Listed| item.subjects.iter().flatten().any(|it| it.kind == "User" && it.name == user);
-        found.extend(items.into_iter().flatten().filter(names_user).map(|item| Binding {
+        found.extend(items.into_iter().filter(names_user).map(|item| Binding {
             namespace: item.metadata.namespace,
             name: item.metadata.name.unwrap_or_default(),
             role: item.role_ref.name,

@@ -1,7 +1,7 @@
 //! The Kubernetes types that have a view. Each one's deserializer is compiled here, once.
 
 use k8s_openapi::api::{
-    apps, autoscaling, batch, certificates, coordination, core, discovery, networking, policy, storage,
+    apps, autoscaling, batch, certificates, coordination, core, discovery, networking, policy, rbac, storage,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
@@ -26,6 +26,7 @@ views! {
     crate::SlimPod,
     apiregistration::v1::APIService,
     meta::v1::APIResourceList,
+    meta::v1::ObjectMeta,
     apps::v1::DaemonSet,
     apps::v1::Deployment,
     apps::v1::ReplicaSet,
@@ -48,12 +49,15 @@ views! {
     core::v1::ReplicationController,
     core::v1::Secret,
     core::v1::Service,
+    Option<Vec<core::v1::Taint>>,
     discovery::v1::EndpointSlice,
     networking::v1::Ingress,
     networking::v1::IngressClass,
     networking::v1::NetworkPolicy,
     networking::v1::ServiceCIDR,
     policy::v1::PodDisruptionBudget,
+    rbac::v1::RoleRef,
+    Option<Vec<rbac::v1::Subject>>,
     storage::v1::CSIDriver,
     storage::v1::CSINode,
     storage::v1::CSIStorageCapacity,

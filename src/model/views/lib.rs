@@ -23,8 +23,8 @@ pub use crate::slim_pod::SlimPod;
 /// The one deserializer type of all views.
 pub type Parser<'a> = serde_json::Deserializer<serde_json::de::SliceRead<'a>>;
 
-/// A type that JSON is decoded into. For a struct of your own, write `impl View for Mine {}`, and decode its large
-/// Kubernetes fields with [`field`].
+/// A type that JSON is decoded into. For a struct of your own, write `impl View for Mine {}`, and decode its
+/// Kubernetes fields with [`field`], except for scalars such as `Time`.
 pub trait View: DeserializeOwned {
     /// Reads one value. Callers use [`from_bytes`] or [`from_value`].
     ///

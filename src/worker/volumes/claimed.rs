@@ -17,6 +17,7 @@ use crate::pod_folders::PodFolders;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClaimedVolume {
+    #[serde(deserialize_with = "views::field")]
     pub volume: PersistentVolume,
     /// Where its data are on this node; empty until it is available.
     pub path: PathBuf,
@@ -27,6 +28,8 @@ pub(crate) struct ClaimedVolume {
 #[serde(transparent)]
 pub(crate) struct ClaimedVolumes(pub BTreeMap<String, ClaimedVolume>);
 
+impl views::View for ClaimedVolumes {}
+
 /// Whether a pod has volumes of servers or drivers, which [`crate::take_back_claims`] must tell before its folder is deleted.
 pub fn has_remote_volumes(folder: &PodFolders, uid: &str) -> bool {
     ClaimedVolumes::read(folder, uid).are_remote()
@@ -36,7 +39,7 @@ impl ClaimedVolumes {
     /// What is recorded for a pod; nothing without a record.
     pub fn read(folder: &PodFolders, uid: &str) -> Self {
         let bytes = fs::read(folder.claimed_volumes_file(uid)).ok();
-        bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+        bytes.and_then(|bytes| views::from_bytes(&bytes).ok()).unwrap_or_default()
     }
 
     /// The records of all pods but one.
@@ -44,7 +47,7 @@ impl ClaimedVolumes {
         let (mut all, but) = (Vec::new(), but.map(|uid| folder.claimed_volumes_file(uid)));
         for file in folder.claimed_volumes_files()?.into_iter().filter(|file| Some(file) != but.as_ref()) {
             match fs::read(&file) {
-                Ok(bytes) => all.push(serde_json::from_slice(&bytes)?),
+                Ok(bytes) => all.push(views::from_bytes(&bytes)?),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -116,7 +119,7 @@ mod tests {
         let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv"},
             "spec": {"csi": {"driver": "d", "volumeHandle": "h", "volumeAttributes": {"a": "b"}}}});
         let record = json!({"data": {"volume": volume, "path": "/mnt/data"}});
-        let read: ClaimedVolumes = serde_json::from_str(&record.to_string()).unwrap();
+        let read: ClaimedVolumes = views::from_value(&record).unwrap();
         assert_eq!(serde_json::to_value(read).unwrap(), record);
     }
 }

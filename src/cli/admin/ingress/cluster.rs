@@ -17,6 +17,7 @@ use crate::Error;
 
 #[derive(Deserialize)]
 struct AnyObject {
+    #[serde(deserialize_with = "views::field")]
     metadata: ObjectMeta,
 }
 

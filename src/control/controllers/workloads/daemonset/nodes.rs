@@ -211,6 +211,7 @@ fn placement(state: &State, name: &str, pod_spec: &PodSpec) -> Result<Option<Pla
 /// The taints in the spec of a node.
 #[derive(Clone, Default, PartialEq, Deserialize)]
 struct Taints {
+    #[serde(default, deserialize_with = "views::field")]
     taints: Option<Vec<Taint>>,
 }
 
