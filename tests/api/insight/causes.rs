@@ -370,7 +370,9 @@ fn workloads() -> (Vec<Value>, Vec<Case>) {
 fn unreached() -> (Vec<Value>, Vec<Case>) {
     let servers = script("httpd -p 127.0.0.1:9000; httpd -p 8081; httpd -f -p 8080");
     let balanced = |name| {
-        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 10_081, "targetPort": 8080}]});
+        // Node ports could collide with those of the shared site of the network tests.
+        let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false,
+            "ports": [{"port": 10_081, "targetPort": 8080}]});
         with(service(name, "web", &json!(8080)), &spec)
     };
     let policy = json!({"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"ports": [{"port": 8080}, {"port": 9000}]}]});
