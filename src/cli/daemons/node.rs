@@ -36,7 +36,8 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
         runtime: args.runtime.or(file.runtime),
         ..file
     };
-    Ok(Settings::new(file, args.token.as_deref(), Duration::from_secs(u64::from(args.join_seconds)))?)
+    let join_deadline = Duration::from_secs(u64::from(args.join_seconds));
+    Ok(Settings::new(file, args.config.as_deref(), args.token.as_deref(), join_deadline)?)
 }
 
 /// The values of the keys that a configuration file leaves out, for `docs/configuration.md`.

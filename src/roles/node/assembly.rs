@@ -17,9 +17,6 @@ use crate::settings::{KUBELET_DIR, Settings};
 /// The port at which load balancers ask for a node's health, as that of kube-proxy.
 const HEALTH_PORT: u16 = 10_256;
 
-/// The configuration of a master that `barque init` or `barque join` has set up.
-const MASTER_CONFIGURATION: &str = "/etc/barque/master.yaml";
-
 /// What a node that has joined reaches its cluster with.
 pub(crate) struct Access {
     certificates: agent::Certificates,
@@ -93,8 +90,7 @@ impl Node {
         options.image_cleanup = settings.image_cleanup;
         options.share = settings.share;
         options.reserved = settings.reserved;
-        options.beside_master =
-            access.masters.addresses().iter().any(is_local) || Path::new(MASTER_CONFIGURATION).exists();
+        options.beside_master = access.masters.addresses().iter().any(is_local) || settings.master_config.exists();
         options.shutdown = settings.shutdown;
         options.volumes_dir.clone_from(&settings.volumes_dir);
         // Agents that share a machine would share the drivers' folder as well.

@@ -21,6 +21,8 @@ const VXLAN_PORT: u16 = 4789;
 const SHUTDOWN_SECONDS_MAX: u32 = 1500;
 /// Where the manifests of storage drivers look for a node's agent.
 pub(crate) const KUBELET_DIR: &str = "/var/lib/kubelet";
+/// The configuration of a master that `barque init` or `barque join` has set up.
+const MASTER_CONFIG: &str = "/etc/barque/master.yaml";
 
 /// The settings of a node: its configuration, checked and with all defaults.
 pub struct Settings {
@@ -44,6 +46,8 @@ pub struct Settings {
     pub(crate) volumes_bytes: Option<u64>,
     pub(crate) share: u32,
     pub(crate) reserved: agent::Reserved,
+    /// If this file exists, the node reserves resources for a master on its machine.
+    pub(crate) master_config: PathBuf,
     pub(crate) shutdown: agent::ShutdownOptions,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) allowed_unsafe_sysctls: Vec<String>,
@@ -55,11 +59,17 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Checks a configuration. A `token` takes the place of the file's `tokenFile`; `join_deadline` limits the first join.
+    /// Checks a configuration, which was read from `config_path` if there is one. A `token` takes the place of the file's
+    /// `tokenFile`; `join_deadline` limits the first join.
     ///
     /// # Errors
     /// [`Error::Configuration`] for an invalid or missing value.
-    pub fn new(file: NodeFile, token: Option<&str>, join_deadline: Duration) -> Result<Self, Error> {
+    pub fn new(
+        file: NodeFile,
+        config_path: Option<&Path>,
+        token: Option<&str>,
+        join_deadline: Duration,
+    ) -> Result<Self, Error> {
         let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
         let joined = dir.join("node.json").exists();
         let token_file = file.token_file.clone().filter(|_| token.is_none());
@@ -108,6 +118,7 @@ impl Settings {
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
             share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,
+            master_config: master_config(config_path),
             shutdown: shutdown(&file.shutdown.unwrap_or_default())?,
             labels: file.labels,
             allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,
@@ -145,6 +156,10 @@ impl Settings {
             },
         })
     }
+}
+
+fn master_config(_node_config: Option<&Path>) -> PathBuf {
+    PathBuf::from(MASTER_CONFIG)
 }
 
 /// The bytes of `volumesSize`.
@@ -247,6 +262,18 @@ mod tests {
         }
         let lasting = |seconds| shutdown(&ShutdownFile { grace_seconds: Some(seconds), ..Default::default() });
         assert!(lasting(0).is_ok() && lasting(1470).is_ok() && lasting(1471).is_err() && lasting(u32::MAX).is_err());
+    }
+
+    #[test]
+    fn master_configuration_is_looked_for_beside_that_of_the_node() {
+        for (node, master) in [
+            (Some("/etc/barque/node.yaml"), "/etc/barque/master.yaml"),
+            (Some("/tmp/cluster/node-1.json"), "/tmp/cluster/master.yaml"),
+            (Some("node.yaml"), "master.yaml"),
+            (None, "/etc/barque/master.yaml"),
+        ] {
+            assert_eq!(master_config(node.map(Path::new)), Path::new(master), "{node:?}");
+        }
     }
 
     #[test]
