@@ -158,8 +158,9 @@ impl Settings {
     }
 }
 
-fn master_config(_node_config: Option<&Path>) -> PathBuf {
-    PathBuf::from(MASTER_CONFIG)
+/// Where a master on this machine would have its configuration: beside the node's, or else in the default place.
+fn master_config(node_config: Option<&Path>) -> PathBuf {
+    node_config.map_or_else(|| PathBuf::from(MASTER_CONFIG), |path| path.with_file_name("master.yaml"))
 }
 
 /// The bytes of `volumesSize`.
