@@ -141,17 +141,6 @@ async fn seven_masters_survive_leader_failure_and_its_removal() {
     let obstacle = format!("cannot be replaced yet: master {} is unreachable", dead.name);
     assert!(String::from_utf8_lossy(&planned.stdout).contains(&obstacle), "{planned:?}");
 
-    // In a folder with a local cluster, for somebody who has another one, too.
-    let home = tempfile::tempdir().unwrap();
-    for place in [".barque/kubeconfig", ".kube/config"].map(|place| home.path().join(place)) {
-        std::fs::create_dir(place.parent().unwrap()).unwrap();
-        std::fs::copy(cluster.kubeconfig(), place).unwrap();
-    }
-    let mut unsure = Command::new(env!("CARGO_BIN_EXE_barque"));
-    unsure.args(["master", "remove", &dead.name]).env_remove("KUBECONFIG").env("HOME", home.path());
-    let unsure = unsure.current_dir(home.path()).output().unwrap();
-    assert!(String::from_utf8_lossy(&unsure.stderr).contains("select a cluster with --kubeconfig"), "{unsure:?}");
-
     let removed = with_kubeconfig(&cluster, &["master", "remove", &dead.name]);
     let told = String::from_utf8_lossy(&removed.stdout);
     assert!(told.contains("6 masters are left, of which 2 may fail"), "{removed:?}");

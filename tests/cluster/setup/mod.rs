@@ -2,4 +2,5 @@
 
 mod hosts;
 mod init_join;
+mod kubeconfig;
 mod leave;
