@@ -36,6 +36,13 @@ pub(crate) enum Phase {
     Failed,
 }
 
+impl Phase {
+    /// Whether a pod in this phase has terminated.
+    pub fn is_terminal(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Failed)
+    }
+}
+
 /// The state of a pod, as decisions read it.
 #[derive(Debug, Clone)]
 pub(crate) struct PodInfo {
@@ -149,7 +156,7 @@ impl PodInfo {
 
     /// Whether the pod has terminated: it has succeeded or failed.
     pub fn is_terminal(&self) -> bool {
-        matches!(self.phase, Phase::Succeeded | Phase::Failed)
+        self.phase.is_terminal()
     }
 
     /// Whether the pod counts as a replica (`controller_utils.go`, `IsPodActive`).

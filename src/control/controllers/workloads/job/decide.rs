@@ -67,7 +67,7 @@ impl JobPod {
     }
 
     fn is_terminal(&self) -> bool {
-        matches!(self.phase, Phase::Succeeded | Phase::Failed)
+        self.phase.is_terminal()
     }
 
     fn is_active(&self) -> bool {
