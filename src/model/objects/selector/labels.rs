@@ -357,7 +357,7 @@ mod tests {
             ("a=b c", "found 'c', expected: ',' or 'end of string'"),
             ("a$=b", "name part must consist of alphanumeric characters"),
             ("a=b$", "a valid label must be an empty string or consist of alphanumeric characters"),
-            ("a/b/c=d", "a qualified name must consist of"),
+            ("a/b/c=d", "a valid label key must consist of"),
             ("a>b", "the value must be an integer"),
             (&long, "longer than"),
         ] {
