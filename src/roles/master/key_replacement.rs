@@ -20,7 +20,7 @@ use tracing::info;
 
 use crate::authorities::{Authorities, Message, fingerprint, read};
 
-/// How often the keys are re-encrypted when others change them meanwhile.
+/// The most attempts to re-encrypt the keys when others change them meanwhile.
 const ATTEMPTS: u32 = 5;
 /// How many agents are asked at once, and how long one may take.
 const AGENTS_AT_ONCE: usize = 64;

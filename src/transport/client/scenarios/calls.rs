@@ -147,7 +147,7 @@ async fn not_found_responses_are_decoded_and_not_retried() {
 }
 
 #[tokio::test]
-async fn write_is_retried_after_a_429_response() {
+async fn write_is_retried_after_the_retry_after_delay_of_a_429() {
     let count = AtomicUsize::new(0);
     let one = FakeMaster::start(move |_| {
         Some(if count.fetch_add(1, Ordering::SeqCst) == 0 {

@@ -262,7 +262,7 @@ fn reopening_a_router_changes_nothing() {
     let state = |router: &Router| {
         host.run(async {
             let path = router.namespace();
-            // Handles of a table that was recreated are others.
+            // A recreated table has different handles.
             let tables = order("nft", &["-a", "-s", "list", "ruleset"], Some(path), "").await.unwrap();
             (State::read(None).await.unwrap(), State::read(Some(path)).await.unwrap(), tables)
         })
