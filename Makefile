@@ -18,7 +18,6 @@ CLIENTS := $(abspath $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients))
 override BARQUE_CLIENTS := $(CLIENTS)
 export BARQUE_CLIENTS
 INSTALL := tests/tools/install.sh
-PACKAGES := $(TARGET)/package
 DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
@@ -129,16 +128,20 @@ differential: tools-build tools-kubernetes tools-nextest
 	CI=true SCENARIOS='$(SCENARIOS)' $(IN_TREE) $(NEXTEST) --workspace --test docker --no-capture kubelet::
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
+BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque
 package: tools-build tools-package
-	$(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque $(PACKAGES)
+	$(BUILD_PACKAGES) $(TARGET)/package
+
+# Tests get packages of their own, in $$packages: another make could replace the shared ones while they run.
+WITH_PACKAGES := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT && $(BUILD_PACKAGES) "$$packages" &&
 
 # The packages on machines without a checkout: clean Debians in containers, with systemd.
-test-package: package tools-test-package
-	@tests/package/test.sh $(PACKAGES)
+test-package: tools-build tools-package tools-test-package
+	@$(WITH_PACKAGES) tests/package/test.sh "$$packages"
 
 # The package on Debian 13 machines, as root: installation, restarts, reboots, power cuts, upgrades. CASES="reboot leave" selects.
-test-machines: package tools-test-machines
-	tests/machines/run.py --cases '$(CASES)' $(PACKAGES)/barque_*.deb
+test-machines: tools-build tools-package tools-test-machines
+	@$(WITH_PACKAGES) tests/machines/run.py --cases '$(CASES)' "$$packages"/barque_*.deb
 
 tools-%:
 	@$(INSTALL) $*
