@@ -180,7 +180,7 @@ impl TaintEviction {
         })?;
         if changed {
             draft.commit(&self.context.store).await?;
-            tracing::info!(pod = %pod.key, node = %node.key.name, "pod evicted");
+            tracing::info!(pod = %pod.key, node = %node.key.name, "evicted pod that does not tolerate a taint of its node");
             let message = format!("Marking for deletion Pod {}/{}", pod.key.namespace, pod.key.name);
             self.context.record_event(COMPONENT, pod, false, "TaintManagerEviction", message);
         }
