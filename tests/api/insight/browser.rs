@@ -8,13 +8,26 @@ use std::time::Duration;
 
 use base64::Engine;
 use harness::fixture::Process;
+use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
+use testkit::precondition::is_root;
 use testkit::{Observation, PATIENCE, Wait};
 
 /// The key of an element's id in WebDriver.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// The longest pause between two polls of a page. Each makes Chromium run a script and lay the page out.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
+
+/// As root, moves this thread and what it starts into a network namespace that has only loopback.
+///
+/// Chromium aborts its requests with `ERR_NETWORK_CHANGED` whenever an interface of its machine changes, and other tests
+/// create and delete interfaces all the time.
+pub fn isolate_network() {
+    if is_root() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
+        harness::fixture::run(Command::new("ip").args(["link", "set", "lo", "up"])).expect("loopback");
+    }
+}
 
 /// [`testkit::until`] with [`POLL_PAUSE`].
 #[track_caller]

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use testkit::require;
 
-use crate::insight::browser::{Browser, exchange};
+use crate::insight::browser::{Browser, exchange, isolate_network};
 use crate::insight::site::{BARQUE, Site, ingress, merged, object, script, service, why, with, workload};
 
 const MARKUP: &str =
@@ -57,6 +57,7 @@ fn review(browser: &Browser, name: &str) {
 #[test]
 fn the_dashboard_shows_and_changes_the_cluster_with_its_users_rights() {
     require!(let Some(driver) = testkit::precondition::program("chromedriver"), "chromedriver");
+    isolate_network();
     let site = Site::start(3, 3, "sim");
     let folder = tempfile::tempdir().expect("a folder");
     let (browser, dashboard) = (Browser::start(&driver, folder.path()), Dashboard::start(&site.admin));
