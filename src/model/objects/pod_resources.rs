@@ -117,8 +117,9 @@ pub fn pod_total_with_overhead(spec: &Value, side: &str) -> Amounts {
 
 /// Adds the overhead of a pod to those of its total limits that are not zero.
 pub fn add_overhead_to_limits(limits: &mut Amounts, mut overhead: Amounts) {
+    // A limit of zero means that there is none.
     overhead.retain(|name, _| limits.get(name).is_some_and(|limit| limit.sign() != 0));
-    add(limits, &overhead);
+    limits.add_all(&overhead);
 }
 
 /// [`pod_total`] without the pod-level resources.
