@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 /// The current wall-clock time.
 pub fn now() -> Timestamp {
-    Timestamp::now()
+    crate::host::current().map_or_else(Timestamp::now, |host| host.now())
 }
 
 /// The current wall-clock time in milliseconds since the Unix epoch.

@@ -1,6 +1,6 @@
 //! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry,
 //! metrics, a limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files,
-//! free ports, the list of mounts, and the state of a process.
+//! free ports, the list of mounts, the state of a process, and the seam for a simulator.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
@@ -11,6 +11,7 @@ pub mod clock;
 pub mod deadline;
 mod error;
 pub mod files;
+pub mod host;
 pub mod keyed_metrics;
 pub mod log_limit;
 pub mod metrics;
@@ -26,7 +27,7 @@ pub mod task;
 pub mod telemetry;
 
 pub use backoff::Backoff;
-pub use blocking::blocking;
+pub use blocking::{Blocker, DedicatedThread, blocking, spawn_blocking};
 pub use deadline::{Elapsed, within};
 pub use error::Error;
 pub use log_limit::LogLimit;

@@ -1,7 +1,9 @@
 //! Rate limit of log lines that unauthenticated callers can cause, so that they cannot fill the disk.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// Period over which lines are counted.
 const WINDOW: Duration = Duration::from_secs(1);
