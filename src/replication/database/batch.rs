@@ -1,7 +1,7 @@
 //! Write batches: operations that become durable together or not at all.
 
 /// A column family of the state's rows, whose content this crate does not interpret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     /// Objects by key.
     Objects,
@@ -37,9 +37,6 @@ pub enum Durability {
     Ordered,
 }
 
-/// Bytes of an operation in RocksDB's encoding beside its data: tag, column family, lengths and fixed keys.
-const OPERATION_OVERHEAD: usize = 48;
-
 /// Writes that happen together, in the order they were added.
 #[derive(Debug, Default)]
 pub struct Batch {
@@ -67,21 +64,6 @@ impl Batch {
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
-    }
-
-    /// Enough bytes for the batch in RocksDB's encoding.
-    pub(crate) fn size_hint(&self) -> usize {
-        let data = |operation: &Operation| match operation {
-            Operation::Append { entry: bytes, .. }
-            | Operation::Purge { last_purged: bytes, .. }
-            | Operation::Vote(bytes)
-            | Operation::Applied(bytes)
-            | Operation::Progress(bytes)
-            | Operation::Delete { key: bytes, .. } => bytes.len(),
-            Operation::Put { key, value, .. } => key.len() + value.len(),
-            Operation::Truncate { .. } => 0,
-        };
-        self.operations.iter().map(|operation| OPERATION_OVERHEAD + data(operation)).sum()
     }
 
     /// Adds a log entry, or replaces the one at its index.

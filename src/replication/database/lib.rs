@@ -3,28 +3,31 @@
 //! Keys and values are bytes: this crate knows neither Raft nor the state. Every call blocks, so async code calls it on
 //! a thread of its own. There is one RocksDB instance, hence one write-ahead log and one order in which everything
 //! becomes durable: a later write is never on disk without the earlier ones.
+//!
+//! [`Storage`] stands on two traits, [`engine::Engine`] and [`files::Files`], which the simulator implements too.
 
 mod batch;
-mod compaction;
-mod copy;
-mod corruption;
-mod database;
+mod closed;
+pub mod engine;
 mod error;
-mod manifest;
+pub mod files;
+mod folder;
 mod owner;
 mod paced;
 mod raft_log;
+mod rocks;
 mod rows;
 pub mod snapshot;
-mod wal;
+mod storage;
 
 #[cfg(test)]
 mod tests;
 
 pub use batch::{Batch, Durability, Table};
-pub use compaction::CompactionSpace;
-pub use copy::copy;
-pub use database::{Closed, FORMAT, Storage};
+pub use closed::Closed;
 pub use error::Error;
+pub use folder::FORMAT;
 pub use owner::Owner;
 pub use paced::PacedFile;
+pub use rocks::copy::copy;
+pub use storage::{CompactionSpace, Storage};

@@ -3,11 +3,10 @@
 
 use std::fmt;
 
-use rocksdb::WriteBatch;
-
 use crate::batch::Durability;
-use crate::database::Storage;
+use crate::engine::{Change, Family};
 use crate::error::Error;
+use crate::storage::Storage;
 
 const OWNER_KEY: &[u8] = b"owner";
 
@@ -49,11 +48,7 @@ impl Storage {
         match self.owner()? {
             Some(found) if found == *owner => Ok(()),
             Some(found) => Err(Error::OtherOwner { dir: self.dir().to_owned(), found, wanted: owner.clone() }),
-            None => {
-                let mut writes = WriteBatch::default();
-                writes.put_cf(self.meta()?, OWNER_KEY, owner.encode());
-                self.commit(writes, Durability::Synced)
-            }
+            None => self.set_owner(owner),
         }
     }
 
@@ -64,9 +59,11 @@ impl Storage {
     /// [`Error::Damaged`] or [`Error::Disk`] when it cannot be read or written.
     pub fn change_cluster(&self, cluster: &str) -> Result<(), Error> {
         let Some(owner) = self.owner()? else { return Ok(()) };
-        let mut writes = WriteBatch::default();
-        writes.put_cf(self.meta()?, OWNER_KEY, Owner { cluster: cluster.to_owned(), ..owner }.encode());
-        self.commit(writes, Durability::Synced)
+        self.set_owner(&Owner { cluster: cluster.to_owned(), ..owner })
+    }
+
+    fn set_owner(&self, owner: &Owner) -> Result<(), Error> {
+        self.engine().write(&[(Family::Meta, Change::put(OWNER_KEY, owner.encode()))], Durability::Synced)
     }
 
     /// The master that the folder belongs to; `None` before the first [`Storage::claim`].
@@ -74,7 +71,7 @@ impl Storage {
     /// # Errors
     /// [`Error::Damaged`] or [`Error::Disk`] when it cannot be read.
     pub fn owner(&self) -> Result<Option<Owner>, Error> {
-        let row = self.inner.db.get_cf(self.meta()?, OWNER_KEY).map_err(|error| self.failed("reading", &error))?;
+        let row = self.engine().get(Family::Meta, OWNER_KEY)?;
         row.map(|bytes| {
             Owner::decode(&bytes).ok_or_else(|| Error::Damaged {
                 place: self.inner.dir.clone(),

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use rocksdb::{Direction, IteratorMode};
-
-use crate::database::{LOG, PROGRESS_KEY, PURGED_KEY, RAFT, Storage, VOTE_KEY};
+use crate::engine::{Family, PROGRESS_KEY, PURGED_KEY, VOTE_KEY};
 use crate::error::Error;
+use crate::storage::Storage;
 
 impl Storage {
     /// The vote, as it was last written.
@@ -13,7 +12,7 @@ impl Storage {
     /// # Errors
     /// [`Error::Damaged`] or [`Error::Disk`] when it cannot be read.
     pub fn vote(&self) -> Result<Option<Vec<u8>>, Error> {
-        self.raft(VOTE_KEY)
+        self.engine().get(Family::Raft, VOTE_KEY)
     }
 
     /// Log id of the last purged entry.
@@ -21,7 +20,7 @@ impl Storage {
     /// # Errors
     /// As [`Storage::vote`].
     pub fn last_purged(&self) -> Result<Option<Vec<u8>>, Error> {
-        self.raft(PURGED_KEY)
+        self.engine().get(Family::Raft, PURGED_KEY)
     }
 
     /// The value of the last [`Batch::progress`](crate::Batch::progress).
@@ -29,7 +28,7 @@ impl Storage {
     /// # Errors
     /// As [`Storage::vote`].
     pub fn progress(&self) -> Result<Option<Vec<u8>>, Error> {
-        self.raft(PROGRESS_KEY)
+        self.engine().get(Family::Raft, PROGRESS_KEY)
     }
 
     /// First and last index in the log.
@@ -37,14 +36,9 @@ impl Storage {
     /// # Errors
     /// As [`Storage::vote`].
     pub fn log_bounds(&self) -> Result<Option<(u64, u64)>, Error> {
-        let end = |mode| -> Result<Option<u64>, Error> {
-            match self.inner.db.iterator_cf(self.family(LOG)?, mode).next() {
-                Some(Ok((key, _))) => self.index(&key).map(Some),
-                Some(Err(error)) => Err(self.failed("reading the log", &error)),
-                None => Ok(None),
-            }
-        };
-        Ok(end(IteratorMode::Start)?.zip(end(IteratorMode::End)?))
+        let first = self.engine().scan(Family::Log, &[]).next().transpose()?;
+        let Some(((first, _), last)) = first.zip(self.engine().last_key(Family::Log)?) else { return Ok(None) };
+        Ok(Some((self.index(&first)?, self.index(&last)?)))
     }
 
     /// Entries with an index in `range`, in order: at most `bytes_max` bytes of them, but at least one if there is one.
@@ -54,10 +48,8 @@ impl Storage {
     /// As [`Storage::vote`].
     pub fn read_log(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>, Error> {
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
-        let start = range.start.to_be_bytes();
-        let mode = IteratorMode::From(&start, Direction::Forward);
-        for item in self.inner.db.iterator_cf(self.family(LOG)?, mode) {
-            let (key, value) = item.map_err(|error| self.failed("reading the log", &error))?;
+        for item in self.engine().scan(Family::Log, &range.start.to_be_bytes()) {
+            let (key, value) = item?;
             let index = self.index(&key)?;
             let expected = range.start + entries.len() as u64;
             bytes = bytes.saturating_add(value.len());
@@ -67,10 +59,6 @@ impl Storage {
             entries.push((index, value.into_vec()));
         }
         Ok(entries)
-    }
-
-    fn raft(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.inner.db.get_cf(self.family(RAFT)?, key).map_err(|error| self.failed("reading", &error))
     }
 
     fn index(&self, key: &[u8]) -> Result<u64, Error> {

@@ -1,13 +1,13 @@
 //! Snapshot files: a sequence of records, each with a checksum, and an end record. Written under a temporary name and
 //! renamed, so that a file under its final name is complete.
 
-use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::database::make_private;
 use crate::error::Error;
+use crate::files::{Cursor, File, Files};
 use crate::paced::PacedFile;
 
 /// Starts every file; the last byte is the format.
@@ -20,22 +20,24 @@ const KEPT: usize = 2;
 const END: u32 = u32::MAX;
 /// Longest record; the row of an object is a tenth of it at most.
 const RECORD_BYTES_MAX: u32 = 64 << 20;
+/// Bytes read or written at once.
+const BUFFER_BYTES: usize = 256 << 10;
 
-/// The folder of snapshots.
+/// The folder of snapshots. Cheap to clone; does not keep the database open.
+#[derive(Clone)]
 pub struct Snapshots {
+    files: Arc<dyn Files>,
     dir: PathBuf,
-    next: AtomicU64,
+    next: Arc<AtomicU64>,
 }
 
 impl Snapshots {
-    pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
-        make_private(dir)?;
-        let snapshots = Self { dir: dir.to_owned(), next: AtomicU64::new(1) };
-        for name in snapshots.names()? {
-            if name.ends_with(TEMPORARY) {
-                let path = dir.join(&name);
-                fs::remove_file(&path).map_err(|error| Error::from_io(&path, "removing a temporary file", &error))?;
-            } else if let Some(number) = number_of(&name) {
+    pub(crate) fn open(files: Arc<dyn Files>, dir: &Path) -> Result<Self, Error> {
+        let snapshots = Self { files, dir: dir.to_owned(), next: Arc::new(AtomicU64::new(1)) };
+        for path in snapshots.paths()? {
+            if path.to_string_lossy().ends_with(TEMPORARY) {
+                snapshots.remove(&path)?;
+            } else if let Some(number) = number_of(&path) {
                 snapshots.next.fetch_max(number + 1, Ordering::SeqCst);
             }
         }
@@ -47,13 +49,17 @@ impl Snapshots {
     /// # Errors
     /// [`Error::Disk`] when the folder cannot be read.
     pub fn latest(&self) -> Result<Option<PathBuf>, Error> {
-        let newest = self.names()?.into_iter().filter_map(|name| Some((number_of(&name)?, name))).max();
-        Ok(newest.map(|(_, name)| self.dir.join(name)))
+        Ok(self.committed()?.pop())
     }
 
-    /// A path for a new temporary file, to be received from a peer or written here. A restart removes it.
-    pub fn temporary_path(&self) -> PathBuf {
-        self.dir.join(format!("{}{TEMPORARY}", self.next.fetch_add(1, Ordering::SeqCst)))
+    /// Creates an empty temporary file, to be received from a peer or written here. A restart removes it.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn create_temporary(&self) -> Result<(PathBuf, Arc<dyn File>), Error> {
+        let path = self.dir.join(format!("{}{TEMPORARY}", self.next.fetch_add(1, Ordering::SeqCst)));
+        let file = self.files.create(&path).map_err(|error| Error::from_io(&path, "creating", &error))?;
+        Ok((path, file))
     }
 
     /// Starts a snapshot.
@@ -61,9 +67,16 @@ impl Snapshots {
     /// # Errors
     /// [`Error::Disk`].
     pub fn create(&self) -> Result<Writer, Error> {
-        let path = self.temporary_path();
-        let file = File::create(&path).map_err(|error| Error::from_io(&path, "creating", &error))?;
-        Writer::begin(BufWriter::with_capacity(256 << 10, PacedFile::new(file)), &path)
+        let (path, file) = self.create_temporary()?;
+        Writer::begin(BufWriter::with_capacity(BUFFER_BYTES, PacedFile::new(file)), &path)
+    }
+
+    /// Opens a file of this folder.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn open_file(&self, path: &Path) -> Result<Arc<dyn File>, Error> {
+        self.files.open(path).map_err(|error| Error::from_io(path, "opening", &error))
     }
 
     /// Makes a temporary file the newest snapshot: checks it, syncs it, renames it, and removes all but the last two.
@@ -71,13 +84,12 @@ impl Snapshots {
     /// # Errors
     /// [`Error::Damaged`] when a checksum or the end is wrong; [`Error::Disk`].
     pub fn commit(&self, temporary: &Path) -> Result<PathBuf, Error> {
-        check(temporary)?;
+        let file = self.open_file(temporary)?;
+        check(&file, temporary)?;
         let number = self.next.fetch_add(1, Ordering::SeqCst);
         let path = self.dir.join(format!("{PREFIX}{number:020}"));
-        File::open(temporary)
-            .and_then(|file| file.sync_all())
-            .and_then(|()| fs::rename(temporary, &path))
-            .and_then(|()| File::open(&self.dir)?.sync_all())
+        file.sync()
+            .and_then(|()| self.files.rename(temporary, &path))
             .map_err(|error| Error::from_io(&path, "syncing a snapshot", &error))?;
         self.remove_but(KEPT)?;
         Ok(path)
@@ -91,27 +103,32 @@ impl Snapshots {
         self.remove_but(0)
     }
 
-    /// Removes all but the newest `kept`.
-    fn remove_but(&self, kept: usize) -> Result<(), Error> {
-        let mut numbered: Vec<_> =
-            self.names()?.into_iter().filter_map(|name| Some((number_of(&name)?, name))).collect();
-        numbered.sort();
-        for (_, name) in numbered.iter().rev().skip(kept) {
-            let path = self.dir.join(name);
-            fs::remove_file(&path).map_err(|error| Error::from_io(&path, "removing an old snapshot", &error))?;
+    /// Removes a file of this folder, unless it is gone.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn remove(&self, path: &Path) -> Result<(), Error> {
+        match self.files.remove(path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::from_io(path, "removing", &error)),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
-    fn names(&self) -> Result<Vec<String>, Error> {
-        let failed = |error: std::io::Error| Error::from_io(&self.dir, "reading the directory", &error);
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.dir).map_err(failed)? {
-            if let Ok(name) = entry.map_err(failed)?.file_name().into_string() {
-                names.push(name);
-            }
-        }
-        Ok(names)
+    /// Removes all but the newest `kept`.
+    fn remove_but(&self, kept: usize) -> Result<(), Error> {
+        self.committed()?.iter().rev().skip(kept).try_for_each(|path| self.remove(path))
+    }
+
+    /// The snapshots, the newest last.
+    fn committed(&self) -> Result<Vec<PathBuf>, Error> {
+        let mut paths = self.paths()?;
+        paths.retain(|path| number_of(path).is_some());
+        paths.sort_by_key(|path| number_of(path));
+        Ok(paths)
+    }
+
+    fn paths(&self) -> Result<Vec<PathBuf>, Error> {
+        self.files.list(&self.dir).map_err(|error| Error::from_io(&self.dir, "reading the directory", &error))
     }
 }
 
@@ -119,12 +136,12 @@ impl Snapshots {
 ///
 /// # Errors
 /// [`Error::Damaged`] when a checksum or the end is wrong; [`Error::Disk`] when it cannot be read.
-pub fn check(path: &Path) -> Result<(), Error> {
-    Reader::open(path)?.try_for_each(|record| record.map(|_| ()))
+pub fn check(file: &Arc<dyn File>, path: &Path) -> Result<(), Error> {
+    Reader::open(file, path)?.try_for_each(|record| record.map(|_| ()))
 }
 
-fn number_of(name: &str) -> Option<u64> {
-    name.strip_prefix(PREFIX)?.parse().ok()
+fn number_of(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()
 }
 
 /// Writes records, each with a checksum: a snapshot to a temporary file, or whatever else is to be read by [`Reader`].
@@ -193,7 +210,7 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads the records of a snapshot and checks each; after the last one it checks that none is missing.
-pub struct Reader<R: Read = BufReader<File>> {
+pub struct Reader<R: Read = BufReader<Cursor>> {
     input: R,
     path: PathBuf,
     records: u64,
@@ -201,13 +218,12 @@ pub struct Reader<R: Read = BufReader<File>> {
 }
 
 impl Reader {
-    /// Opens a file.
+    /// Begins on a file, which errors call `path`.
     ///
     /// # Errors
-    /// [`Error::Disk`] when it cannot be opened, [`Error::Damaged`] when it is no snapshot of a format known here.
-    pub fn open(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path).map_err(|error| Error::from_io(path, "opening", &error))?;
-        Self::begin(BufReader::with_capacity(256 << 10, file), path)
+    /// [`Error::Disk`] when it cannot be read, [`Error::Damaged`] when it is no snapshot of a format known here.
+    pub fn open(file: &Arc<dyn File>, path: &Path) -> Result<Self, Error> {
+        Self::begin(BufReader::with_capacity(BUFFER_BYTES, Cursor::new(Arc::clone(file))), path)
     }
 }
 

@@ -2,14 +2,23 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::{Arc, Weak};
 
 use super::*;
-use crate::database::LOG;
+use crate::engine::Family;
+use crate::rocks::Rocks;
 
 fn synced(storage: &Storage, fill: impl FnOnce(&mut Batch)) {
     let mut batch = Batch::new();
     fill(&mut batch);
     storage.write(&batch, Durability::Synced).unwrap();
+}
+
+/// Opens the folder; the second handle does not keep it open.
+fn open_with_engine(dir: &Path) -> (Storage, Weak<Rocks>) {
+    let rocks = storage::open_rocks(dir).unwrap();
+    let engine = Arc::downgrade(&rocks);
+    (Storage::open_on(dir, rocks, Arc::new(files::LocalFiles)).unwrap(), engine)
 }
 
 fn rows(storage: &Storage) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
@@ -239,13 +248,13 @@ fn corruption_inside_the_wal_fails_the_open_and_names_the_file() {
 #[test]
 fn a_compaction_needs_as_much_space_as_the_largest_column_family() {
     let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let (storage, rocks) = open_with_engine(folder.path());
     let space = storage.compaction_space();
     assert_eq!(space.bytes(), 0);
     synced(&storage, |batch| (1..=3).for_each(|index| batch.append(index, vec![7; 1 << 20])));
     synced(&storage, |batch| batch.put(Table::Objects, vec![1], vec![7; 2 << 20]));
-    for table in [LOG, Table::Objects.name()] {
-        storage.inner.db.flush_cf(storage.family(table).unwrap()).unwrap();
+    for family in [Family::Log, Family::Rows(Table::Objects)] {
+        rocks.upgrade().unwrap().flush(family);
     }
     assert_eq!(space.bytes() >> 20, 3);
     let _reopened = reopen(storage);
@@ -255,13 +264,13 @@ fn a_compaction_needs_as_much_space_as_the_largest_column_family() {
 #[test]
 fn reading_a_corrupted_sst_file_fails_and_names_the_file() {
     let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(folder.path()).unwrap();
+    let (storage, rocks) = open_with_engine(folder.path());
     for index in 1..=10 {
         synced(&storage, |batch| batch.append(index, vec![7; 1000]));
         synced(&storage, |batch| batch.put(Table::Objects, vec![u8::try_from(index).unwrap()], vec![7; 1000]));
     }
-    for table in [LOG, Table::Objects.name()] {
-        storage.inner.db.flush_cf(storage.family(table).unwrap()).unwrap();
+    for family in [Family::Log, Family::Rows(Table::Objects)] {
+        rocks.upgrade().unwrap().flush(family);
     }
     let storage = reopen(storage);
     assert_eq!((storage.log_bounds().unwrap(), rows(&storage).len()), (Some((1, 10)), 10));
@@ -330,11 +339,11 @@ fn truncated_manifest_is_reported_as_corruption() {
 #[test]
 fn missing_wal_file_is_detected() {
     let folder = tempfile::tempdir().unwrap();
-    let storage = Storage::open(&folder.path().join("live")).unwrap();
+    let (storage, rocks) = open_with_engine(&folder.path().join("live"));
     // A flush closes the file of the write-ahead log, which the row of the other column family still needs.
     synced(&storage, |batch| batch.put(Table::Machine, vec![1], vec![2]));
     synced(&storage, |batch| batch.append(1, vec![7; 1000]));
-    storage.inner.db.flush_cf(storage.family(LOG).unwrap()).unwrap();
+    rocks.upgrade().unwrap().flush(Family::Log);
     synced(&storage, |batch| batch.append(2, vec![7; 1000]));
     let holed = folder.path().join("holed");
     crashed(&storage, &holed);
@@ -434,7 +443,8 @@ fn snapshots_survive_reopening_and_truncated_or_corrupted_ones_are_rejected() {
         let path = storage.snapshots().commit(&temporary).unwrap();
         storage = reopen(storage);
         assert_eq!(storage.snapshots().latest().unwrap(), Some(path.clone()));
-        let records: Vec<_> = snapshot::Reader::open(&path).unwrap().map(Result::unwrap).collect();
+        let file = storage.snapshots().open_file(&path).unwrap();
+        let records: Vec<_> = snapshot::Reader::open(&file, &path).unwrap().map(Result::unwrap).collect();
         assert_eq!(records, [vec![tag; 3], vec![], vec![tag; 100_000]]);
     }
     assert_eq!(fs::read_dir(folder.path().join("snapshots")).unwrap().count(), 2, "old ones are removed");
@@ -443,7 +453,7 @@ fn snapshots_survive_reopening_and_truncated_or_corrupted_ones_are_rejected() {
     let mut flipped = good.clone();
     flipped[5000] ^= 1;
     for bad in [&good[..good.len() - 1], &good[..good.len() - 16], &good[..50], &flipped, b"text that is long"] {
-        let temporary = storage.snapshots().temporary_path();
+        let (temporary, _) = storage.snapshots().create_temporary().unwrap();
         fs::write(&temporary, bad).unwrap();
         let error = storage.snapshots().commit(&temporary).expect_err("refused");
         assert!(matches!(&error, Error::Damaged { .. }), "{error}");

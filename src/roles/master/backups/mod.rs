@@ -263,13 +263,13 @@ impl Backups {
         private::write_private(draft, b"").map_err(|error| error.to_string())?;
         let file = File::options().write(true).open(draft).map_err(|error| format!("{}: {error}", draft.display()))?;
         let out = backup::write(
-            Bounded { file: PacedFile::new(file), disk: Arc::clone(&self.disk) },
+            Bounded { file: PacedFile::new(Arc::new(file)), disk: Arc::clone(&self.disk) },
             draft,
             head,
             &remains.state,
         )
         .map_err(|error| error.to_string())?;
-        out.file.into_inner().sync_all().map_err(|error| format!("{}: {error}", draft.display()))
+        out.file.sync().map_err(|error| format!("{}: {error}", draft.display()))
     }
 
     fn head(&self, remains: &Remains, keys: String, now: Timestamp) -> Head {

@@ -10,8 +10,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::manifest;
 use crate::error::Error;
-use crate::manifest;
 
 const FILE: &str = "WAL";
 /// Suffix of these files in RocksDB; before it stands their number.

@@ -7,8 +7,8 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-use crate::database::{DATABASE_FOLDER, make_private};
 use crate::error::Error;
+use crate::folder::{DATABASE_FOLDER, make_private};
 
 /// The file that RocksDB locks while a database is open.
 const LOCK: &str = "LOCK";
