@@ -13,6 +13,7 @@ use objects::Sealer;
 use serde::{Deserialize, Serialize};
 use state::State;
 
+use crate::raft_storage::state_machine::load_rows;
 use crate::recovery::Remains;
 use crate::{Error, Member, codec};
 
@@ -77,21 +78,7 @@ pub fn read_head(input: impl Read, path: &Path) -> Result<Head, Error> {
 pub fn read(input: impl Read, path: &Path, sealer: Option<Arc<dyn Sealer>>) -> Result<(Head, Remains), Error> {
     let mut reader = Reader::begin(GzDecoder::new(input), path)?;
     let head = head_of(&mut reader, path)?;
-    let mut broken = None;
-    let rows = reader.by_ref().map_while(|found| {
-        match found.map_err(Error::from).and_then(|bytes| codec::decode("a backup row", &bytes)) {
-            Ok(row) => Some(row),
-            Err(error) => {
-                broken = Some(error);
-                None
-            }
-        }
-    });
-    let state = State::load(rows, sealer);
-    if let Some(error) = broken {
-        return Err(error);
-    }
-    let state = state?;
+    let state = load_rows(reader.by_ref().map(|record| codec::decode("a backup row", &record?)), sealer)?;
     // The decoder checks its own sum at the very end.
     let rest = std::io::copy(&mut reader.into_rest(), &mut std::io::sink());
     if !matches!(rest, Ok(0)) {

@@ -23,7 +23,7 @@ use crate::leadership::{Leadership, Tenure, election, tenure, transfer};
 use crate::network::message::Process;
 use crate::network::peer::{CLONE_MARK, Caller, Peer};
 use crate::network::raft::Network;
-use crate::network::refill::{APPEND_ENTRIES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_DEADLINE};
+use crate::network::refill::SNAPSHOT_CHUNK_DEADLINE;
 use crate::network::server::{self, Server};
 use crate::network::{Peers, handler};
 use crate::options::Announced;
@@ -38,7 +38,7 @@ use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
 use crate::rollback::{Halt, Handles, Monitor};
 use crate::types::{LogId, Payload, Raft};
-use crate::{Error, Member, Options, Status, Timers, membership, quorum, removal, search, status};
+use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
@@ -56,6 +56,7 @@ pub struct Inner {
     pub id: u64,
     pub incarnation: u128,
     pub timers: Timers,
+    pub limits: Limits,
     pub raft: Raft,
     pub peers: Arc<Peers>,
     pub monitor: Arc<Monitor>,
@@ -134,7 +135,7 @@ impl Consensus {
         let loading = (storage.clone(), writer.clone(), Arc::clone(&durability), Arc::clone(&counters));
         let owner = Owner { cluster: options.cluster.clone(), id: options.id };
         let sealer = options.sealer.clone();
-        let loaded = tokio::task::spawn_blocking(move || {
+        let loaded = base::spawn_blocking(move || {
             loading.0.claim(&owner)?;
             StateMachine::load(loading.0, loading.1, loading.2, loading.3, sealer)
         })
@@ -142,13 +143,13 @@ impl Consensus {
         let (mut machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
         let time_ms = machine.time_ms();
-        let snapshot_due = machine.signal_snapshots(options.snapshot_every);
+        let snapshot_due = machine.signal_snapshots(options.limits.snapshot_every);
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
-        let log = LogStore::new(options.id, storage, writer.clone(), Arc::clone(&durability));
+        let log = LogStore::new(options.id, options.limits, storage, writer.clone(), Arc::clone(&durability));
         let caller = Caller {
             cluster: options.cluster.clone(),
             id: options.id,
-            tls: Arc::clone(&options.tls_client),
+            dialer: Arc::clone(&options.dialer),
             removed: watch::channel(false).0,
             process: Process { incarnation: options.incarnation, address: options.member.peer.clone() },
             monitor: Arc::clone(&monitor),
@@ -186,6 +187,7 @@ impl Consensus {
             id: options.id,
             incarnation: options.incarnation,
             timers: options.timers,
+            limits: options.limits,
             raft,
             peers,
             monitor,
@@ -218,7 +220,6 @@ impl Consensus {
         let server = Arc::new(Server {
             cluster: options.cluster,
             id: options.id,
-            tls: options.tls_server,
             handler: Arc::new(move |from, request| Box::pin(handler::handle(handling.clone(), from, request))),
             peers: Arc::clone(&inner.peers),
             is_removed: Box::new(move |id| asked.upgrade().is_some_and(|inner| is_removed(&inner, id))),
@@ -243,7 +244,7 @@ impl Consensus {
         tasks.spawn_critical("reads", read_index::run(Arc::clone(&inner), reads_queue));
         tasks.spawn_critical("commit-hints", commit_hints::run(Arc::clone(&inner)));
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
-        tasks.spawn("snapshots", snapshot_policy::run(inner.raft.clone(), options.snapshot_every, snapshot_due));
+        tasks.spawn("snapshots", snapshot_policy::run(inner.raft.clone(), options.limits.snapshot_every, snapshot_due));
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), fatal));
         Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed }), replica))
     }
@@ -391,6 +392,11 @@ impl Consensus {
         status::status(&self.inner)
     }
 
+    /// Index of the last entry that this master has applied. Changes wake the receiver.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.inner.applied.clone()
+    }
+
     /// The API URLs of all members; cheap enough for every heartbeat of a node.
     pub fn api_urls(&self) -> Vec<String> {
         let config = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
@@ -430,8 +436,7 @@ impl Consensus {
 
 /// Waits until the data folder is released.
 async fn released(closed: Closed) {
-    let waited = tokio::task::spawn_blocking(move || closed.wait(STOP_DEADLINE)).await;
-    if !waited.unwrap_or(false) {
+    if timeout(STOP_DEADLINE, closed.released()).await.is_err() {
         warn!("timed out waiting for the data directory to be released");
     }
 }
@@ -552,14 +557,14 @@ fn raft_config(options: &Options) -> Result<Config, Error> {
         // For this long a follower votes for no other candidate.
         election_timeout_max: lease,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_DEADLINE),
-        max_payload_entries: APPEND_ENTRIES_MAX,
+        max_payload_entries: options.limits.append_entries,
         // See `snapshot_policy`.
         snapshot_policy: SnapshotPolicy::Never,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        snapshot_max_chunk_size: options.limits.snapshot_chunk_bytes,
         // A lagging follower is served from the log until it is far behind, also while a snapshot is being sent.
-        replication_lag_threshold: options.snapshot_every.saturating_mul(2),
-        max_in_snapshot_log_to_keep: options.snapshot_every,
-        purge_batch_size: (options.snapshot_every / 4).max(1),
+        replication_lag_threshold: options.limits.snapshot_every.saturating_mul(2),
+        max_in_snapshot_log_to_keep: options.limits.snapshot_every,
+        purge_batch_size: (options.limits.snapshot_every / 4).max(1),
         // See `election`.
         enable_elect: false,
         ..Config::default()

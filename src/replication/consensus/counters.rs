@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::metrics::{Exposition, Histogram, Labels};
+use tokio::time::Instant;
 
 use crate::recent_syncs::RecentSyncs;
 
@@ -44,6 +45,8 @@ pub struct Counters {
     pub snapshots_built: AtomicU64,
     /// Snapshots installed from a leader.
     pub snapshots_installed: AtomicU64,
+    /// Attempts to send a follower entries that it had acknowledged and lost.
+    pub refills: AtomicU64,
     /// Requests for the read index.
     pub read_questions: AtomicU64,
 }
@@ -89,6 +92,7 @@ impl Counters {
             ("barque_raft_tenures", "Times this master became the leader", read(&self.tenures)),
             ("barque_raft_snapshots_built", "Snapshots built", read(&self.snapshots_built)),
             ("barque_raft_snapshots_installed", "Snapshots installed", read(&self.snapshots_installed)),
+            ("barque_raft_refills", "Attempts to send a follower entries that it has lost", read(&self.refills)),
             ("barque_raft_read_questions", "Read index requests", read(&self.read_questions)),
         ];
         for (name, help, value) in counters {

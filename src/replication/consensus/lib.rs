@@ -15,10 +15,12 @@
 //! - `search`: masters that have moved, all at once.
 //! - `recovery`: goes on with a cluster from the state of one master.
 //! - `backup`: the file of a backup.
+//! - `inspect`: the records on disk, as the simulator reads them.
 //! - `cluster_identity`: makes the copy of a cluster a cluster of its own.
 //!
 //! Decisions are pure functions (when to hold an election, what to batch, which learners to promote); the loops around
-//! them only wait and call.
+//! them only wait and call. All of it also runs in the simulator (`docs/simulator.md`), so it reaches sockets only
+//! through `transport`, threads only through `base`, and the time only through tokio and `base`.
 #![allow(clippy::result_large_err, reason = "openraft's errors are that large, and its traits return them")]
 
 mod announcement;
@@ -28,6 +30,7 @@ mod codec;
 mod consensus;
 mod counters;
 mod error;
+pub mod inspect;
 mod leadership;
 mod levels;
 mod membership;
@@ -52,8 +55,9 @@ pub use cluster_identity::assign_to_cluster;
 pub use consensus::Consensus;
 pub use error::Error;
 pub use leadership::Leadership;
-pub use network::answers;
-pub use options::{Options, Timers};
+pub use network::tls::{TlsDialer, TlsListener, answers};
+pub use network::transport;
+pub use options::{Limits, Options, Timers};
 pub use recovery::Remains;
 pub use status::{MemberStatus, Role, Status};
 pub use types::Member;

@@ -7,11 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::tls::ServerTls;
 use objects::Sealer;
-use rustls::ClientConfig;
-use tokio::net::TcpListener;
 
+use crate::network::transport::{Dialer, Listener};
 use crate::{Error, Member};
 
 /// Timers of heartbeats and elections. A follower starts a pre-vote after `election_max` of silence of the leader, plus
@@ -57,6 +55,37 @@ impl Timers {
     }
 }
 
+/// Sizes of batches, caches and queues. The simulator shrinks them, so that short runs reach them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Least number of entries between two snapshots.
+    pub snapshot_every: u64,
+    /// Bytes of the newest entries that are kept in memory: some seconds of a busy leader, so that followers which keep
+    /// up never need the disk.
+    pub tail_bytes: usize,
+    /// Bytes of entries in one append, unless it has only one. A follower must write them within one heartbeat.
+    pub append_bytes: usize,
+    /// Most entries in one append.
+    pub append_entries: u64,
+    /// Size of one chunk of a snapshot.
+    pub snapshot_chunk_bytes: u64,
+    /// Most transactions of one class of origins that wait on the leader; further ones are rejected at once.
+    pub waiting_writes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            snapshot_every: 10_000,
+            tail_bytes: 8 << 20,
+            append_bytes: 1 << 20,
+            append_entries: 64,
+            snapshot_chunk_bytes: 1 << 20,
+            waiting_writes: 8_192,
+        }
+    }
+}
+
 /// See [`Options::announced`].
 pub type Announced = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
 
@@ -71,15 +100,13 @@ pub struct Options {
     /// Addresses (`host:port`) at which other masters are looked for that do not answer at those in the log.
     pub other_masters: Vec<String>,
     /// Listener for connections of other masters.
-    pub listener: TcpListener,
-    /// TLS for incoming connections: must require a certificate of the cluster's peer authority.
-    pub tls_server: Arc<ServerTls>,
-    /// TLS for outgoing connections.
-    pub tls_client: Arc<ClientConfig>,
+    pub listener: Box<dyn Listener>,
+    /// Opens connections to other masters.
+    pub dialer: Arc<dyn Dialer>,
     /// Timers of heartbeats and elections.
     pub timers: Timers,
-    /// Least number of entries between two snapshots.
-    pub snapshot_every: u64,
+    /// Sizes of batches, caches and queues.
+    pub limits: Limits,
     /// Random number of this process, written into the log with each of its tenures.
     pub incarnation: u128,
     /// Opens sealed objects of the state for readers on this master; consensus itself never reads their content.

@@ -1,7 +1,9 @@
 //! The latency of the last syncs of the log. A histogram since the start hides a disk that has just become slow. Pure.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// How many syncs are kept.
 const KEPT: usize = 256;

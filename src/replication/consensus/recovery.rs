@@ -13,8 +13,8 @@ use objects::records::removed_masters;
 use openraft::{CommittedLeaderId, EntryPayload};
 use state::{Change, Command, Origin, RequestId, State, Transaction};
 
-use crate::raft_storage::state_machine::Applied;
-use crate::raft_storage::writer::{table_from, table_of};
+use crate::raft_storage::state_machine::{self, Applied};
+use crate::raft_storage::writer::table_of;
 use crate::types::{Entry, LogId, Membership, Vote};
 use crate::{Error, Member, codec};
 
@@ -50,15 +50,7 @@ impl Remains {
     /// # Errors
     /// [`Error::Storage`], [`Error::State`] and [`Error::Record`] when it is damaged, or of a newer release.
     pub fn read(storage: &Storage) -> Result<Self, Error> {
-        let mut applied: Applied = match storage.applied()? {
-            Some(bytes) => codec::decode("the applied state", &bytes)?,
-            None => Applied::default(),
-        };
-        let rows: Vec<state::Row> = storage
-            .rows()
-            .map(|row| row.map(|(table, key, value)| state::Row { table: table_from(table), key, value }))
-            .collect::<Result<_, _>>()?;
-        let mut state = State::load(rows.into_iter(), None)?;
+        let (mut applied, mut state) = state_machine::load(storage, None)?;
         let vote: Option<Vote> = storage.vote()?.map(|bytes| codec::decode("the vote", &bytes)).transpose()?;
         let (mut next, mut unapplied) = (applied.last.map_or(0, |last| last.index + 1), 0);
         loop {

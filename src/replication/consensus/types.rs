@@ -9,7 +9,7 @@ use openraft::{AnyError, ErrorSubject, ErrorVerb, StorageError, StorageIOError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use state::{Command, Committed, Refusal};
 
-use crate::raft_storage::snapshot::SnapshotFile;
+use crate::raft_storage::snapshot_file::SnapshotFile;
 
 /// A master as a member of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Stopping;
-use consensus::Consensus;
+use consensus::{Consensus, Limits, TlsDialer, TlsListener};
 use database::Storage;
 use futures::future::BoxFuture;
 use identity::Authority;
@@ -207,11 +207,10 @@ pub fn run_with(
                 id: record.id,
                 member,
                 other_masters: options.other_masters.clone(),
-                listener: peers_listener,
-                tls_server: certificates.peer_server.clone(),
-                tls_client: certificates.peer_client.clone(),
+                listener: Box::new(TlsListener::new(peers_listener, certificates.peer_server.clone())),
+                dialer: Arc::new(TlsDialer(certificates.peer_client.clone())),
                 timers: options.timers.clone(),
-                snapshot_every: options.snapshot_every,
+                limits: Limits { snapshot_every: options.snapshot_every, ..Limits::default() },
                 incarnation: base::random::u128(),
                 sealer: Some(data_keys.clone()),
                 announced: Arc::new(move |message| hearing.hear(message)),

@@ -229,7 +229,7 @@ async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
 
 /// Accepts proposals until the tenure is over.
 async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) {
-    let coalescer = Coalescer::new();
+    let coalescer = Coalescer::new(inner.limits.waiting_writes);
     // Proposals that are under way may never be answered: they are dropped, and their callers get an unknown outcome.
     // All entries of earlier leaders are applied here.
     let time = LogTime::after(inner.time_ms.load(Ordering::SeqCst), Instant::now(), log_time::wall());

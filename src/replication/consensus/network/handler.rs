@@ -169,7 +169,7 @@ async fn announcement(inner: &Inner, from: u64, message: Vec<u8>) -> Response {
         return Response::Refused("only the leader may send announcements".into());
     }
     let announced = Arc::clone(&inner.announced);
-    match tokio::task::spawn_blocking(move || announced(&message)).await {
+    match base::spawn_blocking(move || announced(&message)).await {
         Ok(Ok(())) => Response::Done,
         Ok(Err(reason)) => Response::Refused(reason),
         Err(error) => Response::Unavailable(error.to_string()),

@@ -9,6 +9,8 @@ pub mod pipeline;
 pub mod raft;
 pub mod refill;
 pub mod server;
+pub mod tls;
+pub mod transport;
 
 pub use message::{PreVote, ProposeOutcome, Request, Response};
-pub use peer::{CallError, Peers, answers};
+pub use peer::{CallError, Peers};

@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::{Shutdown, Stopping};
-use rustls::ClientConfig;
 use tokio::io::{self, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info};
@@ -16,11 +14,12 @@ use tracing::{debug, info};
 use super::frame::{self, Kind};
 use super::message::{About, Features, Hello, Process, Request, Response};
 use super::pipeline::DISTANT;
+use super::transport::{Dialer, Stream};
 use crate::removal::REMOVED_MARK;
 use crate::rollback::{Halt, Monitor};
 
 /// Deadline for connecting, handshake and hello together.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+pub const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// Interval between attempts to connect: constant, because a master that is back must be found at once.
 const RECONNECT_EVERY: Duration = Duration::from_millis(60);
 /// Interval between pings. Each has a deadline of three intervals.
@@ -54,11 +53,11 @@ pub enum CallError {
     Timeout,
 }
 
-/// Identity of this master in its calls, and their TLS configuration.
+/// Identity of this master in its calls, and how it connects.
 pub struct Caller {
     pub cluster: String,
     pub id: u64,
-    pub tls: Arc<ClientConfig>,
+    pub dialer: Arc<dyn Dialer>,
     /// Whether another master has said that this one was removed.
     pub removed: watch::Sender<bool>,
     pub process: Process,
@@ -407,28 +406,9 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
     }
 }
 
-/// A byte stream in both directions.
-trait Duplex: io::AsyncRead + io::AsyncWrite + Send + Unpin {}
-impl<T: io::AsyncRead + io::AsyncWrite + Send + Unpin> Duplex for T {}
-
-type Stream = Box<dyn Duplex>;
-
-/// Whether a master answers at this address, whatever it would say to the caller: the handshake proves its id.
-pub async fn answers(tls: Arc<ClientConfig>, id: u64, address: &str) -> bool {
-    let greeting = async {
-        let tcp = TcpStream::connect(address).await.ok()?;
-        identity::handshake::connect(tls, identity::names::peer_server_name(id), tcp, CONNECT_DEADLINE).await.ok()
-    };
-    matches!(timeout(CONNECT_DEADLINE, greeting).await, Ok(Some(_)))
-}
-
 /// Connects; returns the connection, and what the other side says of itself.
 async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream, Remote)> {
-    let tcp = TcpStream::connect(address).await?;
-    tcp.set_nodelay(true)?;
-    let name = identity::names::peer_server_name(id);
-    let tls = identity::handshake::connect(Arc::clone(&caller.tls), name, tcp, CONNECT_DEADLINE);
-    let mut stream = tls.await.map_err(io::Error::other)?;
+    let mut stream = caller.dialer.connect(id, address).await?;
     let hello = Hello { cluster: caller.cluster.clone(), from: caller.id, to: id };
     stream.write_all(&frame::encode(Kind::Hello, 0, &(hello, &caller.process))?).await?;
     stream.flush().await?;
@@ -439,7 +419,7 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
             let level = answer.message::<(Response, About)>().map_or(1, |(_, about)| about.level);
             let process = answer.message::<(Response, About, Process)>().ok().map(|(_, _, process)| process);
             let features = answer.message::<(Response, About, Process, Features)>().map(|(.., features)| features);
-            Ok((Box::new(stream), Remote { level, process, features: features.unwrap_or_default() }))
+            Ok((stream, Remote { level, process, features: features.unwrap_or_default() }))
         }
         Response::Refused(reason) => {
             if reason.starts_with(REMOVED_MARK) {

@@ -144,6 +144,7 @@ impl RaftPeer {
             return;
         }
         warn!(peer = id, entry = target.index, "a follower has lost entries that it acknowledged, sending them again");
+        count(&network.counters.refills);
         base::task::spawn("refill", async move {
             let refill = Refill { handles: &handles, peer: &peer, vote };
             match network.stopping.unless(refill.run(target)).await {

@@ -19,10 +19,6 @@ use super::peer::Peer;
 use crate::rollback::Handles;
 use crate::types::{Entry, LogId, Vote};
 
-/// Most entries in one append; `log_store` bounds their bytes.
-pub const APPEND_ENTRIES_MAX: u64 = 64;
-/// Size of one chunk of a snapshot.
-pub const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 /// Deadline for one chunk of a snapshot; the last one includes writing the whole state.
 pub const SNAPSHOT_CHUNK_DEADLINE: Duration = Duration::from_secs(60);
 /// Deadline for one append of a refill.
@@ -92,7 +88,9 @@ impl Refill<'_> {
         let mut prev = self.find_match(target).await?;
         while prev < Some(target) {
             let start = prev.map_or(0, |prev| prev.index + 1);
-            let entries = self.read(start, (start + APPEND_ENTRIES_MAX).min(target.index + 1)).await?;
+            let entries = self
+                .read(start, (start + self.handles.raft.config().max_payload_entries).min(target.index + 1))
+                .await?;
             let last = entries.last().map(|entry| entry.log_id);
             if !self.append(prev, entries).await? {
                 return Err("the follower has lost entries again".into());
@@ -146,11 +144,11 @@ impl Refill<'_> {
     async fn send_snapshot(&self) -> Result<Option<LogId>, Failure> {
         let mut snapshot = self.handles.raft.get_snapshot().await?.ok_or("there is no snapshot")?;
         snapshot.snapshot.rewind().await?;
-        let mut offset = 0;
+        let (mut offset, chunk_bytes) = (0, self.handles.raft.config().snapshot_max_chunk_size);
         loop {
             let mut data = Vec::new();
-            let bytes = (&mut snapshot.snapshot).take(SNAPSHOT_CHUNK_BYTES).read_to_end(&mut data).await? as u64;
-            let done = bytes < SNAPSHOT_CHUNK_BYTES;
+            let bytes = (&mut snapshot.snapshot).take(chunk_bytes).read_to_end(&mut data).await? as u64;
+            let done = bytes < chunk_bytes;
             let chunk = InstallSnapshotRequest { vote: self.vote, meta: snapshot.meta.clone(), offset, data, done };
             let request = Request::InstallSnapshot(chunk);
             match self.peer.call(&request, Instant::now() + SNAPSHOT_CHUNK_DEADLINE).await? {

@@ -1,7 +1,6 @@
 //! Incoming connections of other masters: their certificate and hello are checked, then their requests are passed to
 //! the handler.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use identity::Epoch;
 use identity::epoch::founded_as;
-use identity::tls::ServerTls;
 use tokio::io::{self, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -20,6 +17,7 @@ use tracing::{debug, warn};
 use super::frame::{self, Kind};
 use super::message::{About, Features, Hello, Process, Request, Response};
 use super::peer::{Peers, write_frames};
+use super::transport::{Accepted, Incoming, Listener};
 use crate::removal::{GIVEN_UP, REMOVED};
 
 /// Deadline for the hello after the handshake.
@@ -38,7 +36,6 @@ pub type Handler = Arc<dyn Fn(u64, Request) -> BoxFuture<'static, Response> + Se
 pub struct Server {
     pub cluster: String,
     pub id: u64,
-    pub tls: Arc<ServerTls>,
     pub handler: Handler,
     pub peers: Arc<Peers>,
     /// Whether the master with this id was removed, and is no longer a member.
@@ -46,7 +43,7 @@ pub struct Server {
 }
 
 /// Accepts connections until it is dropped.
-pub async fn serve(server: Arc<Server>, listener: TcpListener) {
+pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>) {
     let mut connections = tokio::task::JoinSet::new();
     let refusals = Arc::new(LogLimit::default());
     loop {
@@ -56,10 +53,11 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
             connections.join_next().await;
         }
         match listener.accept().await {
-            Ok((tcp, from)) => {
+            Ok(Incoming { from, handshake }) => {
                 let (server, refusals) = (Arc::clone(&server), Arc::clone(&refusals));
                 connections.spawn(async move {
-                    if let Err(error) = connection(server, &refusals, tcp, from).await {
+                    let served = async { connection(server, &refusals, handshake.await?, &from).await };
+                    if let Err(error) = served.await {
                         debug!(%from, %error, "peer connection closed");
                     }
                 });
@@ -73,22 +71,14 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
     }
 }
 
-async fn connection(server: Arc<Server>, refusals: &LogLimit, tcp: TcpStream, from: SocketAddr) -> io::Result<()> {
-    tcp.set_nodelay(true)?;
-    let accepted = identity::handshake::accept(Arc::clone(&server.tls), tcp).await;
-    let (stream, caller) = accepted.map_err(|error| {
-        if !error.is_hangup() {
-            refusals.line(|left_out| warn!(%from, %error, left_out, "rejected peer connection"));
-        }
-        io::Error::other(error)
-    })?;
-    let (input, mut output) = io::split(stream);
+async fn connection(server: Arc<Server>, refusals: &LogLimit, caller: Accepted, from: &str) -> io::Result<()> {
+    let (input, mut output) = io::split(caller.stream);
     let mut input = BufReader::with_capacity(READ_BYTES, input);
     let hello = timeout(HELLO_DEADLINE, frame::read(&mut input)).await??;
     let hello = hello.filter(|frame| frame.kind == Kind::Hello).ok_or_else(|| frame::invalid("no hello received"))?;
     let process = hello.message::<(Hello, Process)>().ok().map(|(_, process)| process);
     let hello: Hello = hello.message()?;
-    let checked = check_hello(&hello, &server.cluster, server.id, caller.master());
+    let checked = check_hello(&hello, &server.cluster, server.id, caller.master);
     let checked = checked.and_then(|()| if (server.is_removed)(hello.from) { Err(REMOVED.into()) } else { Ok(()) });
     let checked = match checked {
         Ok(()) => server.peers.check_caller(hello.from, process.as_ref()).await,

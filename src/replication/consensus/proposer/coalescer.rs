@@ -24,8 +24,7 @@ use crate::types::{Payload, Raft};
 
 /// Bytes of transactions in one entry: a follower must write it within one heartbeat.
 pub const ENTRY_BYTES: usize = 1 << 20;
-/// Most transactions and bytes that wait in each class; further ones are rejected at once.
-const WAITING_MAX: usize = 8_192;
+/// Most bytes that wait in each class; further transactions are rejected at once.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 /// How often other ready tasks may run before an entry is made of what waits.
 const YIELDS: usize = 2;
@@ -52,6 +51,8 @@ struct Queues {
     classes: [Class; CLASSES],
     /// The class from which the next transaction is taken.
     turn: usize,
+    /// Most transactions that wait in each class.
+    waiting_max: usize,
     open: bool,
 }
 
@@ -71,9 +72,9 @@ pub enum Rejected {
 }
 
 impl Coalescer {
-    /// A coalescer that accepts transactions.
-    pub fn new() -> Arc<Self> {
-        let queues = Queues { classes: Default::default(), turn: 0, open: true };
+    /// A coalescer that accepts transactions, while fewer than `waiting_max` of their class wait.
+    pub fn new(waiting_max: usize) -> Arc<Self> {
+        let queues = Queues { classes: Default::default(), turn: 0, waiting_max, open: true };
         Arc::new(Self { queues: Mutex::new(queues), wake: Notify::new(), drained: watch::channel(false).0 })
     }
 
@@ -214,7 +215,7 @@ impl Queues {
     fn push(&mut self, pending: Pending) -> Result<(), Rejected> {
         let class = &mut self.classes[class_of(&pending.transaction.origin)];
         let size = pending.transaction.size();
-        if class.waiting.len() >= WAITING_MAX || class.bytes + size > WAITING_BYTES_MAX {
+        if class.waiting.len() >= self.waiting_max || class.bytes + size > WAITING_BYTES_MAX {
             return Err(Rejected::Full);
         }
         class.bytes += size;
@@ -262,6 +263,8 @@ mod tests {
 
     use super::*;
 
+    const WAITING_MAX: usize = 100;
+
     fn transaction(origin: Origin, id: u128, weight: usize) -> Transaction {
         let key = Key::new("configmaps", "default", "a");
         let preconditions = vec![Precondition::Absent(key); weight];
@@ -274,7 +277,7 @@ mod tests {
 
     #[test]
     fn batch_takes_requests_from_each_origin_class_in_turn() {
-        let coalescer = Coalescer::new();
+        let coalescer = Coalescer::new(WAITING_MAX);
         for id in 0..5 {
             drop(coalescer.submit(transaction(Origin::Client("u".into()), id, 0)).unwrap());
         }
@@ -286,7 +289,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrently_submitted_requests_are_batched_into_one_log_entry() {
-        let coalescer = Coalescer::new();
+        let coalescer = Coalescer::new(WAITING_MAX);
         drop(coalescer.submit(transaction(Origin::Client("u".into()), 1, 0)).unwrap());
         for id in 2..5 {
             let coalescer = Arc::clone(&coalescer);
@@ -300,7 +303,7 @@ mod tests {
 
     #[test]
     fn entry_size_is_limited_and_a_large_transaction_gets_its_own_entry() {
-        let coalescer = Coalescer::new();
+        let coalescer = Coalescer::new(WAITING_MAX);
         let client = || Origin::Client("u".into());
         // 128 bytes each: 3000 are about 384 KiB, 9000 are more than an entry.
         for (id, weight) in [(1, 3_000), (2, 3_000), (3, 3_000), (4, 9_000), (5, 1)] {
@@ -319,7 +322,7 @@ mod tests {
 
     #[test]
     fn queues_are_bounded_and_can_be_closed() {
-        let coalescer = Coalescer::new();
+        let coalescer = Coalescer::new(WAITING_MAX);
         let mut receivers = Vec::new();
         for id in 0..WAITING_MAX as u128 {
             receivers.push(coalescer.submit(transaction(Origin::Client("u".into()), id, 0)).unwrap());

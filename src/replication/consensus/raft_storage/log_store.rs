@@ -13,16 +13,11 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::Notify;
 
-use crate::codec;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::writer::{Job, Writer};
 use crate::types::{DiskError, Entry, LogId, TypeConfig, Vote, disk_error, gone};
+use crate::{Limits, codec};
 
-/// Bytes of entries kept in memory: some seconds of a busy leader, so that followers which keep up never need the disk.
-const TAIL_BYTES: usize = 8 << 20;
-/// Bytes read at once for replication. Small enough for a follower to write them within one heartbeat; at least one
-/// entry.
-const REPLICATION_BYTES: usize = 1 << 20;
 /// Memory of an entry beside its payload.
 const ENTRY_OVERHEAD: usize = 200;
 
@@ -30,6 +25,7 @@ const ENTRY_OVERHEAD: usize = 200;
 #[derive(Clone)]
 pub struct LogStore {
     id: u64,
+    limits: Limits,
     storage: Storage,
     writer: Writer,
     durability: Arc<Durability>,
@@ -81,8 +77,8 @@ struct Tail {
 
 impl LogStore {
     /// The log in `storage`, of the master `id`.
-    pub fn new(id: u64, storage: Storage, writer: Writer, durability: Arc<Durability>) -> Self {
-        Self { id, storage, writer, durability, appended: Arc::default(), leads: None }
+    pub fn new(id: u64, limits: Limits, storage: Storage, writer: Writer, durability: Arc<Durability>) -> Self {
+        Self { id, limits, storage, writer, durability, appended: Arc::default(), leads: None }
     }
 
     #[cfg(test)]
@@ -135,7 +131,7 @@ impl Tail {
         (found, first.min(range.end))
     }
 
-    fn append(&mut self, entries: &[Entry], settled: impl Fn(u64) -> bool) {
+    fn append(&mut self, entries: &[Entry], bytes_max: usize, settled: impl Fn(u64) -> bool) {
         for entry in entries {
             let next = self.entries.back().map(|last| last.log_id.index + 1);
             if next.is_some_and(|next| next != entry.log_id.index) {
@@ -145,7 +141,7 @@ impl Tail {
             self.bytes += weight(entry);
             self.entries.push_back(entry.clone());
         }
-        while self.bytes > TAIL_BYTES
+        while self.bytes > bytes_max
             && self.entries.len() > 1
             && self.entries.front().is_some_and(|oldest| settled(oldest.log_id.index))
         {
@@ -196,7 +192,7 @@ fn write_record<T: serde::Serialize>(what: &'static str, value: &T) -> Result<Ve
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
 ) -> Result<T, DiskError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| gone("a disk task"))?
+    base::spawn_blocking(work).await.map_err(|_| gone("a disk task"))?
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -222,7 +218,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
-        self.read(start..end, REPLICATION_BYTES).await
+        self.read(start..end, self.limits.append_bytes).await
     }
 }
 
@@ -285,7 +281,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if early {
             self.durability.begin(last.index);
         }
-        self.tail().append(&entries, |index| self.durability.is_settled(index));
+        self.tail().append(&entries, self.limits.tail_bytes, |index| self.durability.is_settled(index));
         let (reported, flushed) = if early { (Some(callback), None) } else { (None, Some(callback)) };
         self.writer.send(Job::Append { entries, last, flushed }).await?;
         self.appended.grown.notify_waiters();

@@ -4,6 +4,7 @@
 pub mod durability;
 pub mod log_store;
 pub mod snapshot;
+pub mod snapshot_file;
 pub mod snapshot_policy;
 pub mod state_machine;
 pub mod writer;

@@ -1,7 +1,7 @@
 //! The state machine, as openraft's interface [`RaftStateMachine`] asks for it: applies entries, publishes changes, and
 //! provides and installs snapshots.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,7 +18,8 @@ use tracing::{info, warn};
 use crate::counters::{Counters, count};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::{blocking, weight};
-use crate::raft_storage::snapshot::{Builder, Meta, SnapshotFile, read_meta, read_rows};
+use crate::raft_storage::snapshot::{Builder, Meta, read_meta, read_rows};
+use crate::raft_storage::snapshot_file::SnapshotFile;
 use crate::raft_storage::snapshot_policy::Growth;
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
@@ -60,24 +61,7 @@ impl StateMachine {
         counters: Arc<Counters>,
         sealer: Option<Arc<dyn Sealer>>,
     ) -> Result<(Self, Arc<Replica>, watch::Receiver<u64>), Error> {
-        let applied: Applied = match storage.applied()? {
-            Some(bytes) => codec::decode("the applied state", &bytes)?,
-            None => Applied::default(),
-        };
-        let mut failed = None;
-        let rows = storage.rows().map_while(|row| match row {
-            Ok((table, key, value)) => Some(state::Row { table: table_from(table), key, value }),
-            Err(error) => {
-                failed = Some(error);
-                None
-            }
-        });
-        let state = State::load(rows, sealer);
-        // A read error names the file, and is the cause of whatever the state then lacks.
-        if let Some(error) = failed {
-            return Err(error.into());
-        }
-        let state = state?;
+        let (applied, state) = load(&storage, sealer)?;
         let replica = Replica::new(state.reader_copy());
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
@@ -175,8 +159,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, DiskError> {
-        let file = SnapshotFile::receive(self.storage.snapshots().temporary_path()).await;
-        file.map(Box::new).map_err(|error| disk_error(ErrorVerb::Write, &error))
+        let snapshots = self.storage.snapshots().clone();
+        let create = move || SnapshotFile::receive(&snapshots).map_err(|error| disk_error(ErrorVerb::Write, &error));
+        blocking(create).await.map(Box::new)
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<SnapshotFile>) -> Result<(), DiskError> {
@@ -185,7 +170,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
         let (storage, record, sealer) = (self.storage.clone(), applied.clone(), self.state.sealer().cloned());
         let state = blocking(move || {
-            install(&storage, snapshot.path(), &record, sealer).map_err(|error| disk_error(ErrorVerb::Write, &error))
+            install(&storage, &snapshot, &record, sealer).map_err(|error| disk_error(ErrorVerb::Write, &error))
         })
         .await?;
         count(&self.counters.snapshots_installed);
@@ -209,7 +194,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(latest.map(|path| check_snapshot(&storage, path)))
         })
         .await?;
-        let (meta, path) = match found {
+        let (meta, file) = match found {
             None => return Ok(None),
             Some(Ok(snapshot)) => snapshot,
             Some(Err(error)) => {
@@ -217,42 +202,56 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 return self.get_snapshot_builder().await.build_snapshot().await.map(Some);
             }
         };
-        let file = SnapshotFile::open(path).await.map_err(|error| disk_error(ErrorVerb::Read, &error))?;
         Ok(Some(Snapshot { meta, snapshot: Box::new(file) }))
     }
 }
 
-fn check_snapshot(storage: &Storage, path: PathBuf) -> Result<(Meta, PathBuf), Error> {
-    database::snapshot::check(&path)?;
-    let meta = read_meta(&path)?;
+/// Reads the state on disk, and up to which entry it is applied.
+pub fn load(storage: &Storage, sealer: Option<Arc<dyn Sealer>>) -> Result<(Applied, State), Error> {
+    let applied = storage.applied()?.map(|bytes| codec::decode("the applied state", &bytes)).transpose()?;
+    let rows = storage.rows().map(|row| {
+        let (table, key, value) = row?;
+        Ok(state::Row { table: table_from(table), key, value })
+    });
+    Ok((applied.unwrap_or_default(), load_rows(rows, sealer)?))
+}
+
+/// Builds a state from rows. A read error names the file, and is the cause of whatever the state then lacks.
+pub fn load_rows(
+    rows: impl Iterator<Item = Result<state::Row, Error>>,
+    sealer: Option<Arc<dyn Sealer>>,
+) -> Result<State, Error> {
+    let mut failed = None;
+    let state = State::load(rows.map_while(|row| row.map_err(|error| failed = Some(error)).ok()), sealer);
+    failed.map_or(Ok(()), Err)?;
+    Ok(state?)
+}
+
+fn check_snapshot(storage: &Storage, path: PathBuf) -> Result<(Meta, SnapshotFile), Error> {
+    let file = SnapshotFile::open(storage.snapshots(), path.clone())?;
+    database::snapshot::check(file.file(), &path)?;
+    let meta = read_meta(&file)?;
     let purged: Option<LogId> = match storage.last_purged()? {
         Some(bytes) => Some(codec::decode("the last purged log id", &bytes)?),
         None => None,
     };
     if meta.last_log_id >= purged {
-        return Ok((meta, path));
+        return Ok((meta, file));
     }
     let reason = "the log does not reach back to it".into();
     Err(database::Error::Damaged { place: path, reason }.into())
 }
 
 /// Checks the file, then replaces the rows, then makes the file the newest snapshot.
-fn install(storage: &Storage, path: &Path, applied: &Applied, sealer: Option<Arc<dyn Sealer>>) -> Result<State, Error> {
-    let mut failed = None;
-    let rows = read_rows(path)?.map_while(|row| match row {
-        Ok(row) => Some(row),
-        Err(error) => {
-            failed = Some(error);
-            None
-        }
-    });
-    let state = State::load(rows, sealer);
-    if let Some(error) = failed {
-        return Err(error);
-    }
-    let state = state?;
+fn install(
+    storage: &Storage,
+    file: &SnapshotFile,
+    applied: &Applied,
+    sealer: Option<Arc<dyn Sealer>>,
+) -> Result<State, Error> {
+    let state = load_rows(read_rows(file)?, sealer)?;
     let record = codec::encode("the applied state", applied)?;
-    storage.install(read_rows(path)?.map(|row| row.map(|row| (table_of(row.table), row.key, row.value))), &record)?;
-    storage.snapshots().commit(path)?;
+    storage.install(read_rows(file)?.map(|row| row.map(|row| (table_of(row.table), row.key, row.value))), &record)?;
+    storage.snapshots().commit(file.path())?;
     Ok(state)
 }

@@ -8,13 +8,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use base::{Blocker, DedicatedThread};
 use database::{Batch, Storage};
 use openraft::storage::LogFlushed;
 use state::{Row, Write};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::codec;
 use crate::counters::Counters;
@@ -69,7 +70,7 @@ pub struct Writer {
     jobs: mpsc::Sender<Job>,
     /// Number of urgent jobs in the queue.
     urgent: Arc<AtomicUsize>,
-    thread: Thread,
+    thread: DedicatedThread,
 }
 
 /// The receiving end of a [`Writer`].
@@ -80,8 +81,8 @@ struct Queue {
 
 impl Queue {
     /// Waits for a job; `None` when all senders are gone and the queue is empty.
-    fn recv(&mut self) -> Option<Job> {
-        self.jobs.blocking_recv().inspect(|job| self.count_received(job))
+    async fn recv(&mut self) -> Option<Job> {
+        self.jobs.recv().await.inspect(|job| self.count_received(job))
     }
 
     fn try_recv(&mut self) -> Option<Job> {
@@ -93,12 +94,12 @@ impl Queue {
     }
 
     /// Waits until an urgent job is queued, or for `timeout`.
-    fn wait_for_urgent(&self, timeout: Duration) {
+    async fn wait_for_urgent(&self, thread: &Blocker, timeout: Duration) {
         let began = Instant::now();
         while self.urgent.load(Ordering::SeqCst) == 0
-            && let Some(left) = timeout.checked_sub(began.elapsed())
+            && let Some(left) = timeout.checked_sub(began.elapsed()).filter(|left| !left.is_zero())
         {
-            thread::park_timeout(left);
+            thread.park_timeout(left).await;
         }
     }
 }
@@ -117,8 +118,8 @@ impl Writer {
         let (jobs, received) = mpsc::channel(JOBS_MAX);
         let urgent = Arc::new(AtomicUsize::new(0));
         let queue = Queue { jobs: received, urgent: Arc::clone(&urgent) };
-        let spawned = thread::Builder::new().name("log-writer".into()).spawn(move || run(&context, queue))?;
-        Ok(Self { jobs, urgent, thread: spawned.thread().clone() })
+        let thread = DedicatedThread::spawn("log-writer", |thread| Box::pin(run(context, queue, thread)))?;
+        Ok(Self { jobs, urgent, thread })
     }
 
     /// Queues a job; waits while the queue is full.
@@ -151,18 +152,15 @@ impl Drop for Ending<'_> {
     }
 }
 
-fn run(context: &WriterContext, mut queue: Queue) {
+async fn run(context: WriterContext, mut queue: Queue, thread: Blocker) {
+    let context = &context;
     let _ending = Ending(&context.durability);
-    while let Some(first) = queue.recv() {
+    while let Some(first) = queue.recv().await {
         let mut step = Step::default();
-        let written = step.add(first).and_then(|()| {
-            while step.bytes < BATCH_BYTES
-                && let Some(job) = queue.try_recv()
-            {
-                step.add(job)?;
-            }
-            step.write(context)
-        });
+        let written = match step.fill(first, &mut queue) {
+            Ok(()) => step.write(context, &thread).await,
+            failed => failed,
+        };
         if let Err(reason) = written {
             // The reason is logged first, in one line: the errors that openraft reports afterwards say less.
             (context.fatal)(reason.clone());
@@ -173,7 +171,7 @@ fn run(context: &WriterContext, mut queue: Queue) {
         let synced = step.synced;
         step.finish(context);
         if synced {
-            queue.wait_for_urgent(ROWS_DELAY_MAX);
+            queue.wait_for_urgent(&thread, ROWS_DELAY_MAX).await;
         }
     }
 }
@@ -197,6 +195,17 @@ enum Effect {
 }
 
 impl Step {
+    /// Adds `first`, and as many of the waiting jobs as fit.
+    fn fill(&mut self, first: Job, queue: &mut Queue) -> Result<(), String> {
+        self.add(first)?;
+        while self.bytes < BATCH_BYTES
+            && let Some(job) = queue.try_recv()
+        {
+            self.add(job)?;
+        }
+        Ok(())
+    }
+
     fn add(&mut self, job: Job) -> Result<(), String> {
         match job {
             Job::Append { entries, last, flushed } => {
@@ -247,13 +256,13 @@ impl Step {
         Ok(())
     }
 
-    fn write(&self, context: &WriterContext) -> Result<(), String> {
+    async fn write(&self, context: &WriterContext, thread: &Blocker) -> Result<(), String> {
         if self.batch.is_empty() {
             return Ok(());
         }
         let durability = if self.synced { database::Durability::Synced } else { database::Durability::Ordered };
         let began = Instant::now();
-        context.storage.write(&self.batch, durability).map_err(|error| error.to_string())?;
+        thread.block(|| context.storage.write(&self.batch, durability)).await.map_err(|error| error.to_string())?;
         if self.synced {
             context.counters.fsync(began.elapsed());
         }

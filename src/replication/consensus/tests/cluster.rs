@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::types::LogId;
-use crate::{Consensus, Leadership, Member, Options, Role, Timers, codec};
+use crate::{Consensus, Leadership, Limits, Member, Options, Role, Timers, TlsDialer, TlsListener, codec};
 
 /// Deadline of all waits, longer than anything here takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -152,11 +152,10 @@ impl Cluster {
             id: node.id,
             member: node.member(),
             other_masters: self.other_masters.clone(),
-            listener,
-            tls_server: tls::peer_server(&trust, Arc::clone(&peer)).unwrap(),
-            tls_client: tls::peer_client(&trust, peer).unwrap(),
+            listener: Box::new(TlsListener::new(listener, tls::peer_server(&trust, Arc::clone(&peer)).unwrap())),
+            dialer: Arc::new(TlsDialer(tls::peer_client(&trust, peer).unwrap())),
             timers: Timers::default(),
-            snapshot_every: self.snapshot_every,
+            limits: Limits { snapshot_every: self.snapshot_every, ..Limits::default() },
             incarnation: base::random::u128(),
             sealer: None,
             announced: Arc::new(|_| Ok(())),
@@ -277,8 +276,7 @@ impl Node {
 
     /// Size of its largest temporary file: a snapshot that it is receiving.
     pub fn receiving(&self) -> u64 {
-        let folder = self.live().storage.snapshots().temporary_path();
-        let files = std::fs::read_dir(folder.parent().unwrap()).unwrap().map(|file| file.unwrap());
+        let files = std::fs::read_dir(self.dir.join("snapshots")).unwrap().map(|file| file.unwrap());
         let temporary = files.filter(|file| file.path().extension().is_some_and(|end| end == "tmp"));
         // A file that was renamed meanwhile has no length.
         temporary.filter_map(|file| Some(file.metadata().ok()?.len())).max().unwrap_or(0)

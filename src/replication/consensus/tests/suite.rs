@@ -46,7 +46,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
         let writer = Writer::start(context).unwrap();
         let (machine, _, _) =
             StateMachine::load(storage.clone(), writer.clone(), Arc::clone(&durability), counters, None).unwrap();
-        Ok((folder, LogStore::new(0, storage, writer, durability), machine))
+        Ok((folder, LogStore::new(0, crate::Limits::default(), storage, writer, durability), machine))
     }
 }
 
