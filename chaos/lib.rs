@@ -4,14 +4,13 @@
 //! [`harness`].
 
 pub mod campaign;
-pub mod check;
 mod clock;
 mod disk;
 pub mod fleet;
-pub mod history;
 pub mod lease;
 pub mod network;
 
 pub use campaign::Flaw;
+pub use check::{self, history};
 pub use disk::{Disk, Trouble};
 pub use fleet::Fleet;

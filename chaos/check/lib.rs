@@ -5,6 +5,7 @@
 
 mod coverage;
 mod facts;
+pub mod history;
 mod linear;
 mod lists;
 #[cfg(test)]
@@ -26,7 +27,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 pub use coverage::{Wanted, coverage};
-pub use harness::Finding;
 pub use linear::linear;
 pub use lists::lists;
 pub use recovered::recovered;
@@ -39,6 +39,24 @@ use crate::history::{Answer, Call, History, Operation};
 pub const STATES_MAX: u64 = 500_000;
 /// Findings of one rule that are told in full.
 const FINDINGS_MAX: usize = 10;
+
+/// A violation of an invariant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The broken rule.
+    pub rule: &'static str,
+    /// What happened, in plain words.
+    pub text: String,
+    /// The lines of the history that show it.
+    pub excerpt: Vec<String>,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.rule, self.text)?;
+        self.excerpt.iter().try_for_each(|line| write!(formatter, "\n    {line}"))
+    }
+}
 
 /// What a checker says.
 #[derive(Debug, Clone, PartialEq, Eq)]

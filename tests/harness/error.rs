@@ -1,24 +1,6 @@
 //! Errors of starting and driving clusters. What a cluster does wrong is a finding.
 
-use std::fmt;
-
-/// A violation of an invariant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// The broken rule.
-    pub rule: &'static str,
-    /// What happened, in plain words.
-    pub text: String,
-    /// The lines of the history that show it.
-    pub excerpt: Vec<String>,
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}: {}", self.rule, self.text)?;
-        self.excerpt.iter().try_for_each(|line| write!(formatter, "\n    {line}"))
-    }
-}
+pub use check::Finding;
 
 /// What the programs and tests can meet.
 #[derive(Debug, thiserror::Error)]

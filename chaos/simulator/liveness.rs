@@ -1,0 +1,158 @@
+//! Liveness, checked after the steps of a plan. First a random quorum is healed, and all other faults become permanent:
+//! healing everything at once would hide a leader that keeps others from working. Then everything is healed but the
+//! limits on bandwidth, and all masters must converge.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use database::engine::Family;
+use rand::seq::SliceRandom;
+use tokio::time::Instant;
+
+use crate::clients::write_event;
+use crate::machine::Machine;
+use crate::outcome::{Checked, Ending, ensure};
+use crate::plan::Action;
+use crate::shared::{Shared, now};
+use crate::trace;
+use crate::world::World;
+
+/// Time in which each master of a healed quorum must serve a write and a read.
+const QUORUM_DEADLINE: u64 = 10_000;
+/// Time in which all masters must converge, beside what their links need to carry the data.
+const CONVERGENCE_DEADLINE: u64 = 20_000;
+
+/// Finds out which masters serve a write and then a read.
+#[derive(Default)]
+struct Probes {
+    served: Shared<BTreeSet<u64>>,
+    /// Each has a second owner while a probe is under way.
+    attempts: BTreeMap<u64, Arc<()>>,
+}
+
+impl Probes {
+    /// Whether the master has served; if not, it is probed again.
+    fn has_served(&mut self, machine: &Machine) -> bool {
+        let (id, served) = (machine.id, self.served.clone());
+        let attempt = Arc::clone(self.attempts.entry(id).or_default());
+        if served.lock().contains(&id) {
+            return true;
+        }
+        if Arc::strong_count(&attempt) == 2 {
+            machine.spawn(|master| async move {
+                let deadline = || Instant::now() + Duration::from_secs(2);
+                if write_event(&master, "reason", 1).await && master.store.fresh(deadline()).await.is_ok() {
+                    served.lock().insert(id);
+                }
+                drop(attempt);
+            });
+        }
+        false
+    }
+
+    /// Those of these masters that have not served yet.
+    fn waiting(&mut self, world: &World, masters: &BTreeSet<u64>) -> Vec<u64> {
+        let machines = world.masters().filter(|machine| masters.contains(&machine.id) && !world.is_removed(machine.id));
+        machines.filter(|machine| !self.has_served(machine)).map(|machine| machine.id).collect()
+    }
+}
+
+impl World {
+    /// Heals a random quorum, which must then serve.
+    pub fn check_quorum_serves(&mut self) -> Checked {
+        let mut order: Vec<u64> = self.masters().map(|machine| machine.id).collect();
+        order.shuffle(&mut self.random);
+        let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
+        self.run_until(10 * QUORUM_DEADLINE, |world| {
+            if world.heal_quorum(&mut quorum, &order)? {
+                since = now();
+            }
+            let waiting = probes.waiting(world, &quorum);
+            let is_late = now() > since + QUORUM_DEADLINE && !waiting.is_empty();
+            if is_late && world.is_served_from_outside(&quorum, &mut probes)? {
+                return Ok(true);
+            }
+            ensure!(!is_late, "quorum-does-not-serve", "of the healed masters {quorum:?}, {waiting:?} have not served");
+            Ok(waiting.is_empty())
+        })?;
+        Ok(())
+    }
+
+    /// Heals masters in this order until they are a quorum, also after a membership change. Returns whether it healed
+    /// any.
+    fn heal_quorum(&mut self, quorum: &mut BTreeSet<u64>, order: &[u64]) -> Checked<bool> {
+        let usable = self.usable();
+        quorum.retain(|id| usable.contains(id));
+        if self.is_quorum(quorum) {
+            return Ok(false);
+        }
+        let voters = self.logs.possible_voters(usable.iter().copied());
+        let votes =
+            |id: &&u64| usable.contains(id) && voters.iter().flat_map(|sets| sets.iter()).any(|set| set.contains(id));
+        for id in order.iter().filter(votes) {
+            if !self.is_quorum(quorum) {
+                quorum.insert(*id);
+            }
+        }
+        if !self.is_quorum(quorum) {
+            return Err(Ending::Excused("too many masters are lost for a quorum".into()));
+        }
+        trace::note(None, format_args!("HEALED {quorum:?}; all other faults stay"));
+        self.faults.healed.extend(quorum.iter().map(|id| *id as usize - 1));
+        self.apply_faults();
+        Ok(true)
+    }
+
+    /// With more than three voters, a leader outside the healed quorum may be connected to as many masters as any other
+    /// one. Then it is enough that some quorum serves.
+    fn is_served_from_outside(&mut self, quorum: &BTreeSet<u64>, probes: &mut Probes) -> Checked<bool> {
+        if quorum.len() <= 2 || quorum.contains(&(self.leader() as u64 + 1)) {
+            return Ok(false);
+        }
+        self.run_until(QUORUM_DEADLINE / 2, |world| {
+            probes.waiting(world, &world.usable());
+            Ok(world.is_quorum(&probes.served.lock()))
+        })
+    }
+
+    /// Heals everything but the limits on bandwidth. All masters must then serve, and reach the same entry.
+    pub fn check_convergence(&mut self) -> Checked {
+        trace::note(None, format_args!("HEALED everything but the bandwidth"));
+        self.faults.active.retain(|fault| fault.action == Action::Throttle);
+        self.faults.healed.clear();
+        self.apply_faults();
+        self.clients.iter().for_each(|clients| clients.lock().are_stopped = true);
+        let deadline = CONVERGENCE_DEADLINE + 4 * self.time_to_copy_a_disk();
+        let (mut probes, mut behind) = (Probes::default(), Vec::new());
+        let has_converged = self.run_until(deadline, |world| {
+            let members: BTreeSet<u64> =
+                world.masters().map(|one| one.id).filter(|id| !world.is_removed(*id)).collect();
+            if !world.is_quorum(&world.masters().map(|machine| machine.id).collect()) {
+                return Err(Ending::Excused("too many masters are lost for a quorum".into()));
+            }
+            behind = probes.waiting(world, &members);
+            let newest = world.logs.applied.len() as u64 - 1;
+            let is_level =
+                |machine: &Machine| machine.status().is_some_and(|own| own.last_applied == newest && !own.rolled_back);
+            behind.extend(world.masters().filter(|one| members.contains(&one.id) && !is_level(one)).map(|one| one.id));
+            Ok(behind.is_empty() && world.operator.pending().next().is_none())
+        })?;
+        let pending: Vec<_> = self.operator.pending().collect();
+        ensure!(
+            has_converged,
+            "no-convergence",
+            "after {deadline} ms, {behind:?} are behind and {pending:?} are pending"
+        );
+        Ok(())
+    }
+
+    /// How long the slowest link needs for the log and the state of the largest disk.
+    fn time_to_copy_a_disk(&self) -> u64 {
+        let size =
+            |machine: &Machine| Family::all().map(|family| machine.disk().lock().durable().bytes_of(family)).sum();
+        let bytes: usize = self.machines.iter().map(size).max().unwrap_or(0);
+        let slowest = self.faults.active.iter().map(|fault| fault.value.div_ceil(8).max(1)).min();
+        slowest.map_or(0, |bytes_per_ms| bytes as u64 / bytes_per_ms)
+    }
+}

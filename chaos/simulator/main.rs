@@ -1,0 +1,175 @@
+//! A deterministic simulator for the replicated log. The real `consensus`, `state`, `store` and `database` (above
+//! RocksDB) run in one thread, under virtual time and seeded faults. See `docs/simulator.md`.
+
+mod child;
+mod clients;
+mod disk;
+mod faults;
+mod host;
+mod invariants;
+mod liveness;
+mod machine;
+mod network;
+mod operator;
+mod outcome;
+mod plan;
+mod rollback;
+mod run;
+mod search;
+mod shared;
+mod shrink;
+mod steps;
+mod trace;
+mod world;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+
+use outcome::Ending;
+use plan::Plan;
+use shared::Shared;
+use trace::Detail;
+
+#[derive(Parser)]
+#[command(about = "Deterministic simulation of the replicated log")]
+enum Command {
+    /// Run seeds until one breaks an invariant, and shrink its plan
+    Search {
+        /// The first seed [default: a random one]
+        #[arg(long)]
+        from: Option<u64>,
+        /// Stop after so many seeds
+        #[arg(long, default_value_t = u32::MAX.into())]
+        seeds: u64,
+        /// Stop after so many minutes
+        #[arg(long, default_value_t = 5)]
+        minutes: u32,
+        /// Go on after a violation
+        #[arg(long)]
+        keep_going: bool,
+        /// Do not shrink the plans that fail
+        #[arg(long)]
+        no_shrink: bool,
+    },
+    /// Print a plan and its trace
+    Replay {
+        /// A seed, or the file of a plan
+        plan: String,
+        /// How much of the trace to print
+        #[arg(long, default_value = "events")]
+        trace: Detail,
+    },
+    /// Shrink a plan that breaks an invariant
+    Shrink {
+        /// A seed, or the file of a plan
+        plan: String,
+    },
+    /// Run plans under several schedules each
+    Plans {
+        /// Files of plans
+        files: Vec<PathBuf>,
+        /// Schedules for each plan, beginning with its own
+        #[arg(long, default_value_t = 20)]
+        schedules: u64,
+    },
+    #[command(hide = true)]
+    Child { trace: Detail },
+}
+
+fn main() -> ExitCode {
+    let passed = match Command::parse() {
+        Command::Search { from, seeds, minutes, keep_going, no_shrink } => {
+            let from = from.unwrap_or_else(|| base::random::below(1 << 30) as u64);
+            search(
+                from..from.saturating_add(seeds),
+                Duration::from_secs(60 * u64::from(minutes)),
+                keep_going,
+                !no_shrink,
+            )
+        }
+        Command::Replay { plan, trace } => load(&plan).and_then(|plan| replay(&plan, trace)),
+        Command::Shrink { plan } => load(&plan).and_then(shrink),
+        Command::Plans { files, schedules } => run_plans(&files, schedules),
+        Command::Child { trace } => child::serve(trace).map(|()| true),
+    };
+    match passed {
+        Ok(passed) => ExitCode::from(u8::from(!passed)),
+        Err(error) => {
+            eprintln!("simulator: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// The plan of a seed, or that in a file.
+fn load(source: &str) -> io::Result<Plan> {
+    source.parse().map_or_else(|_| read(Path::new(source)), |seed| Ok(plan::generate(seed)))
+}
+
+fn read(file: &Path) -> io::Result<Plan> {
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    let plan = text.and_then(|text| text.parse());
+    plan.map_err(|reason| io::Error::other(format!("failed to read the plan {}: {reason}", file.display())))
+}
+
+fn search(seeds: std::ops::Range<u64>, time: Duration, keeps_going: bool, shrinks: bool) -> io::Result<bool> {
+    println!("searching from seed {}", seeds.start);
+    let summary = search::search(seeds, time, keeps_going)?;
+    for (seed, violation) in summary.violations.values().filter_map(|found| found.first()).filter(|_| shrinks) {
+        println!("\nshrinking the plan of seed {seed}; to see its trace: make simulate SEED={seed}");
+        let plan = shrink::shrink(plan::generate(*seed), &violation.invariant)?;
+        println!("\n# {}\n{plan}", violation.invariant);
+    }
+    let missed = summary.missed();
+    if summary.violations.is_empty() && !missed.is_empty() {
+        println!("no seed has reached {}: run more seeds", missed.join(", "));
+    }
+    Ok(summary.violations.is_empty() && missed.is_empty())
+}
+
+fn replay(plan: &Plan, detail: Detail) -> io::Result<bool> {
+    println!("{plan}");
+    let outcome = child::run(plan, detail)?;
+    println!("\n{} entries in {} virtual ms; trace {:016x}", outcome.entries, outcome.virtual_ms, outcome.trace);
+    match &outcome.ending {
+        None => println!("all invariants hold"),
+        Some(Ending::Excused(reason)) => println!("excused: {reason}"),
+        Some(Ending::Violation(violation)) => println!("VIOLATION {violation}"),
+    }
+    Ok(outcome.violation().is_none())
+}
+
+fn shrink(plan: Plan) -> io::Result<bool> {
+    let outcome = child::run(&plan, Detail::Off)?;
+    let violation = outcome.violation().ok_or_else(|| io::Error::other("this plan breaks no invariant"))?;
+    println!("\n# {}\n{}", violation.invariant, shrink::shrink(plan, &violation.invariant)?);
+    Ok(true)
+}
+
+/// A plan passes if no schedule breaks an invariant, and most are not excused.
+fn run_plans(files: &[PathBuf], schedules: u64) -> io::Result<bool> {
+    let mut passed = true;
+    for file in files {
+        let (plan, endings) = (read(file)?, Shared::new(Vec::new()));
+        child::on_all_cores(0..schedules, |offset| {
+            let mut plan = plan.clone();
+            plan.settings.schedule += offset;
+            let ending = child::run(&plan, Detail::Off)?.ending;
+            endings.lock().extend(ending.map(|ending| (plan.settings.schedule, ending)));
+            Ok(true)
+        })?;
+        let endings = endings.lock();
+        let violated = endings.iter().any(|(_, ending)| matches!(ending, Ending::Violation(_)));
+        let holds = !violated && 2 * endings.len() as u64 <= schedules;
+        println!("{} {}", if holds { "ok    " } else { "FAILED" }, file.display());
+        for (schedule, ending) in endings.iter().filter(|_| !holds) {
+            println!("       schedule {schedule}: {ending:?}");
+        }
+        passed &= holds;
+    }
+    Ok(passed)
+}

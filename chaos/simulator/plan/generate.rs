@@ -1,0 +1,159 @@
+//! The plan of a seed. Each seed draws small limits and its own subset of the kinds of faults (swarm testing), because
+//! with all kinds at once some faults keep others from mattering.
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+
+use super::{Action, Moment, Plan, Settings, Step, Target, Trigger};
+use crate::shared::random_stream;
+
+/// Kinds of faults with their weights in a plan that has them.
+const WEIGHTS: [(Action, u32); 33] = [
+    (Action::Kill, 8),
+    (Action::PowerCut, 12),
+    (Action::Stop, 4),
+    (Action::Freeze, 5),
+    (Action::PauseVm, 3),
+    (Action::ClockAhead, 1),
+    (Action::ClockBehind, 1),
+    (Action::Move, 2),
+    (Action::Clone, 1),
+    (Action::Delay, 5),
+    (Action::Throttle, 4),
+    (Action::Stall, 6),
+    (Action::Partition, 10),
+    (Action::Block, 4),
+    (Action::Refuse, 3),
+    (Action::Reset, 5),
+    (Action::HalfOpen, 3),
+    (Action::SlowDisk, 6),
+    (Action::HangDisk, 6),
+    (Action::FailDisk, 2),
+    (Action::RollBack, 4),
+    (Action::DamageSnapshot, 2),
+    (Action::LoseSnapshot, 2),
+    (Action::Add, 3),
+    (Action::Remove, 3),
+    (Action::Replace, 2),
+    (Action::RaiseLevel, 2),
+    (Action::Compact, 3),
+    (Action::Recover, 1),
+    (Action::WriteObject, 2),
+    (Action::WriteEvent, 1),
+    (Action::Burst, 3),
+    (Action::Idle, 2),
+];
+
+/// The plan of a seed.
+pub fn generate(seed: u64) -> Plan {
+    let random = &mut random_stream(seed, "plan");
+    let settings = Settings { schedule: seed & u64::from(u32::MAX), ..settings(random) };
+    let share = pick(random, &[0.15, 0.3, 0.6]);
+    let mut kinds: Vec<(Action, u32)> = WEIGHTS.into_iter().filter(|_| random.random_bool(share)).collect();
+    // Without a fault that changes the leader, the others meet only a quiet cluster.
+    kinds.push((pick(random, &[Action::Kill, Action::PowerCut, Action::Partition]), 6));
+    let actions: Vec<Action> = kinds.iter().flat_map(|(action, weight)| vec![*action; *weight as usize]).collect();
+    let triggered = pick(random, &[0.0, 0.3, 0.6]);
+    let mut steps: Vec<Step> = (0..random.random_range(3..=settings.duration / 300))
+        .map(|_| step(random, &settings, &actions, triggered))
+        .collect();
+    steps.sort_by_key(|step| step.at);
+    Plan { settings, steps, expectations: Vec::new() }
+}
+
+fn settings(random: &mut SmallRng) -> Settings {
+    let default = Settings::default();
+    Settings {
+        schedule: 0,
+        masters: pick(random, &[1, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5]),
+        duration: pick(random, &[3_000, 5_000, 8_000]),
+        clients: pick(random, &[1, 1, 2, 3]),
+        client_pause: pick(random, &[40, 100, 100, 400]),
+        object_bytes: pick(random, &[0, 0, 200, 2_000]),
+        link_delay: pick(random, &[0, 0, 1, 3, 15]),
+        link_jitter: pick(random, &[0, 0, 2, 10]),
+        socket_bytes: pick(random, &[64 << 10, default.socket_bytes, 4 << 20]),
+        sync_time: pick(random, &[1, 2, 8, 25]),
+        snapshot_every: pick(random, &[5, 12, 30, 200]),
+        tail_bytes: pick(random, &[1_000, 20_000, default.tail_bytes]),
+        append_bytes: pick(random, &[1_500, 20_000, default.append_bytes]),
+        append_entries: pick(random, &[2, 8, default.append_entries]),
+        snapshot_chunk_bytes: pick(random, &[16_000, 100_000, default.snapshot_chunk_bytes]),
+        waiting_writes: pick(random, &[2, 16, default.waiting_writes]),
+    }
+}
+
+fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggered: f64) -> Step {
+    let action = pick(random, actions);
+    let shape = action.shape();
+    let trigger = random.random_bool(triggered).then(|| Trigger {
+        moment: pick(random, Moment::ALL),
+        of: pick(random, &[Target::All, Target::All, Target::All, Target::Leader, Target::Others]),
+        after: if random.random_bool(0.6) { 0 } else { scattered(random, 1, 100) },
+    });
+    let first = match trigger {
+        Some(_) if random.random_bool(0.7) => Target::It,
+        _ => target(random, settings, action),
+    };
+    let second = match random.random_range(0..3) {
+        0 => target(random, settings, action),
+        _ => Target::All,
+    };
+    let mut targets = [first, second][..shape.targets].to_vec();
+    if random.random_bool(0.4) {
+        targets.reverse();
+    }
+    let value = match action {
+        Action::ClockAhead | Action::ClockBehind => scattered(random, 1, 100_000),
+        Action::Delay => scattered(random, 2, 400),
+        Action::Throttle => scattered(random, 1_000, 50_000),
+        Action::SlowDisk => scattered(random, 10, 1_500),
+        Action::RollBack => scattered(random, 200, 3_000),
+        Action::WriteObject | Action::WriteEvent => pick(random, &[100, 500, 1_100, 1_500]),
+        Action::Burst => scattered(random, 3, 40),
+        _ => 0,
+    };
+    let duration = match action {
+        _ if !shape.lasts => 0,
+        Action::Throttle => pick(random, &[2_000, 60_000]),
+        _ if random.random_bool(0.08) => 60_000,
+        _ => scattered(random, 30, 3_000),
+    };
+    Step { at: random.random_range(0..settings.duration), trigger, action, targets, value, duration }
+}
+
+fn target(random: &mut SmallRng, settings: &Settings, action: Action) -> Target {
+    let takes_several = matches!(action, Action::Kill | Action::PowerCut | Action::SlowDisk | Action::Move);
+    let masters = settings.masters as usize;
+    match random.random_range(0..10) {
+        0 if takes_several => pick(random, &[Target::All, Target::Others]),
+        0..5 => Target::Leader,
+        5..8 => Target::Follower(random.random_range(1..masters.max(2))),
+        _ => Target::Master(random.random_range(1..=masters)),
+    }
+}
+
+fn pick<T: Copy>(random: &mut SmallRng, choices: &[T]) -> T {
+    choices[random.random_range(0..choices.len())]
+}
+
+/// A number between the bounds, with each doubling as likely as any other.
+fn scattered(random: &mut SmallRng, low: u64, high: u64) -> u64 {
+    let from = low << random.random_range(0..=(high / low).ilog2());
+    random.random_range(from..=(2 * from).min(high))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn seeds_generate_every_action_and_every_trigger() {
+        let steps: Vec<Step> = (0..300).flat_map(|seed| generate(seed).steps).collect();
+        let actions: BTreeSet<Action> = steps.iter().map(|step| step.action).collect();
+        let moments: BTreeSet<Moment> = steps.iter().filter_map(|step| Some(step.trigger?.moment)).collect();
+        assert_eq!((actions.len(), moments.len()), (Action::ALL.len(), Moment::ALL.len()));
+    }
+}

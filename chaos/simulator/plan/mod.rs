@@ -1,0 +1,265 @@
+//! Plans: the settings of a run and its steps. A seed generates one before the run, and its text replays the run.
+
+mod generate;
+mod text;
+
+use serde::{Deserialize, Serialize};
+
+pub use generate::generate;
+
+use crate::outcome::Path;
+
+/// Declares an enum whose variants have names in plans.
+macro_rules! named {
+    ($(#[$meta:meta])* pub enum $name:ident { $($(#[$doc:meta])* $variant:ident = $text:literal,)+ }) => {
+        $(#[$meta])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+        pub enum $name {
+            $($(#[$doc])* $variant,)+
+        }
+
+        impl $name {
+            #[allow(dead_code, reason = "only tests list the variants of some of these enums")]
+            pub const ALL: &[Self] = &[$(Self::$variant,)+];
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                out.pad(match self {
+                    $(Self::$variant => $text,)+
+                })
+            }
+        }
+
+        impl std::str::FromStr for $name {
+            type Err = String;
+
+            fn from_str(word: &str) -> Result<Self, String> {
+                match word {
+                    $($text => Ok(Self::$variant),)+
+                    _ => Err(format!("`{word}` is not one of: {}", [$($text,)+].join(", "))),
+                }
+            }
+        }
+    };
+}
+pub(crate) use named;
+
+/// One run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    pub settings: Settings,
+    pub steps: Vec<Step>,
+    pub expectations: Vec<Expectation>,
+}
+
+/// The cluster, its load and its limits. Times are virtual milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Settings {
+    /// Seeds all that the plan leaves open: latencies, the clients' calls, the order of machines and tasks.
+    pub schedule: u64,
+    pub masters: u64,
+    /// How long steps may begin and end.
+    pub duration: u64,
+    /// Clients on each master.
+    pub clients: u64,
+    /// Longest pause of a client between two calls.
+    pub client_pause: u64,
+    /// Largest padding of the clients' objects.
+    pub object_bytes: u64,
+    /// Shortest time on a link, in one direction.
+    pub link_delay: u64,
+    /// Most time that is added to it.
+    pub link_jitter: u64,
+    /// Bytes that a connection takes before its writer has to wait.
+    pub socket_bytes: u64,
+    /// Longest sync of a healthy disk.
+    pub sync_time: u64,
+    /// This and the following are those of [`consensus::Limits`].
+    pub snapshot_every: u64,
+    pub tail_bytes: u64,
+    pub append_bytes: u64,
+    pub append_entries: u64,
+    pub snapshot_chunk_bytes: u64,
+    pub waiting_writes: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let limits = consensus::Limits::default();
+        Self {
+            schedule: 0,
+            masters: 3,
+            duration: 5_000,
+            clients: 1,
+            client_pause: 100,
+            object_bytes: 0,
+            link_delay: 0,
+            link_jitter: 0,
+            socket_bytes: 1 << 20,
+            sync_time: 2,
+            snapshot_every: limits.snapshot_every,
+            tail_bytes: limits.tail_bytes as u64,
+            append_bytes: limits.append_bytes as u64,
+            append_entries: limits.append_entries,
+            snapshot_chunk_bytes: limits.snapshot_chunk_bytes,
+            waiting_writes: limits.waiting_writes as u64,
+        }
+    }
+}
+
+impl Settings {
+    pub fn limits(&self) -> consensus::Limits {
+        consensus::Limits {
+            snapshot_every: self.snapshot_every,
+            tail_bytes: self.tail_bytes as usize,
+            append_bytes: self.append_bytes as usize,
+            append_entries: self.append_entries,
+            snapshot_chunk_bytes: self.snapshot_chunk_bytes,
+            waiting_writes: self.waiting_writes as usize,
+        }
+    }
+}
+
+/// One fault, or one act of an operator or a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    /// When it happens, or from when on it waits for its trigger.
+    pub at: u64,
+    pub trigger: Option<Trigger>,
+    pub action: Action,
+    /// As many as the action takes.
+    pub targets: Vec<Target>,
+    /// For an action that takes one.
+    pub value: u64,
+    /// For an action that lasts. One that is not over at the end of the plan becomes permanent.
+    pub duration: u64,
+}
+
+/// Ties a step to the next time that a master reaches a moment of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Trigger {
+    pub moment: Moment,
+    pub of: Target,
+    pub after: u64,
+}
+
+named! {
+    /// A moment of the protocol, as a disk or an observer sees it. Before a write means that it has been issued, and
+    /// after it that it is durable but has not returned.
+    pub enum Moment {
+        BeforeVote = "before-vote",
+        AfterVote = "after-vote",
+        BeforeAppend = "before-append",
+        AfterAppend = "after-append",
+        BeforeTruncate = "before-truncate",
+        AfterTruncate = "after-truncate",
+        BeforePurge = "before-purge",
+        AfterPurge = "after-purge",
+        BeforeInstall = "before-install",
+        AfterInstall = "after-install",
+        BeforeSnapshot = "before-snapshot",
+        AfterSnapshot = "after-snapshot",
+        /// The master has won an election.
+        Elected = "elected",
+        /// Its tenure has begun.
+        Tenure = "tenure",
+    }
+}
+
+/// One or more masters, chosen when the step happens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// By number, from 1, in the order in which they joined.
+    Master(usize),
+    /// The winner of the latest election.
+    Leader,
+    /// By position among the other masters, from 1.
+    Follower(usize),
+    /// The master that fired the trigger; without one, the leader.
+    It,
+    /// All but `It`.
+    Others,
+    All,
+}
+
+named! {
+    /// What a step does. `docs/simulator.md` describes each.
+    pub enum Action {
+        Kill = "kill",
+        PowerCut = "power-cut",
+        Stop = "stop",
+        Freeze = "freeze",
+        PauseVm = "pause-vm",
+        ClockAhead = "clock-ahead",
+        ClockBehind = "clock-behind",
+        Move = "move",
+        Clone = "clone",
+        Delay = "delay",
+        Throttle = "throttle",
+        Stall = "stall",
+        Partition = "partition",
+        Block = "block",
+        Refuse = "refuse",
+        Reset = "reset",
+        HalfOpen = "half-open",
+        SlowDisk = "slow-disk",
+        HangDisk = "hang-disk",
+        FailDisk = "fail-disk",
+        RollBack = "roll-back",
+        DamageSnapshot = "damage-snapshot",
+        LoseSnapshot = "lose-snapshot",
+        Add = "add",
+        Remove = "remove",
+        Replace = "replace",
+        RaiseLevel = "raise-level",
+        Compact = "compact",
+        Recover = "recover",
+        WriteObject = "write-object",
+        WriteEvent = "write-event",
+        Burst = "burst",
+        Idle = "idle",
+    }
+}
+
+/// The arguments of an action.
+pub struct Shape {
+    pub targets: usize,
+    /// The unit of its value, if it takes one.
+    pub unit: Option<&'static str>,
+    pub lasts: bool,
+}
+
+impl Action {
+    pub fn shape(self) -> Shape {
+        let (targets, unit, lasts) = match self {
+            Self::Add | Self::RaiseLevel | Self::Compact => (0, None, false),
+            Self::Idle => (0, None, true),
+            Self::Clone | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
+            Self::Remove | Self::Replace | Self::Recover => (1, None, false),
+            Self::Kill | Self::PowerCut | Self::Stop | Self::Freeze | Self::PauseVm | Self::Move => (1, None, true),
+            Self::HangDisk | Self::FailDisk => (1, None, true),
+            Self::ClockAhead | Self::ClockBehind => (1, Some("s"), true),
+            Self::SlowDisk | Self::RollBack => (1, Some("ms"), true),
+            Self::WriteObject | Self::WriteEvent => (1, Some("kB"), false),
+            Self::Burst => (1, Some("x"), false),
+            Self::Reset | Self::HalfOpen => (2, None, false),
+            Self::Stall | Self::Partition | Self::Block | Self::Refuse => (2, None, true),
+            Self::Delay => (2, Some("ms"), true),
+            Self::Throttle => (2, Some("kbit/s"), true),
+        };
+        Shape { targets, unit, lasts }
+    }
+}
+
+/// What a handwritten plan expects beyond the invariants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expectation {
+    /// The run takes this path.
+    Reached(Path),
+    /// At most so many elections are won while the steps run.
+    Elections(u64),
+    /// No two acknowledged writes are further apart while the steps run.
+    Outage(u64),
+}

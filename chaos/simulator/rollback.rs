@@ -1,0 +1,110 @@
+//! Disks that go back in time, and what Barque promises about them.
+//!
+//! Raft assumes that no master forgets. Barque tolerates it if another master tells the one that went back before it
+//! votes or follows an earlier leader; then it votes again only when it has caught up, or when all voters answer. If
+//! nobody tells it in time, the run is excused.
+
+use consensus::inspect::{LogId, Vote};
+
+use crate::outcome::{Checked, Ending, Path, ensure};
+use crate::shared::now;
+use crate::trace;
+use crate::world::World;
+
+/// Interval between copies of all disks.
+const COPY_EVERY: u64 = 200;
+/// Most copies that are kept.
+const COPIES_MAX: usize = 20;
+/// After this time without a process, a voter has no recent report anywhere.
+const ABSENT_AFTER: u64 = 2_600;
+
+/// A master that has not yet regained what it lost.
+pub struct Rollback {
+    pub master: u64,
+    vote: Vote,
+    last: Option<LogId>,
+    /// It has reported that it was rolled back.
+    was_told: bool,
+}
+
+impl World {
+    pub fn copy_disks(&mut self) {
+        if let Some(copies) =
+            self.copies.as_mut().filter(|_| now().is_multiple_of(COPY_EVERY) && self.clients.is_some())
+        {
+            let images = self.machines.iter().map(|machine| machine.disk().lock().durable().without_cache());
+            copies.push_back((now(), images.collect()));
+            copies.drain(..copies.len().saturating_sub(COPIES_MAX));
+        }
+    }
+
+    /// Cuts the power of a machine and puts its disk back by about `age`, if the others are a quorum. Returns whether it
+    /// did.
+    pub fn roll_back(&mut self, number: usize, age: u64) -> Checked<bool> {
+        let (master, mut others) = (self.machines[number].id, self.usable());
+        others.remove(&master);
+        let mut copies = self.copies.iter().flatten().filter(|(_, images)| images.len() > number);
+        let copy = copies.find(|(at, _)| at + age >= now()).map(|(_, images)| images[number].clone());
+        let Some(image) = copy.filter(|_| self.rollback.is_none() && self.is_quorum(&others)) else { return Ok(false) };
+        self.end_process(number, true)?;
+        let disk = self.logs.disk(master);
+        self.rollback = Some(Rollback { master, vote: disk.vote, last: disk.last(), was_told: false });
+        self.machines[number].disk().lock().restore(&image);
+        self.logs.restore(master, &image)?;
+        // Later copies are of a history that has not happened.
+        self.copies.iter_mut().for_each(|copies| copies.clear());
+        Ok(true)
+    }
+
+    /// Notes that the master has been told, or has regained what it lost.
+    pub fn watch_rollback(&mut self) {
+        let Some(rollback) = &mut self.rollback else { return };
+        let machine = &self.machines[rollback.master as usize - 1];
+        let disk = self.logs.disk(rollback.master);
+        let reports = machine.status().map(|status| status.rolled_back);
+        if reports == Some(true) {
+            rollback.was_told = true;
+            self.reached.insert(Path::RolledBack);
+        }
+        let has_regained = disk.last() >= rollback.last && disk.vote.term >= rollback.vote.term;
+        if machine.is_retired || reports == Some(false) && has_regained {
+            trace::note(Some(machine.number), format_args!("is no longer behind its rollback"));
+            self.rollback = None;
+        }
+    }
+
+    /// Checks a durable write of a master, which had this vote and last entry before it.
+    pub fn check_rolled_back_write(&mut self, master: u64, (vote, last): (Vote, Option<LogId>)) -> Checked {
+        let Some(rollback) = self.rollback.as_ref().filter(|rollback| rollback.master == master) else { return Ok(()) };
+        let (lost_term, lost_last) = (rollback.vote.term, rollback.last);
+        let disk = self.logs.disk(master);
+        let has_voted = disk.vote != vote && !disk.vote.won && disk.vote.master != 0;
+        let follows_earlier_leader = disk.last() != last && disk.vote.term < lost_term;
+        let has_regained = last >= lost_last && vote.term > lost_term;
+        if has_regained || !has_voted && !follows_earlier_leader {
+            return Ok(());
+        }
+        if !self.machines[master as usize - 1].status().is_some_and(|status| status.rolled_back) {
+            // Also when it has caught up with a leader that had not yet sent it all that it once had.
+            let was_told = rollback.was_told;
+            return if was_told {
+                Ok(())
+            } else {
+                Err(Ending::Excused(format!("nobody told m{master} of its rollback")))
+            };
+        }
+        let voters = self.logs.possible_voters(self.masters().map(|machine| machine.id));
+        let is_absent = |id: &u64| {
+            let machine = &self.machines[*id as usize - 1];
+            let always_votes = voters.iter().all(|sets| sets.iter().any(|set| set.contains(id)));
+            always_votes && machine.process.is_none() && machine.ended_at + ABSENT_AFTER < now()
+        };
+        let absent = (1..=self.machines.len() as u64).find(is_absent).filter(|_| has_voted);
+        ensure!(
+            absent.is_none(),
+            "vote-after-rollback",
+            "m{master} votes before it has caught up, with {absent:?} absent"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! One run, in this process: forms the cluster, carries out the plan, checks liveness and what the clients observed.
+
+use std::sync::{Mutex, PoisonError};
+
+use check::Verdict;
+use check::history::History;
+
+use crate::clients;
+use crate::disk::Image;
+use crate::outcome::{Checked, Ending, Outcome, ensure, violation};
+use crate::plan::{Expectation, Plan};
+use crate::shared::{Shared, begin_plan, now, plan_time};
+use crate::steps::Script;
+use crate::trace::{self, Detail};
+use crate::world::World;
+
+/// Time in which a cluster without faults must be formed.
+const FORMATION_DEADLINE: u64 = 20_000;
+
+/// The first panic of a task since it was last taken.
+static PANIC: Mutex<Option<String>> = Mutex::new(None);
+
+pub fn take_panic() -> Option<String> {
+    PANIC.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+/// Runs a plan. Virtual time and the trace belong to the process, so it can be called only once.
+pub fn run(plan: &Plan, detail: Detail) -> Outcome {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| panic.to_string());
+        report(panic);
+    }));
+    trace::begin(detail);
+    let mut world = World::new(plan);
+    let ending = phases(&mut world, plan, detail).err();
+    collect_paths(&mut world);
+    let (trace, entries, reached) = (trace::digest(), world.logs.applied.len() as u64, world.reached.clone());
+    // Dropping it would run the destructors of all tasks, outside their machines.
+    std::mem::forget(world);
+    Outcome { ending, trace, virtual_ms: now(), entries, reached }
+}
+
+fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
+    form_cluster(world)?;
+    begin_plan();
+    trace::show(detail);
+    let clients = world.clients.insert(Shared::default()).clone();
+    world.machines.iter().for_each(|machine| clients::start(&clients, machine, &plan.settings));
+    let terms = world.logs.leaders.len();
+    world.script = Script::new(&plan.steps);
+    (0..plan.settings.duration).try_for_each(|_| world.step())?;
+    world.script = Script::default();
+    let (elections, outage) = ((world.logs.leaders.len() - terms) as u64, longest_outage(&clients.lock().history));
+
+    world.check_quorum_serves()?;
+    world.check_convergence()?;
+    world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
+    for machine in world.masters() {
+        world.reference.check_stored(machine.id, machine.disk().lock().durable())?;
+    }
+    let mut history = std::mem::take(&mut clients.lock().history);
+    history.watches.push(world.reference.watching.clone());
+    check_history(&history)?;
+
+    collect_paths(world);
+    for expectation in &plan.expectations {
+        let (holds, found) = match *expectation {
+            Expectation::Reached(path) => (world.reached.contains(&path), format!("{:?}", world.reached)),
+            Expectation::Elections(most) => (elections <= most, elections.to_string()),
+            Expectation::Outage(longest) => (outage <= longest, outage.to_string()),
+        };
+        ensure!(holds, "expectation", "expected {expectation:?}, found {found}");
+    }
+    Ok(())
+}
+
+fn form_cluster(world: &mut World) -> Checked {
+    let masters = world.settings.masters as usize;
+    world.add_machine(Image::default());
+    (1..masters).for_each(|_| world.join(None));
+    // A second master gets its vote only with the third.
+    let voters = if masters == 2 { 1 } else { masters };
+    let is_formed = world.run_until(FORMATION_DEADLINE, |world| {
+        Ok(world.machines.iter().all(|machine| {
+            machine.status().is_some_and(|status| {
+                let votes = status.members.iter().filter(|member| member.voter).count();
+                status.quorum && !status.changing && (votes, status.members.len()) == (voters, masters)
+            })
+        }))
+    })?;
+    ensure!(is_formed, "no-cluster", "{masters} masters have not formed a cluster in {FORMATION_DEADLINE} ms");
+    Ok(())
+}
+
+/// The longest time without an acknowledged write so far.
+fn longest_outage(history: &History) -> u64 {
+    let writes = history.operations.iter().filter(|operation| operation.written().is_some());
+    let mut times: Vec<u64> = writes.map(|operation| operation.returned / 1_000_000).chain([0, plan_time()]).collect();
+    times.sort_unstable();
+    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
+}
+
+fn check_history(history: &History) -> Checked {
+    match check::all(history) {
+        Verdict::Holds => Ok(()),
+        Verdict::Violated(findings) => findings.first().map_or(Ok(()), |first| Err(violation(first.rule, first))),
+        Verdict::Undecided(reason) => Err(Ending::Excused(format!("the history is undecided: {reason}"))),
+    }
+}
+
+fn collect_paths(world: &mut World) {
+    (0..world.machines.len()).for_each(|number| world.count_paths(number));
+    world.reached.extend(world.logs.reached.iter().chain(&world.reference.reached));
+}
