@@ -74,6 +74,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn damaged(place: &std::path::Path, reason: impl Into<String>) -> Self {
+        Self::Damaged { place: place.to_owned(), reason: reason.into() }
+    }
+
     pub(crate) fn from_io(place: &std::path::Path, doing: &str, error: &std::io::Error) -> Self {
         Self::Disk { place: place.to_owned(), reason: format!("{doing}: {error}") }
     }

@@ -1,6 +1,7 @@
 //! The data folder: its entries, its permissions and its format version.
 
 use std::fs;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
@@ -11,6 +12,12 @@ pub const FORMAT: u32 = 1;
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 pub(crate) const DATABASE_FOLDER: &str = "db";
 pub(crate) const SNAPSHOT_FOLDER: &str = "snapshots";
+/// In the folder of the database; names its MANIFEST.
+pub(crate) const CURRENT_FILE: &str = "CURRENT";
+/// Records the synced length of the MANIFEST.
+pub(crate) const MANIFEST_MARK: &str = "SEEN";
+/// Records the synced length of the newest file of the write-ahead log.
+pub(crate) const WAL_MARK: &str = "WAL";
 
 /// Creates a folder, and those above it, that only its owner may enter: it holds the whole state of the cluster, and
 /// RocksDB's files are readable for everyone who reaches them.
@@ -19,23 +26,43 @@ pub(crate) fn make_private(folder: &Path) -> Result<(), Error> {
     made.map_err(|error| Error::from_io(folder, "creating the directory", &error))
 }
 
+/// Whether the folder has an entry that is created only after its database was opened.
+pub(crate) fn was_opened(dir: &Path) -> bool {
+    [MANIFEST_MARK, WAL_MARK, SNAPSHOT_FOLDER].iter().any(|name| dir.join(name).exists())
+}
+
 /// Fails unless the folder has a known format; a new one gets the present format.
 pub(crate) fn check_format(dir: &Path) -> Result<(), Error> {
     let file = dir.join(FORMAT_FILE);
-    match fs::read_to_string(&file) {
-        Ok(text) => match text.trim().parse::<u32>() {
-            Ok(found) if found == FORMAT => Ok(()),
-            _ => Err(Error::Format { file, found: text.trim().chars().take(32).collect(), known: FORMAT }),
-        },
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            if dir.join(DATABASE_FOLDER).join("CURRENT").exists() {
-                return Err(Error::Damaged { place: file, reason: "it is missing, but the database exists".into() });
-            }
-            fs::write(&file, format!("{FORMAT}\n"))
-                .and_then(|()| fs::File::open(&file)?.sync_all())
-                .and_then(|()| fs::File::open(dir)?.sync_all())
-                .map_err(|error| Error::from_io(&file, "writing", &error))
+    let bytes = read_if_present(&file)?.unwrap_or_default();
+    if bytes.is_empty() {
+        let has_database = fs::read_dir(dir.join(DATABASE_FOLDER)).is_ok_and(|mut entries| entries.next().is_some());
+        if has_database || was_opened(dir) {
+            return Err(Error::damaged(&file, "it is missing or empty, but the database was in use"));
         }
-        Err(error) => Err(Error::from_io(&file, "reading", &error)),
+        return replace(dir, FORMAT_FILE, format!("{FORMAT}\n").as_bytes());
     }
+    match String::from_utf8_lossy(&bytes).trim().parse::<u32>() {
+        Ok(FORMAT) => Ok(()),
+        Ok(found) if found > FORMAT => Err(Error::Format { file, found: found.to_string(), known: FORMAT }),
+        _ => Err(Error::damaged(&file, "it contains no format version")),
+    }
+}
+
+/// The content of a file; `None` if it does not exist.
+pub(crate) fn read_if_present(file: &Path) -> Result<Option<Vec<u8>>, Error> {
+    match fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(|error| Error::from_io(file, "reading", &error)),
+    }
+}
+
+/// Replaces a file durably: after a crash it is the old or the new one.
+pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
+    let (file, temporary) = (dir.join(name), dir.join(format!("{name}.tmp")));
+    fs::File::create(&temporary)
+        .and_then(|mut out| out.write_all(bytes).and_then(|()| out.sync_all()))
+        .and_then(|()| fs::rename(&temporary, &file))
+        .and_then(|()| fs::File::open(dir)?.sync_all())
+        .map_err(|error| Error::from_io(&file, "writing", &error))
 }

@@ -9,8 +9,9 @@ use crate::closed::{Closed, ClosedOnDrop};
 use crate::engine::{APPLIED_KEY, Change, Engine, Family, PROGRESS_KEY, PURGED_KEY, VOTE_KEY};
 use crate::error::Error;
 use crate::files::{Files, LocalFiles};
-use crate::folder::{DATABASE_FOLDER, FORMAT_FILE, SNAPSHOT_FOLDER, check_format, make_private};
+use crate::folder::{CURRENT_FILE, DATABASE_FOLDER, FORMAT_FILE, SNAPSHOT_FOLDER, check_format, make_private};
 use crate::rocks::Rocks;
+use crate::rocks::lock::FolderLock;
 use crate::snapshot::Snapshots;
 
 /// Storage of one master, in its data folder. Cheap to clone; the folder is released with the last clone.
@@ -43,8 +44,8 @@ impl CompactionSpace {
 }
 
 impl Storage {
-    /// Opens the data folder, or creates it. Recovers from a torn end of the write-ahead log (a crash), and from no
-    /// other damage.
+    /// Opens the data folder, or creates it. Recovers from a torn end of the write-ahead log or of the MANIFEST (a
+    /// crash), and from no other damage. The dropped bytes are kept in a file `TORN-*` in the folder.
     ///
     /// # Errors
     /// [`Error::InUse`], [`Error::Format`], [`Error::Damaged`] and [`Error::Disk`], each with the file and the remedy.
@@ -56,10 +57,12 @@ impl Storage {
     /// it held could be given twice.
     ///
     /// # Errors
-    /// [`Error::Damaged`] for a folder that is gone or empty.
+    /// [`Error::Damaged`] for a folder that is gone or empty, or that has lost its database.
     pub fn must_exist(dir: &Path) -> Result<(), Error> {
         if dir.join(FORMAT_FILE).exists() {
-            return Ok(());
+            let current = dir.join(DATABASE_FOLDER).join(CURRENT_FILE);
+            let missing = || Error::damaged(&current, "it is missing, but the database was in use");
+            return current.exists().then_some(()).ok_or_else(missing);
         }
         let reason = "it is gone or empty, and this master has given votes and acknowledged writes from it".into();
         Err(Error::Damaged { place: dir.to_owned(), reason })
@@ -131,7 +134,8 @@ impl Storage {
         CompactionSpace(Arc::downgrade(&self.inner))
     }
 
-    /// Writes a batch, all of it or none.
+    /// Writes a batch, all of it or none. One that changes the log or the vote must be [`Durability::Synced`]: the
+    /// recovery from a power cut relies on that to tell a torn write from damage.
     ///
     /// # Errors
     /// [`Error::Disk`] when the disk is full or fails, [`Error::Damaged`] when the database is. The process must end.
@@ -172,8 +176,9 @@ impl Storage {
 /// Checks or creates the data folder, and opens its database.
 pub(crate) fn open_rocks(dir: &Path) -> Result<Arc<Rocks>, Error> {
     make_private(dir)?;
+    let lock = FolderLock::acquire(dir)?;
     check_format(dir)?;
-    let rocks = Rocks::open(dir)?;
+    let rocks = Rocks::open(dir, lock)?;
     make_private(&dir.join(SNAPSHOT_FOLDER))?;
     Ok(Arc::new(rocks))
 }

@@ -3,15 +3,10 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use nix::errno::Errno;
-use nix::fcntl::{FcntlArg, fcntl};
-use nix::libc;
-
+use super::lock::{LOCK, lock_database};
 use crate::error::Error;
 use crate::folder::{DATABASE_FOLDER, make_private};
 
-/// The file that RocksDB locks while a database is open.
-const LOCK: &str = "LOCK";
 /// Extension of tables, which are never changed.
 const TABLE: &str = "sst";
 
@@ -21,14 +16,7 @@ const TABLE: &str = "sst";
 /// # Errors
 /// [`Error::InUse`] when a process uses the folder, [`Error::Disk`] when it cannot be read or written.
 pub fn copy(from: &Path, to: &Path) -> Result<File, Error> {
-    let lock = from.join(DATABASE_FOLDER).join(LOCK);
-    let held = File::options().write(true).open(&lock).map_err(|error| Error::from_io(&lock, "opening", &error))?;
-    let whole =
-        libc::flock { l_type: libc::F_WRLCK as i16, l_whence: libc::SEEK_SET as i16, l_start: 0, l_len: 0, l_pid: 0 };
-    fcntl(&held, FcntlArg::F_SETLK(&whole)).map_err(|errno| match errno {
-        Errno::EACCES | Errno::EAGAIN => Error::InUse { dir: from.to_owned(), reason: "it is locked".into() },
-        errno => Error::from_io(&lock, "locking", &errno.into()),
-    })?;
+    let held = lock_database(from)?;
     make_private(to)?;
     copy_files(from, to)?;
     copy_files(&from.join(DATABASE_FOLDER), &to.join(DATABASE_FOLDER))?;

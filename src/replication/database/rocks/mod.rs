@@ -9,18 +9,30 @@
 
 pub mod copy;
 mod corruption;
+mod format;
+mod listing;
+pub mod lock;
 mod manifest;
+mod mark;
+mod repair;
+mod replay;
+mod torn;
+mod verify;
 mod wal;
+
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use rocksdb::properties::{CURRENT_SUPER_VERSION_NUMBER, LIVE_SST_FILES_SIZE};
+use rocksdb::properties::{BACKGROUND_ERRORS, CURRENT_SUPER_VERSION_NUMBER, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode,
     LogLevel, Options, WriteBatch, WriteOptions,
 };
 
+use self::lock::FolderLock;
 use crate::batch::{Durability, Table};
 use crate::engine::{Change, Engine, Family, Scan};
 use crate::error::Error;
@@ -62,14 +74,19 @@ pub(crate) struct Rocks {
     /// Number of memtables begun when the newest file of the write-ahead log was recorded (see `wal`); held while
     /// writing.
     recorded: Mutex<Option<u64>>,
+    /// The last field, so that it is released after the database is closed.
+    _lock: FolderLock,
 }
 
 impl Rocks {
     /// Opens the database in the data folder `dir`, or creates it.
-    pub fn open(dir: &Path) -> Result<Self, Error> {
+    pub fn open(dir: &Path, mut lock: FolderLock) -> Result<Self, Error> {
         let place = dir.join(DATABASE_FOLDER);
-        manifest::check(dir, &place)?;
-        wal::check(dir, &place)?;
+        let torn = verify::verify(dir, &place)?;
+        if !torn.is_empty() {
+            lock.include_database()?;
+            repair::drop_tails(dir, &torn)?;
+        }
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let families =
             Family::all().map(|family| ColumnFamilyDescriptor::new(family.name(), family_options(family, &cache)));
@@ -77,7 +94,7 @@ impl Rocks {
             corruption::name_file(Error::from_rocks(&place, "opening the database", &error), &place)
         })?;
         manifest::record(dir, &place)?;
-        Ok(Self { db, dir: dir.to_owned(), recorded: Mutex::default() })
+        Ok(Self { db, dir: dir.to_owned(), recorded: Mutex::default(), _lock: lock })
     }
 
     /// Writes the memtable of a column family to a table file.
@@ -168,10 +185,15 @@ impl Engine for Rocks {
 impl Drop for Rocks {
     fn drop(&mut self) {
         let database = self.dir.join(DATABASE_FOLDER);
-        // Older records are weaker checks, not wrong ones.
-        let _ = manifest::record(&self.dir, &database);
-        if self.db.flush_wal(true).is_ok() {
+        // Syncs, flushes and compactions append to the MANIFEST, so they end before it is recorded.
+        let is_synced = self.db.flush_wal(true).is_ok();
+        self.db.cancel_all_background_work(true);
+        // After an error, what the files show may not be on disk. Older records are weaker checks, not wrong ones.
+        if is_synced {
             let _ = wal::record(&self.dir, &database);
+            if matches!(self.db.property_int_value(BACKGROUND_ERRORS), Ok(Some(0))) {
+                let _ = manifest::record(&self.dir, &database);
+            }
         }
     }
 }
@@ -187,7 +209,7 @@ fn database_options() -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
-    // A crash leaves a torn last record; any other damage in the write-ahead log must not be ignored.
+    // Torn tails are already dropped (see `verify`); damage in the write-ahead log must not be ignored.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     // Detects a closed file of the write-ahead log that is missing or shorter than what was synced; for the newest file
     // see `wal`.

@@ -1,4 +1,4 @@
-//! Check of the newest file of the write-ahead log against a record beside the database.
+//! Check of the files of the write-ahead log.
 //!
 //! RocksDB's own list of files (see `manifest`) names only the closed files of that log. When the one in use is gone or
 //! emptied, by a clean-up of `*.log` perhaps, RocksDB opens without its content: a vote or acknowledged writes would be
@@ -7,95 +7,94 @@
 //! it.
 
 use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::manifest;
+use super::listing::{self, Lengths, WAL};
+use super::manifest::Manifest;
+use super::mark::Mark;
+use super::repair::TornTail;
+use super::replay::{Damage, Replay};
 use crate::error::Error;
+use crate::folder::WAL_MARK;
 
-const FILE: &str = "WAL";
-/// Suffix of these files in RocksDB; before it stands their number.
-const ENDING: &str = ".log";
+const LOST: &str = "so votes and acknowledged writes of this master are lost";
 
-/// A file of the write-ahead log: its number, and its length in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Newest {
-    number: u64,
-    bytes: u64,
-}
-
-/// Fails when the newest file of the write-ahead log is missing or shorter than recorded. To be called before the
-/// database is opened.
+/// Checks the files that RocksDB will replay, and returns their torn tails, oldest first.
 ///
 /// # Errors
-/// [`Error::Damaged`] with the file; [`Error::Disk`].
-pub fn check(dir: &Path, database: &Path) -> Result<(), Error> {
-    let file = dir.join(FILE);
-    let damaged = |place: PathBuf, reason: String| Err(Error::Damaged { place, reason });
-    let recorded = match fs::read_to_string(&file) {
-        Ok(text) => match parse(&text) {
-            Some(recorded) => recorded,
-            None => return damaged(file, "it cannot be parsed".into()),
-        },
-        // Written by a release that kept no such record. An open database always has a file, which stays when it is
-        // closed.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && manifest::is_recorded(dir) => {
-            Newest { number: 0, bytes: 0 }
+/// [`Error::Damaged`] with the file that is missing, short or damaged; [`Error::Disk`].
+pub fn check(dir: &Path, database: &Path, manifest: &Manifest) -> Result<Vec<TornTail>, Error> {
+    let recorded = Mark::read(dir, WAL_MARK)?;
+    let found = listing::list(database, WAL)?;
+    let path = |number| database.join(listing::name(number, WAL));
+    let damaged = |Damage { number, reason }| Error::damaged(&path(number), reason);
+    let required = required_lengths(manifest, recorded);
+    check_lengths(&required, &found).map_err(damaged)?;
+    if !has_oldest_file(manifest, recorded, &found) {
+        let reason = format!(
+            "the oldest file of the write-ahead log is missing, or {} is truncated, {LOST}",
+            manifest.path.display()
+        );
+        return Err(Error::damaged(&database.join(format!("*{WAL}")), reason));
+    }
+    let (mut replay, mut torn) = (Replay::new(&manifest.catalog), Vec::new());
+    for (&number, &length) in found.range(manifest.catalog.min_wal..) {
+        let path = path(number);
+        let file = fs::read(&path).map_err(|error| Error::from_io(&path, "reading", &error))?;
+        // A sync covers all older files.
+        let is_older = recorded.is_some_and(|recorded| number < recorded.number);
+        let synced = if is_older { length } else { 0 }.max(required.get(&number).copied().unwrap_or(0));
+        let keep = replay.check_file(number, &file, synced).map_err(damaged)?;
+        if keep < file.len() {
+            torn.push(TornTail { path, number, offset: keep as u64 });
         }
-        // A new folder, or one whose first start was interrupted.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(Error::from_io(&file, "reading", &error)),
-    };
-    // Read after the record: a process that has the folder open may begin the next file meanwhile.
-    let found = newest(database).map_err(|error| Error::from_io(database, "reading the directory", &error))?;
-    let lost = "so votes and acknowledged writes of this master are lost";
-    match found {
-        None if recorded.number == 0 => {
-            damaged(database.join(format!("*{ENDING}")), format!("the write-ahead log is missing, {lost}"))
-        }
-        Some(found) if found.number > recorded.number => Ok(()),
-        Some(found) if found.number == recorded.number && found.bytes >= recorded.bytes => Ok(()),
-        Some(found) if found.number == recorded.number => damaged(
-            database.join(name(recorded.number)),
-            format!("it is truncated to {} of at least {} bytes, {lost}", found.bytes, recorded.bytes),
-        ),
-        _ => damaged(database.join(name(recorded.number)), format!("it is missing, {lost}")),
+    }
+    Ok(torn)
+}
+
+/// The files that must be replayed and whose synced length is known.
+fn required_lengths(manifest: &Manifest, recorded: Option<Mark>) -> Lengths {
+    let mut required = manifest.catalog.closed_wals.clone();
+    if let Some(Mark { number, bytes }) = recorded {
+        required.entry(number).and_modify(|closed| *closed = bytes.max(*closed)).or_insert(bytes);
+    }
+    required.split_off(&manifest.catalog.min_wal)
+}
+
+fn check_lengths(required: &Lengths, found: &Lengths) -> Result<(), Damage> {
+    required.iter().rev().try_for_each(|(&number, synced)| {
+        let reason = match found.get(&number) {
+            None => format!("it is missing, or the MANIFEST is truncated, {LOST}"),
+            Some(bytes) if bytes < synced => format!("it is truncated to {bytes} of at least {synced} bytes, {LOST}"),
+            Some(_) => return Ok(()),
+        };
+        Err(Damage { number, reason })
+    })
+}
+
+/// Whether the file at which the replay must begin exists. RocksDB deletes it only after a synced edit of the MANIFEST
+/// has made it obsolete, so this also detects the loss of that edit.
+fn has_oldest_file(manifest: &Manifest, recorded: Option<Mark>, found: &Lengths) -> bool {
+    if !manifest.is_initialized() {
+        return true;
+    }
+    let min_wal = manifest.catalog.min_wal;
+    let is_set_by_flush = min_wal > manifest.number;
+    match found.range(min_wal..).next() {
+        Some((&oldest, _)) if is_set_by_flush => oldest == min_wal,
+        // An opening stores only a lower bound, and creates its file before its MANIFEST.
+        Some((&oldest, _)) => oldest < manifest.number,
+        // A power cut can undo the creation of a file that was never synced, and the deletion of the one before it.
+        None => is_set_by_flush && recorded.is_some_and(|recorded| found.contains_key(&recorded.number)),
     }
 }
 
 /// Records the newest file, all of which must be on disk.
 ///
 /// # Errors
-/// What the system reported.
-pub fn record(dir: &Path, database: &Path) -> io::Result<()> {
-    let newest = newest(database)?.ok_or(io::ErrorKind::NotFound)?;
-    manifest::replace(dir, FILE, &format!("{} {}\n", newest.number, newest.bytes))
-}
-
-/// The newest file in the folder of the database; `None` also without the folder.
-fn newest(database: &Path) -> io::Result<Option<Newest>> {
-    let entries = match fs::read_dir(database) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entries => entries?,
-    };
-    let mut newest = None;
-    for entry in entries {
-        let entry = entry?;
-        let name = entry.file_name();
-        let number = name.to_str().and_then(|name| name.strip_suffix(ENDING)?.parse::<u64>().ok());
-        newest = newest.max(number.map(|number| (number, entry.path())));
-    }
-    match newest {
-        Some((number, path)) => Ok(Some(Newest { number, bytes: fs::metadata(path)?.len() })),
-        None => Ok(None),
-    }
-}
-
-fn name(number: u64) -> String {
-    format!("{number:06}{ENDING}")
-}
-
-fn parse(text: &str) -> Option<Newest> {
-    let (number, bytes) = text.trim_end().split_once(' ')?;
-    Some(Newest { number: number.parse().ok()?, bytes: bytes.parse().ok()? })
+/// [`Error::Disk`]; [`Error::Damaged`] when there is no file.
+pub fn record(dir: &Path, database: &Path) -> Result<(), Error> {
+    let missing = || Error::damaged(database, "the write-ahead log is missing");
+    let (number, bytes) = listing::list(database, WAL)?.pop_last().ok_or_else(missing)?;
+    Mark { number, bytes }.advance(dir, WAL_MARK)
 }
