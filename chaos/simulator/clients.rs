@@ -32,6 +32,8 @@ pub struct Clients {
     pub are_idle: bool,
     /// They make no more calls.
     pub are_stopped: bool,
+    /// A write was refused because its tenure had ended.
+    pub was_fenced: bool,
     values: u64,
     clients: u32,
     /// The machine on which each watcher of the history runs; `None` while it waits for another master.
@@ -179,7 +181,10 @@ impl Client {
             Ok(Err(store::Error::Refused(Refusal::NotFound(_)))) => Answer::Absent,
             Ok(Err(store::Error::Refused(Refusal::AlreadyExists(_) | Refusal::Changed { .. }))) => Answer::Refused,
             Ok(Err(store::Error::Unknown(_))) | Err(_) => Answer::Unknown,
-            Ok(Err(_)) => Answer::Failed,
+            Ok(Err(error)) => {
+                self.shared.lock().was_fenced |= matches!(error, store::Error::Refused(Refusal::Fenced(_)));
+                Answer::Failed
+            }
         };
         self.finish(operation, answer);
     }

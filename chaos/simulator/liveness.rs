@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use database::engine::Family;
+use rand::Rng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
@@ -63,6 +64,10 @@ impl World {
     pub fn check_quorum_serves(&mut self) -> Checked {
         let mut order: Vec<u64> = self.masters().map(|machine| machine.id).collect();
         order.shuffle(&mut self.random);
+        // Mostly without the leader, whose faults then stay.
+        if self.random.random_bool(0.6) {
+            order.sort_by_key(|id| *id == self.leader() as u64 + 1);
+        }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
         self.run_until(10 * QUORUM_DEADLINE, |world| {
             if world.heal_quorum(&mut quorum, &order)? {

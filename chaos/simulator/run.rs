@@ -7,7 +7,7 @@ use check::history::History;
 
 use crate::clients;
 use crate::disk::Image;
-use crate::outcome::{Checked, Ending, Outcome, ensure, violation};
+use crate::outcome::{Checked, Ending, Outcome, Path, ensure, violation};
 use crate::plan::{Expectation, Plan};
 use crate::shared::{Shared, begin_plan, now, plan_time};
 use crate::steps::Script;
@@ -104,12 +104,15 @@ fn longest_outage(history: &History) -> u64 {
 fn check_history(history: &History) -> Checked {
     match check::all(history) {
         Verdict::Holds => Ok(()),
-        Verdict::Violated(findings) => findings.first().map_or(Ok(()), |first| Err(violation(first.rule, first))),
+        Verdict::Violated(findings) => findings.first().map_or(Ok(()), |first| {
+            Err(violation(first.rule, format_args!("{}\n    {}", first.text, first.excerpt.join("\n    "))))
+        }),
         Verdict::Undecided(reason) => Err(Ending::Excused(format!("the history is undecided: {reason}"))),
     }
 }
 
 fn collect_paths(world: &mut World) {
     (0..world.machines.len()).for_each(|number| world.count_paths(number));
+    world.reached.extend(world.clients.as_ref().filter(|clients| clients.lock().was_fenced).map(|_| Path::Fencing));
     world.reached.extend(world.logs.reached.iter().chain(&world.reference.reached));
 }

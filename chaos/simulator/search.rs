@@ -46,7 +46,7 @@ impl Summary {
             Some(Ending::Violation(violation)) => {
                 let known = self.violations.entry(violation.invariant.clone()).or_default();
                 if known.len() < SHOWN_MAX {
-                    println!("seed {seed}: {violation}");
+                    println!("seed {seed}: {}", violation.to_string().lines().next().unwrap_or_default());
                 }
                 known.push((seed, violation));
             }

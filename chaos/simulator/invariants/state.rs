@@ -72,7 +72,6 @@ impl Reference {
             {
                 let is_fenced = matches!(answer, Err(Refusal::Fenced(_)));
                 ensure!(is_fenced, "write-after-tenure", "entry {index} has a write of the ended tenure {}", token.0);
-                self.reached.insert(Path::Fencing);
             }
         }
         Ok(())

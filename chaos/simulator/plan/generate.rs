@@ -39,10 +39,25 @@ const WEIGHTS: [(Action, u32); 33] = [
     (Action::Compact, 3),
     (Action::Recover, 1),
     (Action::WriteObject, 2),
-    (Action::WriteEvent, 1),
+    (Action::WriteEvent, 3),
     (Action::Burst, 3),
     (Action::Idle, 2),
 ];
+
+/// Faults under which a master is alive but cannot do its job.
+const GRAY_FAILURES: [Action; 9] = [
+    Action::HangDisk,
+    Action::HangDisk,
+    Action::SlowDisk,
+    Action::Stall,
+    Action::Block,
+    Action::Refuse,
+    Action::Partition,
+    Action::Delay,
+    Action::Throttle,
+];
+/// A duration beyond the end of every plan.
+const FOREVER: u64 = 60_000;
 
 /// The plan of a seed.
 pub fn generate(seed: u64) -> Plan {
@@ -54,11 +69,27 @@ pub fn generate(seed: u64) -> Plan {
     kinds.push((pick(random, &[Action::Kill, Action::PowerCut, Action::Partition]), 6));
     let actions: Vec<Action> = kinds.iter().flat_map(|(action, weight)| vec![*action; *weight as usize]).collect();
     let triggered = pick(random, &[0.0, 0.3, 0.6]);
-    let mut steps: Vec<Step> = (0..random.random_range(3..=settings.duration / 300))
+    let mut steps: Vec<Step> = (0..random.random_range(3..=settings.duration / 400))
         .map(|_| step(random, &settings, &actions, triggered))
         .collect();
+    // Faults that are still there when liveness is checked.
+    for _ in 0..pick(random, &[0, 1, 1, 2]) {
+        let at = settings.duration - scattered(random, 50, 2_000);
+        steps.push(Step { at, ..permanent_fault(random, &settings, &GRAY_FAILURES, Target::Leader) });
+    }
+    // Without a spare master, fewer defects are hidden by an election.
+    if random.random_bool(0.25) {
+        steps.push(permanent_fault(random, &settings, &[Action::Kill, Action::PowerCut], Target::Follower(1)));
+    }
     steps.sort_by_key(|step| step.at);
     Plan { settings, steps, expectations: Vec::new() }
+}
+
+fn permanent_fault(random: &mut SmallRng, settings: &Settings, actions: &[Action], victim: Target) -> Step {
+    let mut step = step(random, settings, actions, 0.0);
+    let position = random.random_range(0..step.targets.len());
+    step.targets[position] = victim;
+    Step { duration: FOREVER, ..step }
 }
 
 fn settings(random: &mut SmallRng) -> Settings {
@@ -66,15 +97,15 @@ fn settings(random: &mut SmallRng) -> Settings {
     Settings {
         schedule: 0,
         masters: pick(random, &[1, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5]),
-        duration: pick(random, &[3_000, 5_000, 8_000]),
+        duration: pick(random, &[4_000, 6_000, 9_000]),
         clients: pick(random, &[1, 1, 2, 3]),
-        client_pause: pick(random, &[40, 100, 100, 400]),
+        client_pause: pick(random, &[60, 150, 150, 500]),
         object_bytes: pick(random, &[0, 0, 200, 2_000]),
         link_delay: pick(random, &[0, 0, 1, 3, 15]),
         link_jitter: pick(random, &[0, 0, 2, 10]),
         socket_bytes: pick(random, &[64 << 10, default.socket_bytes, 4 << 20]),
-        sync_time: pick(random, &[1, 2, 8, 25]),
-        snapshot_every: pick(random, &[5, 12, 30, 200]),
+        sync_time: pick(random, &[1, 3, 12, 30]),
+        snapshot_every: pick(random, &[5, 15, 50, 200, 200]),
         tail_bytes: pick(random, &[1_000, 20_000, default.tail_bytes]),
         append_bytes: pick(random, &[1_500, 20_000, default.append_bytes]),
         append_entries: pick(random, &[2, 8, default.append_entries]),
@@ -109,26 +140,33 @@ fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggere
         Action::Throttle => scattered(random, 1_000, 50_000),
         Action::SlowDisk => scattered(random, 10, 1_500),
         Action::RollBack => scattered(random, 200, 3_000),
-        Action::WriteObject | Action::WriteEvent => pick(random, &[100, 500, 1_100, 1_500]),
+        Action::WriteObject | Action::WriteEvent => pick(random, &[100, 500, 1_100, 1_500, 1_500]),
         Action::Burst => scattered(random, 3, 40),
         _ => 0,
     };
     let duration = match action {
         _ if !shape.lasts => 0,
-        Action::Throttle => pick(random, &[2_000, 60_000]),
-        _ if random.random_bool(0.08) => 60_000,
-        _ => scattered(random, 30, 3_000),
+        Action::Throttle => pick(random, &[2_000, FOREVER]),
+        _ => match random.random_range(0..20) {
+            0 => FOREVER,
+            1..7 => scattered(random, 30, 400),
+            7..16 => random.random_range(400..1_500),
+            _ => random.random_range(1_500..4_000),
+        },
     };
     Step { at: random.random_range(0..settings.duration), trigger, action, targets, value, duration }
 }
 
 fn target(random: &mut SmallRng, settings: &Settings, action: Action) -> Target {
-    let takes_several = matches!(action, Action::Kill | Action::PowerCut | Action::SlowDisk | Action::Move);
+    let takes_several = matches!(
+        action,
+        Action::Kill | Action::PowerCut | Action::SlowDisk | Action::Move | Action::Partition | Action::Freeze
+    );
     let masters = settings.masters as usize;
     match random.random_range(0..10) {
-        0 if takes_several => pick(random, &[Target::All, Target::Others]),
-        0..5 => Target::Leader,
-        5..8 => Target::Follower(random.random_range(1..masters.max(2))),
+        0..2 if takes_several => pick(random, &[Target::All, Target::Others, Target::Others]),
+        0..6 => Target::Leader,
+        6..9 => Target::Follower(random.random_range(1..masters.max(2))),
         _ => Target::Master(random.random_range(1..=masters)),
     }
 }
