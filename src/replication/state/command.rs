@@ -137,7 +137,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// About how many bytes the transaction takes in the log.
+    /// The bytes of its objects, and a fixed amount for each change and precondition: what limits for users count.
     pub fn size(&self) -> usize {
         let changes: usize = self
             .changes
@@ -148,6 +148,15 @@ impl Transaction {
             })
             .sum();
         64 + 128 * self.preconditions.len() + changes
+    }
+
+    /// The bytes that it takes in the log. Keys and indexed metadata repeat parts of an object, so this can be several
+    /// times its [size](Self::size).
+    pub fn encoded_size(&self) -> usize {
+        let mut size = SizeWriter::default();
+        // Counting cannot fail.
+        let _ = bincode::serde::encode_into_writer(self, &mut size, bincode::config::standard());
+        size.bytes_written
     }
 }
 

@@ -50,6 +50,9 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 /// of every master, holds at least one.
 pub const TRANSACTION_BYTES_MAX: usize = 3 << 19;
 
+/// Largest transaction as [`Transaction::encoded_size`] counts. Masters up to release 0.3.0 accept no message above 4 MiB.
+const ENCODED_BYTES_MAX: usize = 7 << 19;
+
 /// How much larger a transaction may be that writes a terminating object: deletion adds a timestamp, finalizers and
 /// conditions, also to an object that is at the limit.
 const DELETION_RESERVE_BYTES: usize = 16 << 10;
@@ -59,15 +62,12 @@ const DELETION_RESERVE_BYTES: usize = 16 << 10;
 /// # Errors
 /// [`Error::TooLarge`].
 pub fn check_size(transaction: &Transaction) -> Result<(), Error> {
-    let size = transaction.size();
     let is_deleting =
         |change: &state::Change| matches!(change, state::Change::Put { object, .. } if object.meta.deleting);
     let reserve = if transaction.changes.iter().any(is_deleting) { DELETION_RESERVE_BYTES } else { 0 };
-    if size > TRANSACTION_BYTES_MAX + reserve {
-        Err(Error::TooLarge { size, max: TRANSACTION_BYTES_MAX })
-    } else {
-        Ok(())
-    }
+    let within = |size, max| if size > max + reserve { Err(Error::TooLarge { size, max }) } else { Ok(()) };
+    within(transaction.size(), TRANSACTION_BYTES_MAX)?;
+    within(transaction.encoded_size(), ENCODED_BYTES_MAX)
 }
 
 /// Access to the state on one master. Cheap to clone.

@@ -112,6 +112,15 @@ async fn trust_bundle_with_a_maximum_length_name_can_be_read_and_deleted() {
 }
 
 #[tokio::test]
+async fn event_whose_indexed_fields_exceed_a_log_entry_is_rejected() {
+    let world = World::new().await;
+    let event = |field: &str| json!({"metadata": {"generateName": "e"}, "involvedObject": {"namespace": "d"}, field: "x".repeat(1_450_000)});
+    let events = "/api/v1/namespaces/d/events";
+    assert_eq!(world.post(events, &event("message")).await.code, 201);
+    assert_eq!(world.post(events, &event("reportingComponent")).await.code, 413);
+}
+
+#[tokio::test]
 async fn an_object_at_the_size_limit_can_be_deleted() {
     let world = World::new().await;
     let revisions = "/apis/apps/v1/namespaces/d/controllerrevisions";
