@@ -297,8 +297,11 @@ fn corruption_is_rejected_and_reported_but_a_torn_log_tail_is_tolerated() {
     // What a crash leaves: a record that was never whole, so never acknowledged.
     let wal = stopped.files(filled).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     let mut file = std::fs::OpenOptions::new().append(true).open(wal).unwrap();
+    // RocksDB writes no record across the end of a block.
+    let room = 32_768 - file.metadata().unwrap().len() % 32_768;
     let (checksum, length, kind) = ([1, 2, 3, 4], 200_u16.to_le_bytes(), [1]);
-    file.write_all(&[&checksum[..], &length, &kind, &[7; 50]].concat()).unwrap();
+    let record = [&checksum[..], &length, &kind, &[7; 50]].concat();
+    file.write_all(&record[..if room >= 207 { record.len() } else { 3 }]).unwrap();
     drop(file);
     stopped.serves();
 }

@@ -26,7 +26,6 @@ fn import_cycles_do_not_grow() {
         ("crd", 3),
         ("spdy", 3),
         ("state", 3),
-        ("database", 7),
         ("volumes", 2),
     ]
     .into();

@@ -48,6 +48,7 @@ pub(crate) enum Operation {
     Append { index: u64, entry: Vec<u8> },
     Truncate { from: u64 },
     Purge { upto: u64, last_purged: Vec<u8> },
+    ForgetPurged,
     Vote(Vec<u8>),
     Applied(Vec<u8>),
     Progress(Vec<u8>),
@@ -79,6 +80,13 @@ impl Batch {
     /// Removes all log entries up to and including `upto`, and records `last_purged` (its log id) in the same step.
     pub fn purge(&mut self, upto: u64, last_purged: Vec<u8>) {
         self.operations.push(Operation::Purge { upto, last_purged });
+    }
+
+    /// Removes all log entries, and makes the log begin after `last_purged`, or at its very beginning.
+    pub fn reset_log(&mut self, last_purged: Option<Vec<u8>>) {
+        self.truncate(0);
+        self.operations
+            .push(last_purged.map_or(Operation::ForgetPurged, |last_purged| Operation::Purge { upto: 0, last_purged }));
     }
 
     /// Writes the vote.

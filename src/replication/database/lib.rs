@@ -7,6 +7,7 @@
 //! [`Storage`] stands on two traits, [`engine::Engine`] and [`files::Files`], which the simulator implements too.
 
 mod batch;
+mod claim;
 mod closed;
 pub mod engine;
 mod error;

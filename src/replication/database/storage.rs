@@ -153,6 +153,7 @@ impl Storage {
                     changes.push((Family::Log, Change::DeleteRange(index_key(0), index_key(upto.saturating_add(1)))));
                     (Family::Raft, Change::put(PURGED_KEY, last_purged))
                 }
+                Operation::ForgetPurged => (Family::Raft, Change::Delete(PURGED_KEY.into())),
                 Operation::Vote(vote) => (Family::Raft, Change::put(VOTE_KEY, vote)),
                 Operation::Progress(record) => (Family::Raft, Change::put(PROGRESS_KEY, record)),
                 Operation::Applied(applied) => (Family::Meta, Change::put(APPLIED_KEY, applied)),

@@ -59,6 +59,11 @@ impl<'a> Replay<'a> {
         for Record { start, payload, end } in records::all(file) {
             if let Err(fragment) = end {
                 let lost = torn::first_lost_byte(file, fragment).map_err(|problem| damage(fragment, problem))?;
+                // A large write that met a full disk. RocksDB has closed the file in the middle of it, and skips it.
+                let was_closed_here = self.catalog.closed_wals.get(&number) == Some(&(file.len() as u64));
+                if was_closed_here && lost == file.len() && !payload.is_empty() {
+                    return Ok((file.len(), false));
+                }
                 self.hole = Some(damage(fragment, "was synced, but is incomplete"));
                 return Ok((start, self.is_torn_record_synced(file, payload, fragment, lost)));
             }
@@ -126,5 +131,30 @@ impl<'a> Replay<'a> {
                 || (is_in(Family::Raft) && matches!(key, Some(VOTE_KEY | PURGED_KEY)))
                 || (is_in(Family::Meta) && key == Some(GENERATION_KEY))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Batch, Durability, Storage};
+
+    #[test]
+    fn file_that_rocksdb_closed_in_the_middle_of_a_failed_write_is_accepted() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut batch = Batch::new();
+        batch.append(1, vec![7; 100_000]);
+        Storage::open(folder.path()).unwrap().write(&batch, Durability::Synced).unwrap();
+        let paths = folder.path().join("db").read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let wal = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap();
+        let file = &std::fs::read(wal).unwrap()[..70_000];
+        let check = |closed_at: Option<u64>| {
+            let catalog = Catalog {
+                closed_wals: closed_at.map(|length| (4, length)).into_iter().collect(),
+                ..Catalog::default()
+            };
+            Replay::new(&catalog).check_file(4, file, 70_000).ok()
+        };
+        assert_eq!((check(Some(70_000)), check(None)), (Some(70_000), None));
     }
 }

@@ -41,9 +41,9 @@ pub fn check(dir: &Path, database: &Path, manifest: &Manifest) -> Result<Vec<Tor
     for (&number, &length) in found.range(manifest.catalog.min_wal..) {
         let path = path(number);
         let file = fs::read(&path).map_err(|error| Error::from_io(&path, "reading", &error))?;
-        // A sync covers all older files.
+        // A sync covers all older files. One that RocksDB closed after a failed write is longer than what it recorded.
         let is_older = recorded.is_some_and(|recorded| number < recorded.number);
-        let synced = if is_older { length } else { 0 }.max(required.get(&number).copied().unwrap_or(0));
+        let synced = required.get(&number).copied().unwrap_or(if is_older { length } else { 0 });
         let keep = replay.check_file(number, &file, synced).map_err(damaged)?;
         if keep < file.len() {
             torn.push(TornTail { path, number, offset: keep as u64 });

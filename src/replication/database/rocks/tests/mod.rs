@@ -6,7 +6,7 @@ use std::fs;
 use std::ops::Range;
 
 use self::template::{
-    Image, Kind, TEMPLATE, Template, Write, load, open_with_engine, scratch, store, wait_until, write_all, writes_held,
+    Image, Kind, TEMPLATE, Template, Write, load, open_with_engine, scratch, store, write_all, writes_held,
 };
 use super::listing;
 use crate::engine::Family;
@@ -278,7 +278,7 @@ fn tables_that_a_compaction_deleted_are_not_required() {
         rocks.flush(Family::Raft);
     }
     let database = folder.path().join("db");
-    wait_until("the compaction", || listing::list(&database, listing::TABLE).unwrap().len() == 1);
+    testkit::until("the compaction", || listing::list(&database, listing::TABLE).unwrap().len() == 1);
     drop((storage, rocks));
     assert_eq!(writes_held(&Storage::open(folder.path()).unwrap(), &writes).unwrap(), Some(4));
 }

@@ -5,7 +5,6 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
 
 use crate::engine::Family;
 use crate::files::LocalFiles;
@@ -59,7 +58,7 @@ pub static TEMPLATE: LazyLock<Template> = LazyLock::new(|| {
     let (storage, rocks) = open_with_engine(dir);
     write_all(&storage, PLAN[1], &mut writes);
     Family::all().for_each(|family| rocks.flush(family));
-    wait_until("the deletion of the flushed file", || !dir.join(&writes.last().unwrap().file).exists());
+    testkit::until("the deletion of the flushed file", || !dir.join(&writes.last().unwrap().file).exists());
     write_all(&storage, PLAN[2], &mut writes);
     rocks.flush(Family::Log);
     write_all(&storage, PLAN[3], &mut writes);
@@ -71,14 +70,6 @@ pub static TEMPLATE: LazyLock<Template> = LazyLock::new(|| {
 pub fn open_with_engine(dir: &Path) -> (Storage, Arc<Rocks>) {
     let rocks = open_rocks(dir).unwrap();
     (Storage::open_on(dir, rocks.clone(), Arc::new(LocalFiles)).unwrap(), rocks)
-}
-
-pub fn wait_until(event: &str, has_happened: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !has_happened() {
-        assert!(began.elapsed() < Duration::from_secs(60), "timed out waiting for {event}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// Every write also stores how many writes there are so far, as `applied`.
