@@ -9,7 +9,7 @@ use crate::Error;
 pub const FORMAT: u8 = 1;
 
 /// Longest record; bounds the memory that a damaged length can ask for.
-const BYTES_MAX: usize = 64 << 20;
+pub const BYTES_MAX: usize = 64 << 20;
 
 /// Encodes `value` after a format byte.
 pub fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, Error> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base::metrics::Exposition;
-use base::{Shutdown, Stopping, TaskGroup};
+use base::{Ending, Shutdown, Stopping, TaskGroup};
 use database::{Closed, Owner, Storage};
 use futures::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
@@ -19,11 +19,11 @@ use tracing::warn;
 
 use crate::counters::Counters;
 use crate::leadership::leader_contact::LeaderContact;
-use crate::leadership::{Leadership, Tenure, election, tenure, transfer};
+use crate::leadership::{Leadership, Tenure, connectivity, election, tenure, transfer};
+use crate::network::followers::Followers;
 use crate::network::message::Process;
 use crate::network::peer::{CLONE_MARK, Caller, Peer};
 use crate::network::raft::Network;
-use crate::network::refill::SNAPSHOT_CHUNK_DEADLINE;
 use crate::network::server::{self, Server};
 use crate::network::{Peers, handler};
 use crate::options::Announced;
@@ -32,12 +32,12 @@ use crate::proposer::forward::{self, Forwarder};
 use crate::proposer::read_index::{self, Reads};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::LogStore;
-use crate::raft_storage::snapshot_policy;
+use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
-use crate::rollback::{Halt, Handles, Monitor};
-use crate::types::{LogId, Payload, Raft};
+use crate::rollback::{Halt, Handles, Monitor, interrupted_install};
+use crate::types::{LogId, Metrics, Payload, Raft};
 use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
@@ -59,6 +59,8 @@ pub struct Inner {
     pub limits: Limits,
     pub raft: Raft,
     pub peers: Arc<Peers>,
+    pub followers: Arc<Followers>,
+    pub durability: Arc<Durability>,
     pub monitor: Arc<Monitor>,
     /// Since its start this master has tried to reach every member.
     pub members_tried: AtomicBool,
@@ -132,39 +134,51 @@ impl Consensus {
         };
         let writer = Writer::start(writer_context)
             .map_err(|error| Error::Stopped(format!("cannot start the log writer: {error}")))?;
-        let loading = (storage.clone(), writer.clone(), Arc::clone(&durability), Arc::clone(&counters));
+        let snapshots = Policy::new(options.limits);
+        let loading =
+            (storage.clone(), writer.clone(), Arc::clone(&durability), Arc::clone(&counters), Arc::clone(&snapshots));
         let owner = Owner { cluster: options.cluster.clone(), id: options.id };
         let sealer = options.sealer.clone();
         let loaded = base::spawn_blocking(move || {
             loading.0.claim(&owner)?;
-            StateMachine::load(loading.0, loading.1, loading.2, loading.3, sealer)
+            interrupted_install::repair(&loading.0, &owner)?;
+            StateMachine::load(loading.0, loading.1, loading.2, loading.3, loading.4, sealer)
         })
         .await;
-        let (mut machine, replica, applied) =
+        let (machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
         let time_ms = machine.time_ms();
-        let snapshot_due = machine.signal_snapshots(options.limits.snapshot_every);
+        let loaded_index = *applied.borrow();
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
-        let log = LogStore::new(options.id, options.limits, storage, writer.clone(), Arc::clone(&durability));
+        let log = LogStore::new(
+            options.id,
+            options.limits,
+            storage,
+            writer.clone(),
+            Arc::clone(&durability),
+            applied.clone(),
+        );
         let caller = Caller {
             cluster: options.cluster.clone(),
             id: options.id,
             dialer: Arc::clone(&options.dialer),
             removed: watch::channel(false).0,
             process: Process { incarnation: options.incarnation, address: options.member.peer.clone() },
+            round_trip_max: options.timers.election_max * 9 / 10,
             monitor: Arc::clone(&monitor),
         };
-        let peers = Peers::new(caller, scope.stopping());
+        let (peers, followers) = (Peers::new(caller, scope.stopping()), Arc::<Followers>::default());
         let network = Network {
             id: options.id,
             peers: Arc::clone(&peers),
-            durability,
+            durability: Arc::clone(&durability),
             log: log.appended(),
             counters: Arc::clone(&counters),
             backoff: options.timers.heartbeat,
+            snapshot_chunk_bytes: options.limits.snapshot_chunk_bytes,
             append_deadline: options.timers.grace(),
             monitor: Arc::clone(&monitor),
-            followers: Arc::default(),
+            followers: Arc::clone(&followers),
             stopping: scope.stopping(),
         };
         let config = raft_config(&options)?;
@@ -178,7 +192,7 @@ impl Consensus {
             let _ = timeout(STOP_DEADLINE, raft.shutdown()).await;
             return Err(error);
         }
-        let handles = Arc::new(Handles { raft: raft.clone(), log, writer });
+        let handles = Arc::new(Handles { raft: raft.clone(), log: log.clone(), writer });
         monitor.attach(&handles);
         let (reads, reads_queue) = Reads::new();
         let (forwarder, forward_queue) = Forwarder::new();
@@ -190,6 +204,8 @@ impl Consensus {
             limits: options.limits,
             raft,
             peers,
+            followers,
+            durability,
             monitor,
             members_tried: AtomicBool::default(),
             applied,
@@ -216,25 +232,30 @@ impl Consensus {
             stopping: scope.stopping(),
             member: options.member,
         });
-        let (handling, asked) = (Arc::downgrade(&inner), Arc::downgrade(&inner));
+        let [handling, asked, receiving] = [(); 3].map(|()| Arc::downgrade(&inner));
         let server = Arc::new(Server {
             cluster: options.cluster,
             id: options.id,
             handler: Arc::new(move |from, request| Box::pin(handler::handle(handling.clone(), from, request))),
             peers: Arc::clone(&inner.peers),
             is_removed: Box::new(move |id| asked.upgrade().is_some_and(|inner| is_removed(&inner, id))),
+            on_long_frame: Box::new(move |id| receiving.upgrade().iter().for_each(|inner| inner.record_long_frame(id))),
         });
         let fatal = options.fatal;
-        let on_fatal = Arc::clone(&fatal);
-        let tasks = TaskGroup::new("consensus")
-            .within(&scope.stopping())
-            .on_fatal(move |name, ending| on_fatal(format!("{name}: {ending:?}")));
+        let (on_fatal, metrics) = (Arc::clone(&fatal), inner.raft.metrics());
+        let tasks = TaskGroup::new("consensus").within(&scope.stopping()).on_fatal(move |name, ending| match ending {
+            Ending::Failed(reason) => on_fatal(format!("the task {name} failed: {reason}")),
+            Ending::Panicked(message) => on_fatal(format!("the task {name} panicked: {message}")),
+            // They all run for as long as openraft does.
+            Ending::Finished | Ending::Aborted => on_fatal(stop_reason(&metrics)),
+        });
         tasks.spawn_critical("peers", server::serve(server, options.listener));
         tasks.spawn_critical("rollback", Arc::clone(&inner.monitor).run(handles));
         tasks.spawn_critical("leadership", tenure::run(Arc::clone(&inner)));
         tasks.spawn_critical("heartbeats", tenure::heartbeats(Arc::clone(&inner)));
         tasks.spawn_critical("election", election::run(Arc::clone(&inner)));
         tasks.spawn_critical("leader-probe", election::probe_leader(Arc::clone(&inner)));
+        tasks.spawn_critical("connectivity", connectivity::run(Arc::clone(&inner)));
         tasks.spawn_critical("membership", membership::run(Arc::clone(&inner)));
         tasks.spawn_critical("address", membership::announce_address(Arc::clone(&inner)));
         if !options.other_masters.is_empty() {
@@ -242,9 +263,15 @@ impl Consensus {
             tasks.spawn_critical("search", search::run(inner.id, raft, peers, options.other_masters));
         }
         tasks.spawn_critical("reads", read_index::run(Arc::clone(&inner), reads_queue));
-        tasks.spawn_critical("commit-hints", commit_hints::run(Arc::clone(&inner)));
+        let hints = commit_hints::run(inner.commit_hints.clone(), inner.id, inner.raft.clone(), inner.applied.clone());
+        tasks.spawn_critical("commit-hints", hints);
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
-        tasks.spawn("snapshots", snapshot_policy::run(inner.raft.clone(), options.limits.snapshot_every, snapshot_due));
+        let followers = Arc::clone(&inner.followers);
+        let catching_up = move || followers.catching_up();
+        tasks.spawn(
+            "snapshots",
+            snapshots.run(inner.raft.clone(), log, inner.applied.clone(), loaded_index, catching_up),
+        );
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), fatal));
         Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed }), replica))
     }
@@ -384,12 +411,17 @@ impl Consensus {
     /// # Errors
     /// [`Error::Unavailable`] when no other master became the leader by the deadline.
     pub fn transfer_leadership(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move { transfer::run(&self.inner, deadline).await })
+        Box::pin(async move { transfer::run(&self.inner, None, deadline).await })
     }
 
     /// The status as this master sees it; never waits.
     pub fn status(&self) -> Status {
         status::status(&self.inner)
+    }
+
+    /// For how long a write to the disk has been under way, if that is too long for this master to take part.
+    pub fn disk_stall(&self) -> Option<Duration> {
+        self.inner.disk_stall()
     }
 
     /// Index of the last entry that this master has applied. Changes wake the receiver.
@@ -540,9 +572,13 @@ async fn watchdog(raft: Raft, fatal: Arc<dyn Fn(String) + Send + Sync>) {
     // This channel closes with openraft's core. Unlike that of the metrics, it does not change with each entry.
     let mut roles = raft.server_metrics();
     while roles.changed().await.is_ok() {}
-    let error = raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string);
-    let reason = error.unwrap_or_else(|| "its core task exited".into());
-    fatal(format!("openraft has stopped: {reason}"));
+    fatal(stop_reason(&raft.metrics()));
+}
+
+/// Why openraft has stopped.
+fn stop_reason(metrics: &watch::Receiver<Metrics>) -> String {
+    let error = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
+    format!("openraft has stopped: {}", error.as_deref().unwrap_or("its core task panicked; see the log above"))
 }
 
 fn raft_config(options: &Options) -> Result<Config, Error> {
@@ -556,15 +592,10 @@ fn raft_config(options: &Options) -> Result<Config, Error> {
         election_timeout_min: lease.saturating_sub(1),
         // For this long a follower votes for no other candidate.
         election_timeout_max: lease,
-        install_snapshot_timeout: ms(SNAPSHOT_CHUNK_DEADLINE),
         max_payload_entries: options.limits.append_entries,
         // See `snapshot_policy`.
         snapshot_policy: SnapshotPolicy::Never,
-        snapshot_max_chunk_size: options.limits.snapshot_chunk_bytes,
-        // A lagging follower is served from the log until it is far behind, also while a snapshot is being sent.
-        replication_lag_threshold: options.limits.snapshot_every.saturating_mul(2),
-        max_in_snapshot_log_to_keep: options.limits.snapshot_every,
-        purge_batch_size: (options.limits.snapshot_every / 4).max(1),
+        max_in_snapshot_log_to_keep: u64::MAX,
         // See `election`.
         enable_elect: false,
         ..Config::default()

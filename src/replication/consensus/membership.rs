@@ -24,7 +24,7 @@ use crate::types::Metrics;
 use crate::{Error, Member, removal, replacement};
 
 /// Most entries that a learner may lack when it is promoted: what a busy leader writes within about one heartbeat.
-const LAG_MAX: u64 = 128;
+pub const LAG_MAX: u64 = 128;
 /// Interval between checks of the members.
 // TODO: wait on openraft's metrics instead of polling.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -142,7 +142,7 @@ where
         }
     }
     if id == inner.id {
-        transfer::step_aside(inner).await?;
+        transfer::step_aside(inner, None).await?;
         return Err(Error::Unavailable("the leader has transferred its leadership before being removed".into()));
     }
     // `run` takes it out.

@@ -42,6 +42,11 @@ impl Timers {
         3 * self.election_max
     }
 
+    /// A disk that takes longer for one write counts as stalled. Replacing a leader costs less than that.
+    pub(crate) fn stall(&self) -> Duration {
+        self.election_max.max(Duration::from_secs(2))
+    }
+
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.heartbeat.as_millis() == 0 || self.heartbeat >= self.election_min {
             return Err(Error::Timers(
@@ -58,14 +63,17 @@ impl Timers {
 /// Sizes of batches, caches and queues. The simulator shrinks them, so that short runs reach them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Least number of entries between two snapshots.
+    /// Entries after which a snapshot is due.
     pub snapshot_every: u64,
+    /// Bytes of entries after which a snapshot is due, however few they are.
+    pub log_bytes: u64,
     /// Bytes of the newest entries that are kept in memory: some seconds of a busy leader, so that followers which keep
     /// up never need the disk.
     pub tail_bytes: usize,
     /// Bytes of entries in one append, unless it has only one. A follower must write them within one heartbeat.
     pub append_bytes: usize,
-    /// Most entries in one append.
+    /// Most entries in one append. A follower that is behind gets one append per round trip, so this must be more than a
+    /// busy leader writes in that time.
     pub append_entries: u64,
     /// Size of one chunk of a snapshot.
     pub snapshot_chunk_bytes: u64,
@@ -77,9 +85,10 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             snapshot_every: 10_000,
+            log_bytes: 64 << 20,
             tail_bytes: 8 << 20,
             append_bytes: 1 << 20,
-            append_entries: 64,
+            append_entries: 1_024,
             snapshot_chunk_bytes: 1 << 20,
             waiting_writes: 8_192,
         }

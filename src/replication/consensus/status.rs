@@ -89,6 +89,9 @@ pub struct Status {
     pub quorum: bool,
     /// Ids of the other members that last reported a nearly full disk.
     pub members_with_disk_pressure: Vec<u64>,
+    /// For how long a write to its disk has been under way, in milliseconds, if that is too long for it to take part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_stall_ms: Option<u64>,
     /// The 90th percentile of the recent fsyncs of the log, in microseconds; zero with too few.
     pub fsync_recent_us: u64,
     /// Upper bound of the median fsync of the log, in microseconds.
@@ -169,6 +172,7 @@ pub fn status(inner: &Inner) -> Status {
             .map(|(id, _)| *id)
             .filter(|id| inner.peers.has_disk_pressure(*id))
             .collect(),
+        disk_stall_ms: inner.disk_stall().and_then(|time| u64::try_from(time.as_millis()).ok()),
         fsync_recent_us: inner.counters.fsync_recent_us(),
         fsync_p50_us: inner.counters.fsync_quantile_us(0.5),
         fsync_p99_us: inner.counters.fsync_quantile_us(0.99),

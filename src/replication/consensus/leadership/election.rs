@@ -29,6 +29,8 @@ use crate::types::{LogId, Metrics, Vote};
 
 /// No master has this id.
 const NO_MASTER: u64 = 0;
+/// Rounds of elections that a master leaves to others when it abstains.
+const ABSTAINED_ELECTIONS: u32 = 5;
 
 /// Next step of the election timer. Pure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,7 +195,25 @@ impl Inner {
     /// Whether this master may hold an election.
     pub fn may_stand(&self) -> bool {
         let term = self.raft.metrics().borrow().current_term;
-        self.supports(term + 1, self.last_log_id())
+        !self.contact.is_abstaining() && self.disk_stall().is_none() && self.supports(term + 1, self.last_log_id())
+    }
+
+    /// Leaves the next elections to others, because this master gives up a leadership that it cannot carry out.
+    pub fn abstain(&self) {
+        self.contact.abstain(self.timers.grace() + ABSTAINED_ELECTIONS * self.timers.election_max);
+    }
+
+    /// For how long a write to the disk has been under way, if that is too long.
+    pub fn disk_stall(&self) -> Option<Duration> {
+        Some(self.durability.write_time()).filter(|time| *time >= self.timers.stall())
+    }
+
+    /// A large append takes longer on a slow link than the election timeout, and the heartbeats wait behind it.
+    pub fn record_long_frame(&self, from: u64) {
+        let leader = self.raft.metrics().borrow().current_leader;
+        if leader == Some(from) {
+            self.contact.record_message();
+        }
     }
 
     /// Time from which on the silence of the leader counts.

@@ -12,6 +12,8 @@ pub struct LeaderContact {
     /// Longest extension of a silence before it counts.
     grace: Duration,
     pre_voting: AtomicBool,
+    /// This master holds no election before this time.
+    abstains_until: Mutex<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +34,7 @@ impl LeaderContact {
             last: Mutex::new(Last { heard: now, counts: now, lost: false }),
             grace,
             pre_voting: AtomicBool::new(false),
+            abstains_until: Mutex::new(now),
         }
     }
 
@@ -83,6 +86,16 @@ impl LeaderContact {
     pub fn pre_voting(&self) -> PreVoting<'_> {
         self.pre_voting.store(true, Ordering::SeqCst);
         PreVoting(&self.pre_voting)
+    }
+
+    /// Records that this master holds no election for so long.
+    pub fn abstain(&self, time: Duration) {
+        *self.abstains_until.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
+    }
+
+    /// Whether that time is still running.
+    pub fn is_abstaining(&self) -> bool {
+        Instant::now() < *self.abstains_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn last(&self) -> MutexGuard<'_, Last> {

@@ -5,8 +5,8 @@
 //! when the lease of the quorum, measured here, has expired. A later tenure has a new fencing token. The only voter is its
 //! own quorum and needs no lease, however slow it is.
 //!
-//! The index of the `Lead` entry is the fencing token. A leader also steps down when that entry is not committed in
-//! time.
+//! The index of the `Lead` entry is the fencing token. A leader also steps down when the followers make no progress
+//! towards that entry, and when it cannot apply what a quorum of followers has stored, because its own disk hangs.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -21,15 +21,16 @@ use tracing::{debug, info, warn};
 use crate::consensus::Inner;
 use crate::counters::count;
 use crate::leadership::election::adopt_term;
+use crate::network::followers::reached_by_quorum;
 use crate::proposer::coalescer::Coalescer;
 use crate::proposer::log_time::{self, LogTime};
-use crate::types::{Metrics, Payload, Vote};
+use crate::types::{LogId, Metrics, Payload, Vote};
 
 /// Interval between checks of the lease while nothing changes.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Longest time without a quorum after which a leader steps down, as a multiple of the longest election timeout.
 const QUORUM_LOST_MAX: u32 = 4;
-/// Longest wait for the first entry of a tenure: well above several syncs of a slow disk.
+/// Longest wait for the first entry of a tenure while no follower makes progress: well above several syncs of a slow disk.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Leadership, as far as this master can tell.
@@ -51,55 +52,107 @@ pub enum Leadership {
 #[derive(Clone)]
 pub struct Tenure {
     pub token: Token,
+    pub vote: Vote,
     pub since: Instant,
     pub coalescer: Arc<Coalescer>,
 }
 
-/// Lease that a quorum renews by its acknowledgements. Pure: time is passed in.
+/// Measures for how long the followers have been ahead of what the leader has applied. Pure: time is passed in.
 #[derive(Debug, Clone, Copy)]
-struct QuorumLease {
-    duration: Duration,
-    /// A process that did not check for longer than this was frozen.
-    frozen_after: Duration,
-    deadline: Option<Instant>,
+struct Stall {
+    applied: u64,
     checked: Instant,
+    time: Duration,
 }
 
-impl QuorumLease {
-    fn new(duration: Duration, frozen_after: Duration, now: Instant) -> Self {
-        Self { duration, frozen_after, deadline: None, checked: now }
+impl Stall {
+    fn new(now: Instant) -> Self {
+        Self { applied: 0, checked: now, time: Duration::ZERO }
     }
 
-    /// Renews the lease by openraft's report: a quorum acknowledged `silence_ms` milliseconds ago, or never. Not
-    /// renewed by `None`, nor after this process was frozen, because the report may be as old as the freeze.
-    fn renew(&mut self, silence_ms: Option<u64>, now: Instant) {
-        let frozen = now.saturating_duration_since(self.checked) > self.frozen_after;
-        self.checked = now;
-        if frozen {
-            self.deadline = self.deadline.filter(|deadline| *deadline > now);
-        } else if let Some(heard) = silence_ms.and_then(|ms| now.checked_sub(Duration::from_millis(ms))) {
-            self.deadline = self.deadline.max(Some(heard + self.duration));
+    /// `stored` is the last entry that the followers have. Time in which this process did not run does not
+    /// count.
+    fn update(&mut self, applied: u64, stored: Option<u64>, now: Instant) -> Duration {
+        let passed = now.saturating_duration_since(self.checked).min(2 * CHECK_EVERY);
+        let is_stuck = applied == self.applied && stored > Some(applied);
+        *self = Self { applied, checked: now, time: if is_stuck { self.time + passed } else { Duration::ZERO } };
+        self.time
+    }
+
+    /// Whether the others should go on without this leader. Once its disk is known to stall, one follower that is ahead
+    /// is enough: the others may be waiting for a snapshot from that disk.
+    fn is_too_long(&mut self, inner: &Inner, vote: Vote) -> bool {
+        let members = inner.raft.metrics().borrow().membership_config.clone();
+        let is_alive = |id| inner.peers.is_alive(id).then_some(());
+        let are_quorum = reached_by_quorum(members.membership().get_joint_config(), is_alive).is_some();
+        // Entries of earlier terms are committed only by one of this term.
+        let is_own = |entry: &LogId| entry.leader_id.term == vote.leader_id().get_term();
+        let acknowledged = |id| inner.followers.get(id, vote).acknowledged.filter(is_own).map(|entry| entry.index);
+        let stored = match inner.disk_stall() {
+            Some(_) if are_quorum => members.membership().voter_ids().filter_map(acknowledged).max(),
+            _ => reached_by_quorum(members.membership().get_joint_config(), acknowledged),
+        };
+        let applied = *inner.applied.borrow();
+        self.update(applied, stored, Instant::now()) >= inner.timers.stall()
+    }
+}
+
+/// Why a leader cannot go on.
+enum End {
+    Deposed,
+    NoQuorum,
+    Stalled,
+    NoProgress,
+    Stopped,
+}
+
+impl End {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Deposed => "openraft is no longer the leader in this term",
+            Self::NoQuorum => "no quorum answers",
+            Self::Stalled => "timed out applying entries that the followers have stored; check the disk of this master",
+            Self::NoProgress => "timed out committing the leader's first log entry",
+            Self::Stopped => "openraft has stopped",
         }
     }
+}
 
-    /// Grants the whole lease from now on, also after a freeze.
-    fn restart(&mut self, now: Instant) {
-        (self.deadline, self.checked) = (Some(now + self.duration), now);
-    }
-
-    fn is_valid(&self, now: Instant) -> bool {
-        self.deadline.is_some_and(|deadline| deadline > now)
-    }
+/// The vote with which openraft leads, if a quorum has answered within the lease. A follower to which a large request is
+/// on its way counts as answering.
+pub fn leads_with_quorum(inner: &Inner) -> Option<Vote> {
+    let (vote, members) = {
+        let metrics = inner.raft.metrics();
+        let seen = metrics.borrow();
+        (leads(&seen)?, seen.membership_config.clone())
+    };
+    let now = Instant::now();
+    let contact = |id| match id == inner.id {
+        true => Some(now),
+        false => inner.followers.get(id, vote).contact.max(inner.peers.last_keepalive(id)),
+    };
+    let renewed = reached_by_quorum(members.membership().get_joint_config(), contact)?;
+    (now < renewed + inner.timers.grace()).then_some(vote)
 }
 
 /// Runs the tenures of this master for as long as openraft runs.
 pub async fn run(inner: Arc<Inner>) {
     loop {
         let Some(vote) = follow(&inner).await else { return };
-        if let Some(token) = begin(&inner, vote).await {
-            lead(&inner, vote, token).await;
-        }
+        let end = match begin(&inner, vote).await {
+            Ok(token) => lead(&inner, vote, token).await,
+            Err(end) => end,
+        };
         inner.set_leadership(Leadership::Follower { leader: None });
+        match end {
+            End::Stopped => return,
+            End::Stalled => inner.abstain(),
+            _ => {}
+        }
+        // After a stall openraft's core waits for the disk here, and so sends no more heartbeats.
+        if matches!(end, End::Stalled | End::NoProgress) {
+            step_down(&inner, vote, end.reason()).await;
+        }
     }
 }
 
@@ -119,16 +172,14 @@ pub async fn heartbeats(inner: Arc<Inner>) {
 /// Publishes which other master leads, until openraft leads here and has a quorum; `None` when openraft has stopped.
 async fn follow(inner: &Inner) -> Option<Vote> {
     let mut metrics = inner.raft.metrics();
-    let mut lease = QuorumLease::new(inner.timers.grace(), inner.timers.election_max, Instant::now());
     let mut without_quorum: Option<(Vote, Instant)> = None;
     loop {
-        let (leader, led, alone) = {
+        let (leader, led) = {
             let seen = metrics.borrow_and_update();
-            lease.renew(seen.millis_since_quorum_ack, Instant::now());
-            (seen.current_leader, leads(&seen), is_only_voter(&seen))
+            (seen.current_leader, leads(&seen))
         };
         match led {
-            Some(vote) if alone || lease.is_valid(Instant::now()) => return Some(vote),
+            Some(vote) if leads_with_quorum(inner) == led => return Some(vote),
             // Without a quorum, though openraft has not noticed.
             Some(vote) => {
                 inner.set_leadership(Leadership::Follower { leader: None });
@@ -138,11 +189,10 @@ async fn follow(inner: &Inner) -> Option<Vote> {
                 };
                 without_quorum = Some((vote, since));
                 if since.elapsed() > QUORUM_LOST_MAX * inner.timers.election_max {
-                    step_down(inner, vote, "no quorum answers").await;
+                    step_down(inner, vote, End::NoQuorum.reason()).await;
                 }
             }
             None => {
-                lease.deadline = None;
                 without_quorum = None;
                 let lately = inner.leader_silent_since().elapsed() < 2 * inner.timers.election_max;
                 let leader = leader.filter(|leader| lately && *leader != inner.id);
@@ -192,43 +242,50 @@ fn is_only_voter(metrics: &Metrics) -> bool {
 }
 
 /// Commits the first entry of a tenure and returns its fencing token.
-async fn begin(inner: &Inner, vote: Vote) -> Option<Token> {
+async fn begin(inner: &Inner, vote: Vote) -> Result<Token, End> {
     let command = Command::lead(inner.replica.current().level(), inner.id, inner.incarnation);
-    let payload = match Payload::new(command) {
-        Ok(payload) => payload,
-        Err(error) => {
-            warn!(%error, "failed to encode the leader's first log entry");
-            return None;
-        }
-    };
-    let written = inner.raft.client_write_ff(payload).await.ok()?;
-    let mut metrics = inner.raft.metrics();
-    let over = metrics.wait_for(|seen| leads(seen) != Some(vote));
-    let begun = async {
-        tokio::select! {
-            written = written => match written {
-                Ok(Ok(written)) => Some(Token(written.log_id.index)),
-                Ok(Err(error)) => {
-                    debug!(%error, "lost leadership before the first log entry was committed");
-                    None
-                }
-                Err(_) => None,
-            },
-            _ = over => None,
-        }
-    };
-    if is_only_voter(&inner.raft.metrics().borrow()) {
-        return begun.await;
+    let payload = Payload::new(command).map_err(|error| {
+        warn!(%error, "failed to encode the leader's first log entry");
+        End::NoProgress
+    })?;
+    let written = inner.raft.client_write_ff(payload).await.map_err(|_| End::Stopped)?;
+    tokio::select! {
+        written = written => match written.map_err(|_| End::Stopped)? {
+            Ok(written) => Ok(Token(written.log_id.index)),
+            Err(error) => {
+                debug!(%error, "lost leadership before the first log entry was committed");
+                Err(End::Deposed)
+            }
+        },
+        end = watch_beginning(inner, vote) => Err(end),
     }
-    let begun = timeout(BEGIN_DEADLINE, begun).await;
-    if begun.is_err() {
-        step_down(inner, vote, "timed out committing the leader's first log entry").await;
+}
+
+/// Waits until the first entry of a tenure cannot be committed. A follower may need a whole snapshot first.
+async fn watch_beginning(inner: &Inner, vote: Vote) -> End {
+    let (began, mut metrics) = (Instant::now(), inner.raft.metrics());
+    let mut stall = Stall::new(began);
+    loop {
+        let (led, alone, members) = {
+            let seen = metrics.borrow_and_update();
+            (leads(&seen), is_only_voter(&seen), seen.membership_config.clone())
+        };
+        let progress = |id| inner.followers.get(id, vote).progress.max(inner.peers.last_keepalive(id));
+        let last_progress = members.membership().voter_ids().filter_map(progress).fold(began, Instant::max);
+        if led != Some(vote) {
+            return End::Deposed;
+        } else if stall.is_too_long(inner, vote) {
+            return End::Stalled;
+        } else if !alone && last_progress.elapsed() >= BEGIN_DEADLINE {
+            return End::NoProgress;
+        } else if !wait_for_check(inner, &mut metrics, true).await {
+            return End::Stopped;
+        }
     }
-    begun.ok().flatten()
 }
 
 /// Accepts proposals until the tenure is over.
-async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) {
+async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) -> End {
     let coalescer = Coalescer::new(inner.limits.waiting_writes);
     // Proposals that are under way may never be answered: they are dropped, and their callers get an unknown outcome.
     // All entries of earlier leaders are applied here.
@@ -237,7 +294,7 @@ async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) {
         "coalescer",
         Arc::clone(&coalescer).run(inner.raft.clone(), Arc::clone(&inner.peers), Arc::clone(&inner.counters), time),
     ));
-    let tenure = Tenure { token, since: Instant::now(), coalescer: Arc::clone(&coalescer) };
+    let tenure = Tenure { token, vote, since: Instant::now(), coalescer: Arc::clone(&coalescer) };
     *inner.tenure.lock().unwrap_or_else(PoisonError::into_inner) = Some(tenure);
     count(&inner.counters.tenures);
     info!(
@@ -248,13 +305,14 @@ async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) {
     );
     inner.set_leadership(Leadership::Leader { token });
 
-    let reason = watch_tenure(inner, vote).await;
+    let end = watch_tenure(inner, vote).await;
 
-    info!(master = inner.id, token = token.0, reason, "tenure ended");
+    info!(master = inner.id, token = token.0, reason = end.reason(), "tenure ended");
     inner.tenure.lock().unwrap_or_else(PoisonError::into_inner).take();
     inner.set_leadership(Leadership::Follower { leader: None });
     coalescer.close("this master is no longer the leader");
     drop(work);
+    end
 }
 
 /// Aborts a task when dropped, also when its owner is dropped.
@@ -266,27 +324,20 @@ impl Drop for Guard {
     }
 }
 
-async fn watch_tenure(inner: &Inner, vote: Vote) -> &'static str {
-    let mut metrics = inner.raft.metrics();
-    let mut lease = QuorumLease::new(inner.timers.grace(), inner.timers.election_max, Instant::now());
+async fn watch_tenure(inner: &Inner, vote: Vote) -> End {
+    let (mut metrics, mut stall) = (inner.raft.metrics(), Stall::new(Instant::now()));
     loop {
-        let now = Instant::now();
-        {
-            let seen = metrics.borrow_and_update();
-            if leads(&seen) != Some(vote) {
-                return "openraft is no longer the leader in this term";
-            }
-            if is_only_voter(&seen) {
-                lease.restart(now);
-            } else {
-                lease.renew(seen.millis_since_quorum_ack, now);
-            }
+        if leads(&metrics.borrow_and_update()) != Some(vote) {
+            return End::Deposed;
         }
-        if !lease.is_valid(now) {
-            return "no quorum answers";
+        if leads_with_quorum(inner).is_none() {
+            return End::NoQuorum;
+        }
+        if stall.is_too_long(inner, vote) {
+            return End::Stalled;
         }
         if !wait_for_check(inner, &mut metrics, true).await {
-            return "openraft has stopped";
+            return End::Stopped;
         }
     }
 }
@@ -296,22 +347,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn quorum_lease_expires_unless_renewed_by_a_recent_acknowledgement() {
-        let start = Instant::now() + Duration::from_secs(100);
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut lease = QuorumLease::new(Duration::from_millis(350), Duration::from_millis(350), start);
-        assert!(!lease.is_valid(start), "no acknowledgement yet");
-        lease.renew(None, start);
-        assert!(!lease.is_valid(start));
-        lease.renew(Some(50), at(10));
-        assert!(lease.is_valid(at(309)) && !lease.is_valid(at(310)));
-        lease.renew(None, at(100));
-        assert!(lease.is_valid(at(309)) && !lease.is_valid(at(310)), "no report does not extend it");
-        lease.renew(Some(400), at(200));
-        assert!(lease.is_valid(at(309)) && !lease.is_valid(at(310)), "an old acknowledgement does not shorten it");
-        lease.renew(Some(0), at(900));
-        assert!(!lease.is_valid(at(900)), "after a freeze the report may be as old as the freeze");
-        lease.renew(Some(0), at(950));
-        assert!(lease.is_valid(at(951)));
+    async fn stall_grows_only_while_the_followers_are_ahead_and_nothing_is_applied() {
+        let start = Instant::now();
+        let mut stall = Stall::new(start);
+        let mut at = |ms, applied, stored| stall.update(applied, stored, start + Duration::from_millis(ms)).as_millis();
+        assert_eq!([at(50, 7, Some(7)), at(100, 7, Some(7))], [0, 0], "nothing to apply");
+        assert_eq!(at(150, 7, None), 0, "without the leader there is no quorum");
+        assert_eq!([at(200, 7, Some(8)), at(250, 7, Some(9))], [50, 100]);
+        assert_eq!(at(9_000, 7, Some(9)), 200, "the process was frozen");
+        assert_eq!(at(9_050, 8, Some(9)), 0);
     }
 }

@@ -22,10 +22,11 @@ const STEP_ASIDE_DEADLINE: Duration = Duration::from_secs(2);
 /// Reason for which writes are not accepted meanwhile; they wait, and go to the successor.
 const CLOSED: &str = "the leader is transferring its leadership";
 
-/// Transfers leadership, if this master has it, and returns once another master is known to lead.
-pub async fn run(inner: &Arc<Inner>, deadline: Instant) -> Result<(), Error> {
+/// Transfers leadership, if this master has it, to `successor` or to any voter. Returns once another master is known to
+/// lead.
+pub async fn run(inner: &Arc<Inner>, successor: Option<u64>, deadline: Instant) -> Result<(), Error> {
     let Some(tenure) = inner.tenure() else { return Ok(()) };
-    let voters: Vec<u64> = voters(inner).into_iter().filter(|id| *id != inner.id).collect();
+    let mut voters: Vec<u64> = voters(inner).into_iter().filter(|id| *id != inner.id).collect();
     if voters.is_empty() {
         tenure.coalescer.close("this master is stopping, and there is no other voter");
         return Ok(());
@@ -38,6 +39,7 @@ pub async fn run(inner: &Arc<Inner>, deadline: Instant) -> Result<(), Error> {
         tenure.coalescer.close(CLOSED);
         tokio::time::sleep(inner.timers.election_max).await;
     }
+    voters.retain(|id| successor.is_none_or(|successor| successor == *id));
     let result = timeout_at(deadline, ask_followers(inner, &voters, tenure.since)).await;
     pause_heartbeats(inner, false);
     match result {
@@ -50,12 +52,12 @@ pub async fn run(inner: &Arc<Inner>, deadline: Instant) -> Result<(), Error> {
 }
 
 /// Transfers leadership to another master, and goes on as a follower. The caller may be dropped meanwhile.
-pub async fn step_aside(inner: &Arc<Inner>) -> Result<(), Error> {
+pub async fn step_aside(inner: &Arc<Inner>, successor: Option<u64>) -> Result<(), Error> {
     let (outcome, done) = oneshot::channel();
     let inner = Arc::clone(inner);
     let own = inner.tenure().map(|tenure| tenure.token);
     base::task::spawn("hand-over", async move {
-        let transferred = run(&inner, Instant::now() + STEP_ASIDE_DEADLINE).await;
+        let transferred = run(&inner, successor, Instant::now() + STEP_ASIDE_DEADLINE).await;
         inner.transferring.store(false, Ordering::SeqCst);
         if transferred.is_err() {
             // It accepts no writes any more; another tenure does, of whichever master. An entry that is being appended can be in

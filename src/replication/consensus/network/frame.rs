@@ -3,12 +3,19 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{self, AsyncRead, AsyncReadExt};
+use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
 
 use crate::codec;
 
-/// Longest accepted frame: an append has 1 MiB and one entry of at most 1.5 MiB more, a chunk of a snapshot has 1 MiB.
-pub const FRAME_BYTES_MAX: usize = 4 << 20;
+/// Longest frame. Whatever is in a log must be able to replicate, so this is the limit of a record. Releases up to 0.3.0
+/// accept 4 MiB, and `store` keeps new entries below that.
+const FRAME_BYTES_MAX: usize = codec::BYTES_MAX;
+/// Bytes that are read or written at once.
+pub const BUFFER_BYTES: usize = 256 << 10;
+/// The number of a response to no request, which says that a frame is still arriving. Every release ignores a response
+/// that nobody waits for.
+pub const KEEPALIVE: u64 = 0;
 /// Kind and number.
 const HEAD_BYTES: usize = 9;
 /// The length before them.
@@ -78,9 +85,50 @@ pub async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Fra
         other => return Err(invalid(format!("unknown frame type {other}"))),
     };
     let number = input.read_u64_le().await?;
-    let mut body = vec![0; length - HEAD_BYTES];
-    input.read_exact(&mut body).await?;
+    let mut body = Vec::new();
+    // In steps, so that a damaged length does not take the memory at once.
+    while body.len() < length - HEAD_BYTES {
+        let start = body.len();
+        body.resize((length - HEAD_BYTES).min(start + 16 * BUFFER_BYTES), 0);
+        input.read_exact(&mut body[start..]).await?;
+    }
     Ok(Some(Frame { kind, number, body }))
+}
+
+/// The number of an encoded frame.
+pub fn number_of(frame: &[u8]) -> u64 {
+    frame.get(LENGTH_BYTES + 1..).and_then(<[u8]>::first_chunk).map_or(0, |bytes| u64::from_le_bytes(*bytes))
+}
+
+/// Writes the frames that are still wanted when it is their turn; all that are queued share a write and a flush.
+pub async fn write_all(
+    mut output: impl AsyncWrite + Unpin,
+    mut frames: mpsc::Receiver<Vec<u8>>,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> io::Error {
+    let mut buffer = Vec::new();
+    while let Some(first) = frames.recv().await {
+        buffer.clear();
+        let mut next = Some(first);
+        while let Some(frame) = next {
+            if is_wanted(&frame) {
+                buffer.extend_from_slice(&frame);
+            }
+            next = if buffer.len() < BUFFER_BYTES { frames.try_recv().ok() } else { None };
+        }
+        let written = async {
+            output.write_all(&buffer).await?;
+            output.flush().await
+        };
+        if let Err(error) = written.await {
+            return error;
+        }
+        // Releases the memory of a large append.
+        if buffer.capacity() > 2 * BUFFER_BYTES {
+            buffer = Vec::new();
+        }
+    }
+    io::ErrorKind::BrokenPipe.into()
 }
 
 pub fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
@@ -112,7 +160,7 @@ mod tests {
             let mut input = bytes;
             read(&mut input).await.expect_err("refused");
         }
-        assert!(encode(Kind::Request, 1, &vec![0_u8; FRAME_BYTES_MAX]).is_err());
+        assert!(encode(Kind::Request, 1, &"x".repeat(FRAME_BYTES_MAX)).is_err());
         let mut wrong = good.clone();
         wrong[13] = 99;
         let frame = read(&mut wrong.as_slice()).await.unwrap().expect("a frame");

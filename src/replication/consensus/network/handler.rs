@@ -4,15 +4,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::ServerState;
 use openraft::raft::AppendEntriesResponse;
 use tokio::time::Instant;
 
 use crate::consensus::Inner;
-use crate::leadership::Leadership;
 use crate::leadership::election::{Voter, grants_pre_vote};
+use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};
 use crate::rollback::Mark;
+use crate::types::LogId;
 use crate::{Error, membership, proposer};
 
 /// Handles one request of the master `from`.
@@ -31,6 +31,16 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         _ if inner.monitor.is_cut_off(from) => {
             Response::Unavailable("the logs of the two masters have diverged".into())
+        }
+        // They would pile up in openraft. And a leader that refuses the probes of its followers is replaced sooner.
+        Request::AppendEntries(_)
+        | Request::InstallSnapshot(_)
+        | Request::Vote(_)
+        | Request::PreVote(_)
+        | Request::ConnectedVoters
+            if inner.disk_stall().is_some() =>
+        {
+            Response::Unavailable("the disk of this master does not respond".into())
         }
         Request::AppendEntries(append) => {
             #[cfg(test)]
@@ -89,19 +99,8 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             let granted = grants_pre_vote(voter, inner.timers.election_max, from, ask);
             Response::PreVote(granted && inner.supports(ask.term, ask.last_log_id), voter.term)
         }
-        Request::ReadIndex => {
-            if inner.tenure().is_none() {
-                return Response::Unavailable("this master is not the leader".into());
-            }
-            let read = async {
-                let at = inner.reads.index().await?;
-                // The read index must be on disk here, like all that is applied.
-                let deadline = Instant::now() + inner.timers.election_max;
-                let there = inner.applied_at_least(at.index, deadline).await;
-                if there { Ok(at) } else { Err("the leader timed out applying the read index".to_owned()) }
-            };
-            read.await.map_or_else(Response::Unavailable, Response::ReadIndex)
-        }
+        Request::ReadIndex => read_index(&inner).await.map_or_else(Response::Unavailable, Response::ReadIndex),
+        Request::ConnectedVoters => Response::ConnectedVoters(connectivity::connected_voters(&inner)),
         Request::Propose(transactions, wait_ms) => {
             let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
             proposer::propose_for_peer(&inner, transactions, deadline).await
@@ -123,6 +122,19 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
     }
 }
 
+/// The read index for a follower, which takes it for an entry of this master's term.
+async fn read_index(inner: &Inner) -> Result<LogId, String> {
+    let term = inner.tenure().ok_or("this master is not the leader")?.vote.leader_id().get_term();
+    let at = inner.reads.index().await?;
+    // This master may have been deposed meanwhile, and have asked its successor.
+    if at.leader_id.term != term {
+        return Err("this master is no longer the leader".into());
+    }
+    // The read index must be on disk here, like all that is applied.
+    let is_applied = inner.applied_at_least(at.index, Instant::now() + inner.timers.election_max).await;
+    if is_applied { Ok(at) } else { Err("the leader timed out applying the read index".into()) }
+}
+
 fn usage(inner: &Inner, request: store::UsageRequest) -> Response {
     let view = *inner.leadership.borrow();
     match view {
@@ -132,19 +144,16 @@ fn usage(inner: &Inner, request: store::UsageRequest) -> Response {
 }
 
 fn voter(inner: &Inner) -> Voter {
-    // `leader_silent_since` reads the metrics itself. Holding them here meanwhile would deadlock with openraft, which
-    // waits to write them.
     let silence = inner.leader_silent_since().elapsed();
-    let metrics = inner.raft.metrics();
-    let seen = metrics.borrow();
     // Also true before its tenure has begun.
-    let heard = seen.millis_since_quorum_ack.is_some_and(|ms| u128::from(ms) < inner.timers.grace().as_millis());
+    let leads = tenure::leads_with_quorum(inner).is_some();
+    let term = inner.raft.metrics().borrow().current_term;
     Voter {
         id: inner.id,
-        leads: seen.state == ServerState::Leader && heard,
+        leads,
         asking: inner.contact.is_pre_voting(),
         silence,
-        term: seen.current_term,
+        term,
         last_log_id: inner.last_log_id(),
     }
 }

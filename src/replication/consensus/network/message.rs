@@ -1,5 +1,7 @@
 //! Messages between masters.
 
+use std::collections::BTreeSet;
+
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
@@ -9,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use state::Transaction;
 use store::{NodeHeartbeat, UsageRequest, UsageResponse};
 
+use super::frame::Frame;
 use crate::Member;
 use crate::rollback::Report;
 use crate::types::{Answer, LogId, TypeConfig};
@@ -42,11 +45,26 @@ pub struct Process {
 }
 
 /// The requests that a master knows beyond those of every release, sent behind its [`Process`] in response to a hello.
-/// Older releases neither send nor read it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A release sends and reads the fields that it knows: see [`Features::read`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Features {
-    /// It knows [`Request::Usage`].
+    /// It knows [`Request::Usage`]; from release 0.3.0 on.
     pub usage: bool,
+    /// It knows [`Request::ConnectedVoters`].
+    pub connectivity: bool,
+}
+
+impl Features {
+    /// Those of this release.
+    pub const ALL: Self = Self { usage: true, connectivity: true };
+
+    /// Those in the response to a hello.
+    pub fn read(welcome: &Frame) -> Self {
+        Self {
+            usage: welcome.message::<(Response, About, Process, bool)>().is_ok_and(|(.., known)| known),
+            connectivity: welcome.message::<(Response, About, Process, bool, bool)>().is_ok_and(|(.., known)| known),
+        }
+    }
 }
 
 /// Request for a pre-vote, sent before an election.
@@ -89,6 +107,8 @@ pub enum Request {
     Report(Box<Report>),
     /// To the leader, if its [`Features`] allow it: a report or a lookup of resource usage.
     Usage(UsageRequest),
+    /// From the leader, if the receiver's [`Features`] allow it: asks with which voters it is connected.
+    ConnectedVoters,
 }
 
 /// A response. The order of the variants must stay, as in [`Request`].
@@ -119,6 +139,8 @@ pub enum Response {
     ProbeRouters(Vec<String>),
     /// Response to [`Request::Usage`].
     Usage(UsageResponse),
+    /// Response to [`Request::ConnectedVoters`].
+    ConnectedVoters(BTreeSet<u64>),
 }
 
 /// Outcome of a proposed transaction.
@@ -139,7 +161,7 @@ pub enum ProposeOutcome {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     use std::io;
 
     use objects::Key;
@@ -226,6 +248,7 @@ mod tests {
                 ProposeOutcome::Unknown("the connection broke".into()),
             ]),
             Response::Refused("no".into()),
+            Response::ConnectedVoters(BTreeSet::from([1, 3])),
             Response::Usage(UsageResponse { nodes: vec![None], pods: vec![Some(store::usage::PodUsage::default())] }),
         ]
     }
@@ -240,6 +263,18 @@ mod tests {
         assert_eq!(decode::<(String, String)>("new", &bytes).unwrap(), old);
         let from_old: NodeHeartbeat = decode("old", &encode("old", &old).unwrap()).unwrap();
         assert_eq!(from_old, NodeHeartbeat { probes: None, ..new });
+    }
+
+    #[tokio::test]
+    async fn features_that_an_older_master_does_not_send_are_off() {
+        let welcome = (Response::Done, About { level: 2 }, Process { incarnation: 1, address: "a:1".into() });
+        let features = async |bytes: io::Result<Vec<u8>>| {
+            Features::read(&frame::read(&mut &bytes.unwrap()[..]).await.unwrap().expect("a frame"))
+        };
+        assert_eq!(features(frame::encode(Kind::Hello, 0, &welcome)).await, Features::default());
+        let released = Features { usage: true, connectivity: false };
+        assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, true))).await, released);
+        assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, Features::ALL))).await, Features::ALL);
     }
 
     /// The first frame of `bytes`, encoded again; `None` when it is refused.

@@ -1,7 +1,9 @@
 //! Network between masters: one connection to each other master over mutual TLS, with many requests at once on it.
 
+pub mod followers;
 pub mod frame;
 pub mod handler;
+pub mod link;
 pub mod message;
 pub mod pace;
 pub mod peer;
@@ -9,8 +11,10 @@ pub mod pipeline;
 pub mod raft;
 pub mod refill;
 pub mod server;
+pub mod snapshot_sender;
 pub mod tls;
 pub mod transport;
 
+pub use link::CallError;
 pub use message::{PreVote, ProposeOutcome, Request, Response};
-pub use peer::{CallError, Peers};
+pub use peer::Peers;

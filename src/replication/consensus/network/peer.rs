@@ -2,16 +2,17 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base::{Shutdown, Stopping};
-use tokio::io::{self, AsyncWriteExt, BufReader};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::io::{self, AsyncWriteExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
 use super::frame::{self, Kind};
+use super::link::{CallError, Link, PendingResponse};
 use super::message::{About, Features, Hello, Process, Request, Response};
 use super::pipeline::DISTANT;
 use super::transport::{Dialer, Stream};
@@ -22,36 +23,20 @@ use crate::rollback::{Halt, Monitor};
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// Interval between attempts to connect: constant, because a master that is back must be found at once.
 const RECONNECT_EVERY: Duration = Duration::from_millis(60);
-/// Interval between pings. Each has a deadline of three intervals.
+/// Interval between pings. Each has a deadline of three intervals, unless it waits behind other requests.
 const PING_EVERY: Duration = Duration::from_millis(500);
 const PING_DEADLINE: Duration = Duration::from_millis(1_500);
-/// Frames that wait to be sent; when there are more, calls wait until their own deadline.
-const FRAMES_MAX: usize = 256;
-/// Bytes sent with one write.
-const WRITE_BYTES: usize = 256 << 10;
 
 /// A master without a response for longer counts as dead where that matters.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
+/// A connection on which no ping was quick for longer is too slow to lead over.
+const SLOW_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a master may take to prove that it still runs, when another process calls under its id. Less than
 /// [`CONNECT_DEADLINE`], because that caller waits.
 const ORIGINAL_DEADLINE: Duration = Duration::from_secs(1);
 /// How the refusal of a clone begins: the clone recognizes it by these words.
 pub const CLONE_MARK: &str = "this master is a clone of a master that is running";
-
-/// Why a call has no response.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum CallError {
-    /// The request was never sent.
-    #[error("not sent: {0}")]
-    NotSent(String),
-    /// The connection broke after the request was sent.
-    #[error("the connection was lost before the response")]
-    Lost,
-    /// There was no response in time.
-    #[error("timed out waiting for a response")]
-    Timeout,
-}
 
 /// Identity of this master in its calls, and how it connects.
 pub struct Caller {
@@ -61,6 +46,8 @@ pub struct Caller {
     /// Whether another master has said that this one was removed.
     pub removed: watch::Sender<bool>,
     pub process: Process,
+    /// The longest round trip with which a leader can confirm a read.
+    pub round_trip_max: Duration,
     pub monitor: Arc<Monitor>,
 }
 
@@ -116,10 +103,11 @@ impl Peers {
         }
         let peer = self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
         let Some(peer) = peer.filter(|_| self.moved_to(id).is_none()) else { return Ok(()) };
-        let Some(link) = peer.shared.link().filter(|link| link.remote.process.as_ref() != process) else {
+        let Some(open) = peer.shared.connection().filter(|open| open.remote.process.as_ref() != process) else {
             return Ok(());
         };
-        match link.call(&Request::Ping, Instant::now() + ORIGINAL_DEADLINE).await {
+        let deadline = Instant::now() + ORIGINAL_DEADLINE;
+        match async { open.link.send(&Request::Ping, deadline).await?.response().await }.await {
             Ok(Response::Done | Response::Refused(_)) => Err(self.refuse_clone(id, &peer.address, clone)),
             // It has ended or is stopping, and the caller is its successor.
             _ => Ok(()),
@@ -170,7 +158,7 @@ impl Peers {
     /// The newest level of the cluster that a master knows; `None` while it is not connected.
     pub fn level(&self, id: u64) -> Option<u32> {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.get(&id).and_then(|peer| peer.shared.link()).map(|link| link.remote.level)
+        peers.get(&id).and_then(|peer| peer.shared.connection()).map(|open| open.remote.level)
     }
 
     /// Whether a master has answered lately.
@@ -189,8 +177,33 @@ impl Peers {
 
     /// Time of the last response of a master.
     pub fn last_response(&self, id: u64) -> Option<Instant> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.get(&id).and_then(|peer| *peer.shared.last_response.lock().unwrap_or_else(PoisonError::into_inner))
+        self.known(id)?.shared.times().response
+    }
+
+    /// When a master last reported that a large request is still arriving.
+    pub fn last_keepalive(&self, id: u64) -> Option<Instant> {
+        self.known(id)?.shared.connection()?.link.last_keepalive()
+    }
+
+    /// Records that requests arrive on a connection that a master has opened.
+    pub fn record_request(&self, id: u64) {
+        if let Some(peer) = self.known(id) {
+            peer.shared.times().request = Some(Instant::now());
+        }
+    }
+
+    /// Whether the connections with a master work in both directions, and quickly enough. A link that is busy with a
+    /// large request counts as quick: it would be as busy under another leader.
+    pub fn is_well_connected(&self, id: u64) -> bool {
+        let Some(Times { response, request, quick_ping }) = self.known(id).map(|peer| *peer.shared.times()) else {
+            return false;
+        };
+        let within = |time: Option<Instant>, age: Duration| time.is_some_and(|time| time.elapsed() < age);
+        within(response.min(request), DEAD_AFTER) && within(quick_ping.max(self.last_keepalive(id)), SLOW_AFTER)
+    }
+
+    fn known(&self, id: u64) -> Option<Arc<Peer>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 }
 
@@ -205,8 +218,8 @@ pub struct Peer {
 
 /// State shared between the task that connects and the callers.
 struct Shared {
-    link: Mutex<Option<Link>>,
-    last_response: Mutex<Option<Instant>>,
+    connection: watch::Sender<Option<Connection>>,
+    times: Mutex<Times>,
     /// The shortest round trip of a ping on this connection, in microseconds; 0 before the first.
     round_trip_us: AtomicU64,
     /// The first attempt to connect has ended.
@@ -217,14 +230,27 @@ struct Shared {
     current_address: watch::Sender<String>,
 }
 
+/// When a master was last heard from, in several ways.
+#[derive(Clone, Copy, Default)]
+struct Times {
+    response: Option<Instant>,
+    request: Option<Instant>,
+    /// A ping was answered within [`Caller::round_trip_max`].
+    quick_ping: Option<Instant>,
+}
+
 impl Shared {
-    fn set(&self, link: Option<Link>) {
-        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = link;
+    fn set(&self, connection: Option<Connection>) {
+        self.connection.send_replace(connection);
         self.tried.store(true, Ordering::SeqCst);
     }
 
-    fn link(&self) -> Option<Link> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn connection(&self) -> Option<Connection> {
+        self.connection.borrow().clone()
+    }
+
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -239,16 +265,11 @@ struct Remote {
 
 /// An established connection.
 #[derive(Clone)]
-struct Link {
+struct Connection {
     since: Instant,
     remote: Remote,
-    frames: mpsc::Sender<Vec<u8>>,
-    waiting: Waiting,
-    next: Arc<AtomicU64>,
+    link: Link,
 }
-
-/// Callers that wait for responses, by request number; `None` once the connection is broken.
-type Waiting = Arc<Mutex<Option<HashMap<u64, oneshot::Sender<Response>>>>>;
 
 impl Drop for Peer {
     fn drop(&mut self) {
@@ -260,8 +281,8 @@ impl Peer {
     fn start(caller: Arc<Caller>, id: u64, address: String, stopping: &Stopping) -> Arc<Self> {
         let scope = stopping.child();
         let shared = Arc::new(Shared {
-            link: Mutex::default(),
-            last_response: Mutex::default(),
+            connection: watch::channel(None).0,
+            times: Mutex::default(),
             round_trip_us: AtomicU64::default(),
             tried: AtomicBool::default(),
             disk_pressure: AtomicBool::default(),
@@ -288,12 +309,24 @@ impl Peer {
 
     /// Time since which it is connected; `None` while it is not.
     pub fn connected_since(&self) -> Option<Instant> {
-        self.shared.link().map(|link| link.since)
+        self.shared.connection.borrow().as_ref().map(|open| open.since)
+    }
+
+    /// Waits until it is connected.
+    pub async fn connected(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.shared.connection.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Waits until it is not connected.
+    pub async fn disconnected(&self) {
+        // As above.
+        let _ = self.shared.connection.subscribe().wait_for(Option::is_none).await;
     }
 
     /// The optional requests that this master knows; `None` while it is not connected.
     pub fn features(&self) -> Option<Features> {
-        self.shared.link().map(|link| link.remote.features)
+        self.shared.connection.borrow().as_ref().map(|open| open.remote.features)
     }
 
     /// Sends a request and waits for the response.
@@ -301,70 +334,20 @@ impl Peer {
     /// # Errors
     /// [`CallError`]; only [`CallError::NotSent`] means that the other side has certainly not received the request.
     pub async fn call(&self, request: &Request, deadline: Instant) -> Result<Response, CallError> {
-        self.send(request, deadline).await?.response().await
+        self.link()?.send(request, deadline).await?.response().await
     }
 
-    /// Sends a request. Its response may be awaited later, and more than once.
+    /// Sends a request that carries data of the log: see [`Link::send_patiently`].
     ///
     /// # Errors
     /// [`CallError::NotSent`].
     pub async fn send(&self, request: &Request, deadline: Instant) -> Result<PendingResponse, CallError> {
-        let link =
-            self.shared.link().ok_or_else(|| CallError::NotSent(format!("master {} is not connected", self.id)))?;
-        link.send(request, deadline).await
-    }
-}
-
-impl Link {
-    async fn call(&self, request: &Request, deadline: Instant) -> Result<Response, CallError> {
-        self.send(request, deadline).await?.response().await
+        self.link()?.send_patiently(request, deadline).await
     }
 
-    async fn send(&self, request: &Request, deadline: Instant) -> Result<PendingResponse, CallError> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let bytes =
-            frame::encode(Kind::Request, number, request).map_err(|error| CallError::NotSent(error.to_string()))?;
-        let (reply, answer) = oneshot::channel();
-        match self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            Some(waiting) => waiting.insert(number, reply),
-            None => return Err(CallError::NotSent("the connection was just lost".into())),
-        };
-        let pending = PendingResponse { answer, deadline, waiting: Arc::clone(&self.waiting), number };
-        match timeout_at(deadline, self.frames.send(bytes)).await {
-            Ok(Ok(())) => Ok(pending),
-            Ok(Err(_)) => Err(CallError::NotSent("the connection was just lost".into())),
-            Err(_) => Err(CallError::NotSent("the connection is not accepting data".into())),
-        }
-    }
-}
-
-/// A request that was sent, whose response is pending. Dropping it removes it from the waiting callers.
-pub struct PendingResponse {
-    answer: oneshot::Receiver<Response>,
-    deadline: Instant,
-    waiting: Waiting,
-    number: u64,
-}
-
-impl PendingResponse {
-    /// Waits for the response. May be called again after it was cancelled.
-    ///
-    /// # Errors
-    /// [`CallError::Lost`] and [`CallError::Timeout`].
-    pub async fn response(&mut self) -> Result<Response, CallError> {
-        match timeout_at(self.deadline, &mut self.answer).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(_)) => Err(CallError::Lost),
-            Err(_) => Err(CallError::Timeout),
-        }
-    }
-}
-
-impl Drop for PendingResponse {
-    fn drop(&mut self) {
-        if let Some(waiting) = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            waiting.remove(&self.number);
-        }
+    fn link(&self) -> Result<Link, CallError> {
+        let link = self.shared.connection.borrow().as_ref().map(|open| open.link.clone());
+        link.ok_or_else(|| CallError::NotSent(format!("master {} is not connected", self.id)))
     }
 }
 
@@ -383,7 +366,7 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
             Ok((stream, remote)) => {
                 info!(peer = id, %address, "connected to peer");
                 last_failure.clear();
-                let error = serve_link(stream, remote, (id, &*caller.monitor), &shared).await;
+                let error = serve_link(stream, remote, (id, &caller), &shared).await;
                 format!("connection lost: {error}")
             }
             Err(error) => format!("cannot connect: {error}"),
@@ -418,8 +401,7 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
             // An older release says nothing of itself, and knows the first level only.
             let level = answer.message::<(Response, About)>().map_or(1, |(_, about)| about.level);
             let process = answer.message::<(Response, About, Process)>().ok().map(|(_, _, process)| process);
-            let features = answer.message::<(Response, About, Process, Features)>().map(|(.., features)| features);
-            Ok((stream, Remote { level, process, features: features.unwrap_or_default() }))
+            Ok((stream, Remote { level, process, features: Features::read(&answer) }))
         }
         Response::Refused(reason) => {
             if reason.starts_with(REMOVED_MARK) {
@@ -435,90 +417,35 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
 }
 
 /// Sends requests and receives responses until the connection breaks.
-async fn serve_link(stream: Stream, remote: Remote, (id, monitor): (u64, &Monitor), shared: &Shared) -> io::Error {
-    let (input, output) = io::split(stream);
-    let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
-    let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
-    let next = Arc::new(AtomicU64::new(1));
-    let link = Link { since: Instant::now(), remote, frames, waiting: Arc::clone(&waiting), next };
-    let reading = async {
-        let mut input = BufReader::with_capacity(WRITE_BYTES, input);
-        loop {
-            let frame = match frame::read(&mut input).await {
-                Ok(Some(frame)) => frame,
-                Ok(None) => return io::Error::from(io::ErrorKind::UnexpectedEof),
-                Err(error) => return error,
-            };
-            let response = match frame.message::<Response>() {
-                Ok(response) => response,
-                Err(error) => return error,
-            };
-            *shared.last_response.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-            let asked = waiting
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .as_mut()
-                .and_then(|waiting| waiting.remove(&frame.number));
-            if let Some(reply) = asked {
-                // The caller may have been dropped.
-                let _ = reply.send(response);
-            }
-        }
-    };
-    let error = tokio::select! {
-        error = reading => error,
-        error = write_frames(output, outgoing) => error,
-        error = ping(&link, shared) => error,
-        error = exchange_reports(&link, id, monitor, shared) => error,
-    };
-    // Dropping the senders ends the wait of all callers.
-    waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-    error
-}
-
-/// Writes frames; all that are queued share a write and a flush.
-pub async fn write_frames(mut output: impl io::AsyncWrite + Unpin, mut frames: mpsc::Receiver<Vec<u8>>) -> io::Error {
-    let mut buffer = Vec::new();
-    loop {
-        let Some(first) = frames.recv().await else { return io::Error::from(io::ErrorKind::BrokenPipe) };
-        buffer.clear();
-        buffer.extend_from_slice(&first);
-        while buffer.len() < WRITE_BYTES {
-            match frames.try_recv() {
-                Ok(next) => buffer.extend_from_slice(&next),
-                Err(_) => break,
-            }
-        }
-        let written = async {
-            output.write_all(&buffer).await?;
-            output.flush().await
-        };
-        if let Err(error) = written.await {
-            return error;
-        }
-        // Releases the memory of a large append.
-        if buffer.capacity() > 2 * WRITE_BYTES {
-            buffer = Vec::new();
-        }
+async fn serve_link(stream: Stream, remote: Remote, (id, caller): (u64, &Caller), shared: &Shared) -> io::Error {
+    let (link, running) = Link::new(stream, || shared.times().response = Some(Instant::now()));
+    let connection = Connection { since: Instant::now(), remote, link };
+    tokio::select! {
+        error = running => error,
+        error = ping(&connection.link, caller.round_trip_max, shared) => error,
+        error = exchange_reports(&connection, id, &caller.monitor, shared) => error,
     }
 }
 
+/// A request that keeps the connection alive.
+async fn keep_alive(link: &Link, request: &Request) -> Result<Response, CallError> {
+    link.send_patiently(request, Instant::now() + PING_DEADLINE).await?.response().await
+}
+
 /// Opens the link for other requests after a first exchange of reports with master `id`, and goes on exchanging them.
-async fn exchange_reports(link: &Link, id: u64, monitor: &Monitor, shared: &Shared) -> io::Error {
+async fn exchange_reports(connection: &Connection, id: u64, monitor: &Monitor, shared: &Shared) -> io::Error {
     let exchange = |with_samples: bool| async move {
         let request = Request::Report(monitor.report(id, with_samples).await?);
-        let Ok(Response::Report(report)) = link.call(&request, Instant::now() + PING_DEADLINE).await else {
-            return None;
-        };
+        let Ok(Response::Report(report)) = keep_alive(&connection.link, &request).await else { return None };
         monitor.receive(id, *report).await;
         Some(())
     };
     // An older release would close the connection at a request that it does not know.
-    let sends_reports = link.remote.process.is_some();
+    let sends_reports = connection.remote.process.is_some();
     if sends_reports && exchange(true).await.is_none() {
         return io::Error::other("no response to the first report");
     }
-    shared.set(Some(link.clone()));
+    shared.set(Some(connection.clone()));
     loop {
         tokio::time::sleep(PING_EVERY).await;
         if sends_reports && exchange(false).await.is_none() {
@@ -527,17 +454,20 @@ async fn exchange_reports(link: &Link, id: u64, monitor: &Monitor, shared: &Shar
     }
 }
 
-async fn ping(link: &Link, shared: &Shared) -> io::Error {
+async fn ping(link: &Link, round_trip_max: Duration, shared: &Shared) -> io::Error {
     // The minimum leaves out queues and busy processors.
     let mut shortest = Duration::MAX;
     loop {
         let sent = Instant::now();
-        match link.call(&Request::Ping, sent + PING_DEADLINE).await {
+        match keep_alive(link, &Request::Ping).await {
             Ok(answer) => shared.disk_pressure.store(matches!(answer, Response::Refused(_)), Ordering::SeqCst),
             Err(error) => {
                 debug!(%error, "no response to a ping");
                 return io::Error::new(io::ErrorKind::TimedOut, "no response to a ping");
             }
+        }
+        if sent.elapsed() <= round_trip_max {
+            shared.times().quick_ping = Some(Instant::now());
         }
         shortest = shortest.min(sent.elapsed());
         shared.round_trip_us.store(u64::try_from(shortest.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -19,9 +19,10 @@ use std::time::Duration;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout_at};
 
+use super::link::{CallError, PendingResponse};
 use super::message::{Request, Response};
 use super::pace::{HOLD, Pace};
-use super::peer::{CallError, Peer, PendingResponse};
+use super::peer::Peer;
 use crate::raft_storage::log_store::{Appended, weight};
 use crate::types::{Entry, LogId, Vote};
 

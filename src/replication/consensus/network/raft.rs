@@ -8,21 +8,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Stopping;
-use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Timeout, Unreachable};
+use openraft::error::{
+    Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError,
+    Timeout, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
+    VoteRequest, VoteResponse,
 };
-use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory};
+use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use super::followers::Followers;
+use super::link::{CallError, PendingResponse};
 use super::message::{Request, Response};
 use super::pace::Pace;
-use super::peer::{CallError, Peer, Peers, PendingResponse};
+use super::peer::{Peer, Peers};
 use super::pipeline::{Pipeline, Route};
-use super::refill::{Followers, Refill};
+use super::refill::Refill;
+use super::snapshot_sender::SnapshotSender;
 use crate::Member;
 use crate::counters::{Counters, count};
 use crate::raft_storage::durability::Durability;
@@ -32,6 +38,8 @@ use crate::types::{LogId, TypeConfig, Vote};
 
 /// How long an append that only carries a commit index waits for the leader's own fsync of that entry.
 const OWN_SYNC_WAIT: Duration = Duration::from_millis(5);
+/// The delay before a peer that refuses appends is tried again doubles at most so often.
+const BACKOFF_DOUBLINGS: u32 = 3;
 
 type Failure<E> = RPCError<u64, Member, E>;
 
@@ -45,6 +53,7 @@ pub struct Network {
     pub counters: Arc<Counters>,
     /// Delay before an unreachable peer is tried again.
     pub backoff: Duration,
+    pub snapshot_chunk_bytes: u64,
     /// Deadline for the response to an append.
     pub append_deadline: Duration,
     pub monitor: Arc<Monitor>,
@@ -113,22 +122,27 @@ fn unavailable<E: std::error::Error>(reason: &str) -> Failure<E> {
     RPCError::Unreachable(Unreachable::new(&std::io::Error::other(reason.to_owned())))
 }
 
+impl Network {
+    /// Checks that a message with this vote may be sent to a peer (see `rollback`).
+    pub fn check(&self, target: u64, vote: Vote) -> Result<(), &'static str> {
+        let may_send = !self.monitor.is_cut_off(target) && self.monitor.may_lead(vote.leader_id().get_term());
+        if may_send { Ok(()) } else { Err("the peer has diverged, or this master was rolled back") }
+    }
+}
+
 impl RaftPeer {
-    /// Checks that a message with this vote may be sent (see `rollback`).
+    /// Checks that openraft may send a message with this vote.
     fn check<E: std::error::Error>(&self, vote: Vote) -> Result<(), Failure<E>> {
-        let Network { monitor, followers, .. } = &self.network;
-        if monitor.is_cut_off(self.target) || !monitor.may_lead(vote.leader_id().get_term()) {
-            return Err(unavailable("the peer has diverged, or this master was rolled back"));
-        }
-        if followers.is_refilling(self.target, vote) {
+        self.network.check(self.target, vote).map_err(unavailable)?;
+        if self.network.followers.get(self.target, vote).refilling {
             return Err(unavailable("lost entries are being resent to the peer"));
         }
         Ok(())
     }
 
     /// Records that the peer has all entries up to `last`, of which those up to `committed` are committed.
-    fn acknowledge(&self, vote: Vote, last: Option<LogId>, committed: Option<LogId>) {
-        self.network.followers.acknowledge(self.target, vote, last);
+    fn acknowledge(&self, vote: Vote, last: Option<LogId>, committed: Option<LogId>, asked: Instant) {
+        self.network.followers.acknowledge(self.target, vote, last, asked);
         let mark = Mark { term: vote.leader_id().get_term(), committed: last.min(committed) };
         self.network.monitor.record_progress(self.target, mark);
     }
@@ -136,7 +150,7 @@ impl RaftPeer {
     /// Begins to send the peer what it has lost. After a failure its next conflict begins another attempt.
     fn refill(&self, vote: Vote) {
         let (id, peer, network) = (self.target, Arc::clone(&self.peer), self.network.clone());
-        let (Some(target), Some(handles)) = (network.followers.acknowledged(id, vote), network.monitor.handles())
+        let (Some(target), Some(handles)) = (network.followers.get(id, vote).acknowledged, network.monitor.handles())
         else {
             return;
         };
@@ -146,7 +160,10 @@ impl RaftPeer {
         warn!(peer = id, entry = target.index, "a follower has lost entries that it acknowledged, sending them again");
         count(&network.counters.refills);
         base::task::spawn("refill", async move {
-            let refill = Refill { handles: &handles, peer: &peer, vote };
+            let refill = Refill {
+                handles: &handles,
+                sender: SnapshotSender { network: &network, target: id, peer: &peer, vote },
+            };
             match network.stopping.unless(refill.run(target)).await {
                 Some(Ok(())) => info!(peer = id, "follower recovered its lost entries"),
                 Some(Err(error)) => warn!(peer = id, %error, "failed to send a follower its lost entries"),
@@ -181,7 +198,7 @@ impl RaftPeer {
 
     async fn send(&self, rpc: AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<Sent, CallError> {
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
-        let acknowledged = self.network.followers.acknowledged(self.target, vote);
+        let acknowledged = self.network.followers.get(self.target, vote).acknowledged;
         let pending =
             self.peer.send(&Request::AppendEntries(rpc), Instant::now() + self.network.append_deadline).await?;
         Ok(Sent { vote, prev, last, acknowledged, pending })
@@ -202,7 +219,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
-        let (vote, prev, is_heartbeat) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty());
+        let (vote, prev, is_heartbeat, began) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty(), Instant::now());
         self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| {
             self.sent = None;
             self.pipeline.clear();
@@ -230,7 +247,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
             && let Some(confirmed) = self.pipeline.confirm(&route, prev, is_heartbeat).await
         {
             count(&self.network.counters.pipelined);
-            self.acknowledge(vote, asked.min(Some(confirmed)), committed);
+            self.acknowledge(vote, asked.min(Some(confirmed)), committed, began);
             return Ok(translate_response(AppendEntriesResponse::Success, Some(confirmed), asked));
         }
         let failed = |peer: &Self, error| peer.failed(RPCTypes::AppendEntries, peer.network.append_deadline, &error);
@@ -263,30 +280,45 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         };
         let answer = translate_response(self.answer(answer)?, last, asked);
         match answer {
-            AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed),
-            AppendEntriesResponse::PartialSuccess(part) => self.acknowledge(vote, part, committed),
+            AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed, began),
+            AppendEntriesResponse::PartialSuccess(part) => self.acknowledge(vote, part, committed, began),
             AppendEntriesResponse::Conflict if prev <= acknowledged => {
                 self.refill(vote);
                 return Err(unavailable("the peer has lost entries that it acknowledged"));
             }
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+            AppendEntriesResponse::Conflict => self.acknowledge(vote, None, None, began),
+            AppendEntriesResponse::HigherVote(_) => {}
         }
         Ok(answer)
     }
 
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot<TypeConfig>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+        let sender = SnapshotSender { network: &self.network, target: self.target, peer: &self.peer, vote };
+        let last = snapshot.meta.last_log_id;
+        let sent = tokio::select! {
+            sent = sender.send(snapshot) => sent,
+            closed = cancel => return Err(closed.into()),
+        };
+        let answer = sent.map_err(|reason| Unreachable::new(&std::io::Error::other(reason)))?;
+        if answer == vote {
+            self.acknowledge(vote, last, last, Instant::now());
+        }
+        Ok(SnapshotResponse::new(answer))
+    }
+
+    /// openraft calls it only from its own [`Self::full_snapshot`].
     async fn install_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
-        option: RPCOption,
+        _: InstallSnapshotRequest<TypeConfig>,
+        _: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failure<RaftError<u64, InstallSnapshotError>>> {
-        let (vote, done, last) = (rpc.vote, rpc.done, rpc.meta.last_log_id);
-        self.check(vote)?;
-        let answer = self.call(RPCTypes::InstallSnapshot, Request::InstallSnapshot(rpc), &option).await?;
-        let answer = self.answer(if let Response::InstallSnapshot(answer) = answer { Some(answer) } else { None })?;
-        if done && answer.vote == vote {
-            self.acknowledge(vote, last, last);
-        }
-        Ok(answer)
+        Err(unavailable("snapshots are sent as a whole"))
     }
 
     async fn vote(
@@ -304,8 +336,15 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         Ok(answer)
     }
 
+    /// A peer that is not connected costs nothing to try, and must be found at once when it is back. One that refuses is
+    /// sent its entries each time.
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.network.backoff))
+        let (peer, shortest, mut refusals) = (Arc::downgrade(&self.peer), self.network.backoff, 0_u32);
+        Backoff::new(std::iter::repeat_with(move || {
+            let is_connected = peer.upgrade().is_some_and(|peer| peer.connected_since().is_some());
+            refusals = if is_connected { refusals.saturating_add(1) } else { 0 };
+            shortest * (1 << (refusals / 4).min(BACKOFF_DOUBLINGS))
+        }))
     }
 }
 

@@ -1,7 +1,14 @@
 //! Incoming connections of other masters: their certificate and hello are checked, then their requests are passed to
 //! the handler.
+//!
+//! A peer that loses power, or a firewall that forgets a connection, closes nothing. Every release pings twice a second,
+//! so a connection on which nothing arrives is closed here.
 
+use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use base::LogLimit;
@@ -9,25 +16,30 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use identity::Epoch;
 use identity::epoch::founded_as;
-use tokio::io::{self, AsyncWriteExt, BufReader};
+use tokio::io::{self, AsyncRead, AsyncWriteExt, BufReader, ReadBuf};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use super::frame::{self, Kind};
+use super::frame::{self, BUFFER_BYTES, KEEPALIVE, Kind};
 use super::message::{About, Features, Hello, Process, Request, Response};
-use super::peer::{Peers, write_frames};
-use super::transport::{Accepted, Incoming, Listener};
+use super::peer::Peers;
+use super::transport::{Accepted, Incoming, Listener, Stream};
 use crate::removal::{GIVEN_UP, REMOVED};
 
 /// Deadline for the hello after the handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 /// Requests of one connection that are handled at once; further ones wait in the socket.
 const WORK_MAX: usize = 512;
-/// Most connections: those of a handful of masters, and some of theirs that are half closed.
-const CONNECTIONS_MAX: usize = 64;
+/// Most connections. Masters need a handful; a further one replaces the oldest whose caller is not accepted yet.
+const CONNECTIONS_MAX: usize = 256;
 const ANSWERS_MAX: usize = 256;
-const READ_BYTES: usize = 256 << 10;
+/// Interval between checks of what has arrived on a connection.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Checks in a row without a byte, after which a connection is closed. Counting them leaves out time in which this
+/// process did not run.
+const SILENT_CHECKS_MAX: u32 = 25;
 
 /// Handles a request of a master.
 pub type Handler = Arc<dyn Fn(u64, Request) -> BoxFuture<'static, Response> + Send + Sync>;
@@ -40,27 +52,39 @@ pub struct Server {
     pub peers: Arc<Peers>,
     /// Whether the master with this id was removed, and is no longer a member.
     pub is_removed: Box<dyn Fn(u64) -> bool + Send + Sync>,
+    /// Called again and again while a long frame of this master is arriving.
+    pub on_long_frame: Box<dyn Fn(u64) + Send + Sync>,
 }
 
 /// Accepts connections until it is dropped.
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>) {
-    let mut connections = tokio::task::JoinSet::new();
+    let mut connections = JoinSet::new();
+    // Each with a value that has a second owner until its caller is accepted.
+    let mut strangers: VecDeque<(AbortHandle, Arc<()>)> = VecDeque::new();
     let refusals = Arc::new(LogLimit::default());
     loop {
+        let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}
+        strangers.retain(|(_, stranger)| Arc::strong_count(stranger) > 1);
         if connections.len() >= CONNECTIONS_MAX {
-            // Waits for the end of one of them.
+            strangers.pop_front().inspect(|(oldest, _)| oldest.abort());
             connections.join_next().await;
         }
-        match listener.accept().await {
+        match accepted {
             Ok(Incoming { from, handshake }) => {
-                let (server, refusals) = (Arc::clone(&server), Arc::clone(&refusals));
-                connections.spawn(async move {
-                    let served = async { connection(server, &refusals, handshake.await?, &from).await };
+                let (server, refusals, stranger) = (Arc::clone(&server), Arc::clone(&refusals), Arc::new(()));
+                let held = Arc::clone(&stranger);
+                let task = connections.spawn(async move {
+                    let served = async {
+                        let (master, stream) = greet(&server, &refusals, handshake.await?, &from).await?;
+                        drop(held);
+                        answer_requests(&server, master, stream).await
+                    };
                     if let Err(error) = served.await {
                         debug!(%from, %error, "peer connection closed");
                     }
                 });
+                strangers.push_back((task, stranger));
             }
             Err(error) => {
                 // Out of file descriptors, for example; an immediate retry would only use the processor.
@@ -71,10 +95,10 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>) {
     }
 }
 
-async fn connection(server: Arc<Server>, refusals: &LogLimit, caller: Accepted, from: &str) -> io::Result<()> {
-    let (input, mut output) = io::split(caller.stream);
-    let mut input = BufReader::with_capacity(READ_BYTES, input);
-    let hello = timeout(HELLO_DEADLINE, frame::read(&mut input)).await??;
+/// Checks the hello of a caller and answers it. Returns the caller's id.
+async fn greet(server: &Server, refusals: &LogLimit, caller: Accepted, from: &str) -> io::Result<(u64, Stream)> {
+    let mut stream = caller.stream;
+    let hello = timeout(HELLO_DEADLINE, frame::read(&mut stream)).await??;
     let hello = hello.filter(|frame| frame.kind == Kind::Hello).ok_or_else(|| frame::invalid("no hello received"))?;
     let process = hello.message::<(Hello, Process)>().ok().map(|(_, process)| process);
     let hello: Hello = hello.message()?;
@@ -89,27 +113,34 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, caller: Accepted, 
             let (id, user) = (hello.from, &caller.user);
             warn!(%from, id, %user, %reason, left_out, "rejected peer connection");
         });
-        output.write_all(&frame::encode(Kind::Hello, 0, &Response::Refused(reason.clone()))?).await?;
-        output.shutdown().await?;
+        stream.write_all(&frame::encode(Kind::Hello, 0, &Response::Refused(reason.clone()))?).await?;
+        stream.shutdown().await?;
         return Err(io::Error::other(reason));
     }
     let about = About { level: state::level::known() };
-    let welcome = (Response::Done, about, server.peers.process(), Features { usage: true });
-    output.write_all(&frame::encode(Kind::Hello, 0, &welcome)?).await?;
-    output.flush().await?;
+    let welcome = (Response::Done, about, server.peers.process(), Features::ALL);
+    stream.write_all(&frame::encode(Kind::Hello, 0, &welcome)?).await?;
+    stream.flush().await?;
+    Ok((hello.from, stream))
+}
 
+/// Handles the requests of the master `from`, until the connection breaks or falls silent.
+async fn answer_requests(server: &Server, from: u64, stream: Stream) -> io::Result<()> {
+    let (arrived, (input, output)) = (Arrived::default(), io::split(stream));
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, Counted { input, bytes: &arrived.bytes });
     let (answers, outgoing) = mpsc::channel(ANSWERS_MAX);
     let reading = async {
         let work = Arc::new(Semaphore::new(WORK_MAX));
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut tasks = JoinSet::new();
         while let Some(frame) = frame::read(&mut input).await? {
+            arrived.frames.fetch_add(1, Ordering::Relaxed);
             let request: Request = frame.message()?;
             // Its connection may be older than its removal; the next hello says why.
-            if (server.is_removed)(hello.from) {
+            if (server.is_removed)(from) {
                 return Err(io::Error::other("the master was removed"));
             }
             let permit = Arc::clone(&work).acquire_owned().await.map_err(io::Error::other)?;
-            let (mut answer, answers, number) = ((server.handler)(hello.from, request), answers.clone(), frame.number);
+            let (mut answer, answers, number) = ((server.handler)(from, request), answers.clone(), frame.number);
             // The first poll hands an append to openraft. Done here, it keeps pipelined appends in order.
             let ready = (&mut answer).now_or_never();
             while tasks.try_join_next().is_some() {}
@@ -131,7 +162,54 @@ async fn connection(server: Arc<Server>, refusals: &LogLimit, caller: Accepted, 
     };
     tokio::select! {
         ended = reading => ended,
-        error = write_frames(output, outgoing) => Err(error),
+        ended = watch(server, from, &arrived, &answers) => ended,
+        error = frame::write_all(output, outgoing, |_| true) => Err(error),
+    }
+}
+
+/// What has arrived on a connection since the last check.
+#[derive(Default)]
+struct Arrived {
+    bytes: AtomicU64,
+    /// Complete frames.
+    frames: AtomicU64,
+}
+
+/// Sends keepalives while a frame is arriving (see `link`), and fails when nothing arrives any more.
+async fn watch(server: &Server, from: u64, arrived: &Arrived, answers: &mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+    let mut silent_checks = 0;
+    while silent_checks < SILENT_CHECKS_MAX {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let [bytes, frames] = [&arrived.bytes, &arrived.frames].map(|count| count.swap(0, Ordering::Relaxed));
+        silent_checks = if bytes == 0 { silent_checks + 1 } else { 0 };
+        if bytes > 0 {
+            server.peers.record_request(from);
+        }
+        if bytes > 0 && frames == 0 {
+            (server.on_long_frame)(from);
+            // With a full queue the caller gets responses anyway.
+            let _ = answers.try_send(frame::encode(Kind::Response, KEEPALIVE, &Response::Done)?);
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::TimedOut, "the connection has fallen silent"))
+}
+
+/// Counts the bytes that are read.
+struct Counted<'a, R> {
+    input: R,
+    bytes: &'a AtomicU64,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for Counted<'_, R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.input).poll_read(context, buffer))?;
+        self.bytes.fetch_add((buffer.filled().len() - before) as u64, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 }
 

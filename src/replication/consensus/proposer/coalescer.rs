@@ -36,7 +36,17 @@ const CLASSES: usize = 3;
 /// A transaction that waits, and the channel for its outcome.
 pub struct Pending {
     pub transaction: Transaction,
+    /// Its bytes in the log.
+    pub size: usize,
     pub reply: oneshot::Sender<ProposeOutcome>,
+}
+
+impl Pending {
+    /// The transaction, and the receiver of its outcome.
+    pub fn new(transaction: Transaction) -> (Self, oneshot::Receiver<ProposeOutcome>) {
+        let (reply, outcome) = oneshot::channel();
+        (Self { size: transaction.encoded_size(), transaction, reply }, outcome)
+    }
 }
 
 /// Queues of the transactions that a leader proposes.
@@ -81,12 +91,12 @@ impl Coalescer {
     /// Queues a transaction and returns the receiver of its outcome. When the receiver ends without one, the outcome is
     /// unknown.
     pub fn submit(&self, transaction: Transaction) -> Result<oneshot::Receiver<ProposeOutcome>, Rejected> {
-        let (reply, outcome) = oneshot::channel();
+        let (pending, outcome) = Pending::new(transaction);
         let mut queues = self.lock();
         if !queues.open {
             return Err(Rejected::Closed);
         }
-        queues.push(Pending { transaction, reply })?;
+        queues.push(pending)?;
         drop(queues);
         self.wake.notify_one();
         Ok(outcome)
@@ -214,7 +224,7 @@ async fn propose(raft: &Raft, batch: Vec<Pending>, at_ms: u64) -> impl Future<Ou
 impl Queues {
     fn push(&mut self, pending: Pending) -> Result<(), Rejected> {
         let class = &mut self.classes[class_of(&pending.transaction.origin)];
-        let size = pending.transaction.size();
+        let size = pending.size;
         if class.waiting.len() >= self.waiting_max || class.bytes + size > WAITING_BYTES_MAX {
             return Err(Rejected::Full);
         }
@@ -233,7 +243,7 @@ impl Queues {
                 empty += 1;
                 continue;
             };
-            let size = first.transaction.size();
+            let size = first.size;
             if !batch.is_empty() && bytes + size > ENTRY_BYTES {
                 // The next entry begins with this class.
                 self.turn = (self.turn + CLASSES - 1) % CLASSES;
@@ -266,7 +276,8 @@ mod tests {
     const WAITING_MAX: usize = 100;
 
     fn transaction(origin: Origin, id: u128, weight: usize) -> Transaction {
-        let key = Key::new("configmaps", "default", "a");
+        // Each precondition takes 128 bytes.
+        let key = Key::new("configmaps", "default", "a".repeat(107).as_str());
         let preconditions = vec![Precondition::Absent(key); weight];
         Transaction { id: RequestId(id), origin, at_ms: 0, preconditions, changes: Vec::new() }
     }
@@ -305,7 +316,7 @@ mod tests {
     fn entry_size_is_limited_and_a_large_transaction_gets_its_own_entry() {
         let coalescer = Coalescer::new(WAITING_MAX);
         let client = || Origin::Client("u".into());
-        // 128 bytes each: 3000 are about 384 KiB, 9000 are more than an entry.
+        // 3000 are about 384 KiB, 9000 are more than an entry.
         for (id, weight) in [(1, 3_000), (2, 3_000), (3, 3_000), (4, 9_000), (5, 1)] {
             drop(coalescer.submit(transaction(client(), id, weight)).unwrap());
         }

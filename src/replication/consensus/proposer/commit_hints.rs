@@ -5,23 +5,15 @@
 //! one was sent (see `durability`). So the hint is given to openraft as an append without entries. openraft refuses it
 //! when this master follows a newer leader, and when it lacks the entry.
 
-use std::sync::Arc;
-
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::watch;
 
-use crate::consensus::Inner;
-use crate::types::{LogId, Vote};
+use crate::types::{LogId, Raft};
 
-/// The newest hint.
+/// The newest hint. Clones share it.
+#[derive(Clone)]
 pub struct CommitHints {
-    hint: watch::Sender<Option<Hint>>,
-}
-
-#[derive(Clone, Copy)]
-struct Hint {
-    at: LogId,
-    leader: u64,
+    hint: watch::Sender<Option<LogId>>,
 }
 
 impl Default for CommitHints {
@@ -31,38 +23,36 @@ impl Default for CommitHints {
 }
 
 impl CommitHints {
-    /// Records that `at` is committed, an entry that `leader` wrote in its own term.
-    pub fn record(&self, leader: u64, at: LogId) {
+    /// Records that `at` is committed.
+    pub fn record(&self, at: LogId) {
         self.hint.send_if_modified(|hint| {
-            let newer = hint.is_none_or(|known| at > known.at);
-            if newer {
-                *hint = Some(Hint { at, leader });
-            }
-            newer
+            let is_newer = Some(at) > *hint;
+            *hint = (*hint).max(Some(at));
+            is_newer
         });
     }
 }
 
-/// Gives each hint to openraft as soon as its entry is in the log of this master.
-pub async fn run(inner: Arc<Inner>) {
-    let mut hint = inner.commit_hints.hint.subscribe();
-    let mut log = inner.raft.data_metrics();
+/// Gives each hint to openraft as soon as its entry is in the log of this master, whose id is `id`.
+pub async fn run(hints: CommitHints, id: u64, raft: Raft, applied: watch::Receiver<u64>) {
+    let mut hint = hints.hint.subscribe();
+    let mut log = raft.data_metrics();
     let mut accepted = None;
     loop {
         let newest = *hint.borrow_and_update();
         let last = log.borrow_and_update().last_log;
-        let open = newest.filter(|hint| Some(hint.at) > accepted && *inner.applied.borrow() < hint.at.index);
-        if let Some(Hint { at, leader }) = open
-            && Some(at) <= last
+        let open = newest.filter(|at| Some(*at) > accepted && *applied.borrow() < at.index);
+        // The vote of the leader that this master follows, never one made up of who gave the hint: a deposed leader of
+        // an earlier release passes on what its successor has said.
+        let vote = raft.metrics().borrow().vote;
+        let follows = vote.is_committed() && vote.leader_id().voted_for() != Some(id);
+        if let Some(at) =
+            open.filter(|at| follows && at.leader_id.term == vote.leader_id().get_term() && Some(*at) <= last)
         {
-            let append = AppendEntriesRequest {
-                vote: Vote::new_committed(at.leader_id.term, leader),
-                prev_log_id: Some(at),
-                entries: Vec::new(),
-                leader_commit: Some(at),
-            };
+            let append =
+                AppendEntriesRequest { vote, prev_log_id: Some(at), entries: Vec::new(), leader_commit: Some(at) };
             // After a refusal the commit arrives with the next append.
-            if matches!(inner.raft.append_entries(append).await, Ok(AppendEntriesResponse::Success)) {
+            if matches!(raft.append_entries(append).await, Ok(AppendEntriesResponse::Success)) {
                 accepted = Some(at);
                 continue;
             }

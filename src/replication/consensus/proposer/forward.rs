@@ -39,8 +39,7 @@ impl Forwarder {
 
     /// Queues a transaction; when the receiver ends without an outcome, it is unknown.
     pub fn submit(&self, transaction: Transaction) -> Result<oneshot::Receiver<ProposeOutcome>, String> {
-        let (reply, outcome) = oneshot::channel();
-        let pending = Pending { transaction, reply };
+        let (pending, outcome) = Pending::new(transaction);
         self.waiting.try_send(pending).map_err(|_| "too many pending writes on this master".to_owned())?;
         Ok(outcome)
     }
@@ -82,7 +81,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Pending>) {
         }
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(pending) = held.take().or_else(|| queue.try_recv().ok()) {
-            let size = pending.transaction.size();
+            let size = pending.size;
             if !batch.is_empty() && bytes + size > ENTRY_BYTES {
                 held = Some(pending);
                 break;
@@ -124,8 +123,8 @@ async fn send(inner: Arc<Inner>, batch: Vec<Pending>) {
                 ProposeOutcome::Answered { at, .. } => Some(*at),
                 _ => None,
             });
-            if let (Some(leader), Some(newest)) = (asked, entries.max()) {
-                inner.commit_hints.record(leader, newest);
+            if let Some(newest) = entries.max() {
+                inner.commit_hints.record(newest);
             }
             for (reply, outcome) in replies.into_iter().zip(outcomes) {
                 // The caller may have been dropped; here and below.

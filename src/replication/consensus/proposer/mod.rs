@@ -54,7 +54,10 @@ async fn propose(inner: &Inner, transaction: Transaction, deadline: Instant) -> 
     let mut leadership = inner.leadership.subscribe();
     loop {
         let view = *leadership.borrow_and_update();
-        let outcome = match submit(inner, view, &transaction)? {
+        // An earlier attempt may be in the log, whatever becomes of this one.
+        let submitted = submit(inner, view, &transaction)
+            .map_err(|error| if sent { Error::Unknown(error.to_string()) } else { error });
+        let outcome = match submitted? {
             Ok(receiver) => tokio::select! {
                 outcome = receiver => {
                     outcome.unwrap_or_else(|_| ProposeOutcome::Unknown("the leader changed".into()))

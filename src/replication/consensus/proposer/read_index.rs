@@ -74,7 +74,7 @@ async fn request_index(inner: &Inner) -> Result<LogId, String> {
             };
             match answer {
                 Ok(Response::ReadIndex(at)) => {
-                    inner.commit_hints.record(leader, at);
+                    inner.commit_hints.record(at);
                     Ok(at)
                 }
                 Ok(Response::Unavailable(reason)) => Err(reason),

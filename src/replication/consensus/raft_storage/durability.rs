@@ -14,13 +14,22 @@
 //!
 //! A follower's entries are on disk before it answers, as ever.
 
-use tokio::sync::watch;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
-use crate::types::{DiskError, LogId, gone};
+use openraft::ErrorVerb;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::types::{DiskError, LogId, disk_error, gone};
 
 /// Shared by the log, the writer, the state machine and the network.
 pub struct Durability {
     progress: watch::Sender<Progress>,
+    /// When the write began that is under way.
+    writing_since: Mutex<Option<Instant>>,
+    /// The error at which the writer or the state machine has ended.
+    failure: OnceLock<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -41,7 +50,11 @@ impl Progress {
 
 impl Default for Durability {
     fn default() -> Self {
-        Self { progress: watch::channel(Progress::default()).0 }
+        Self {
+            progress: watch::channel(Progress::default()).0,
+            writing_since: Mutex::default(),
+            failure: OnceLock::new(),
+        }
     }
 }
 
@@ -70,6 +83,30 @@ impl Durability {
         self.progress.send_modify(|progress| progress.over = true);
     }
 
+    /// Records why the writer or the state machine is about to end.
+    pub fn fail(&self, reason: &str) {
+        self.failure.get_or_init(|| reason.to_owned());
+    }
+
+    /// The error for whoever needs one of the two after its end.
+    pub fn error(&self) -> DiskError {
+        let failed = |reason: &String| disk_error(ErrorVerb::Write, &std::io::Error::other(reason.clone()));
+        self.failure.get().map_or_else(|| gone("the log writer"), failed)
+    }
+
+    /// Records the beginning of a write, or with `None` its end.
+    pub fn set_writing(&self, since: Option<Instant>) {
+        *self.writing_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
+    }
+
+    /// How long the write that is under way has taken so far.
+    pub fn write_time(&self) -> Duration {
+        self.writing_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Whether an entry is on disk.
     pub fn is_settled(&self, index: u64) -> bool {
         self.progress.borrow().settled(index)
@@ -85,15 +122,19 @@ impl Durability {
         let reached = progress.wait_for(|progress| progress.settled(index) || progress.over).await;
         match reached.is_ok_and(|progress| progress.settled(index)) {
             true => Ok(()),
-            false => Err(gone("the log writer")),
+            false => Err(self.error()),
         }
     }
 
-    /// The commit index that followers may receive.
+    /// The commit index that followers may receive. While the local fsync of `commit` runs, that is the last entry on
+    /// disk, unless it is of an earlier term: such an entry is committed only by one of this term (Figure 8 of the Raft
+    /// paper).
     pub fn clamp(&self, commit: Option<LogId>) -> Option<LogId> {
         let progress = *self.progress.borrow();
         match commit {
-            Some(commit) if !progress.settled(commit.index) => progress.synced,
+            Some(commit) if !progress.settled(commit.index) => {
+                progress.synced.filter(|synced| synced.leader_id == commit.leader_id)
+            }
             other => other,
         }
     }
@@ -126,6 +167,14 @@ mod tests {
         durability.synced(id(11));
         wait.await.unwrap();
         assert_eq!(durability.clamp(Some(id(11))), Some(id(11)));
+    }
+
+    #[test]
+    fn entry_of_an_earlier_term_is_not_announced_while_the_first_of_this_term_is_syncing() {
+        let durability = Durability::default();
+        durability.synced(LogId::new(CommittedLeaderId::new(1, 1), 9));
+        durability.begin(10);
+        assert_eq!(durability.clamp(Some(id(10))), None);
     }
 
     #[tokio::test]

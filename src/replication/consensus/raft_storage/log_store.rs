@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use database::Storage;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::writer::{Job, Writer};
@@ -32,6 +32,11 @@ pub struct LogStore {
     appended: Arc<Appended>,
     /// Term in which this master leads, according to the last vote that it saved.
     leads: Option<u64>,
+    /// Index of the last entry that the state machine has applied or installed.
+    applied: watch::Receiver<u64>,
+    /// What this reader last read for replication. It serves one follower in one term, and reads the same again for each
+    /// attempt while that follower is down.
+    last_read: Vec<Entry>,
 }
 
 /// The newest entries of the log, for readers that follow it. Does not keep the data folder open.
@@ -77,8 +82,25 @@ struct Tail {
 
 impl LogStore {
     /// The log in `storage`, of the master `id`.
-    pub fn new(id: u64, limits: Limits, storage: Storage, writer: Writer, durability: Arc<Durability>) -> Self {
-        Self { id, limits, storage, writer, durability, appended: Arc::default(), leads: None }
+    pub fn new(
+        id: u64,
+        limits: Limits,
+        storage: Storage,
+        writer: Writer,
+        durability: Arc<Durability>,
+        applied: watch::Receiver<u64>,
+    ) -> Self {
+        Self {
+            id,
+            limits,
+            storage,
+            writer,
+            durability,
+            appended: Arc::default(),
+            leads: None,
+            applied,
+            last_read: Vec::new(),
+        }
     }
 
     #[cfg(test)]
@@ -218,7 +240,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
-        self.read(start..end, self.limits.append_bytes).await
+        let is_same = self.last_read.first().zip(self.last_read.last());
+        if !is_same.is_some_and(|(first, last)| first.log_id.index == start && last.log_id.index < end) {
+            self.last_read = self.read(start..end, self.limits.append_bytes).await?;
+        }
+        Ok(self.last_read.clone())
     }
 }
 
@@ -296,7 +322,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.writer.complete(|done| Job::Truncate(log_id.index, done)).await
     }
 
+    /// openraft asks for this as soon as it has received a snapshot, while the state machine is still installing it. A
+    /// crash between the two would leave neither the entries nor their result.
     async fn purge(&mut self, log_id: LogId) -> Result<(), DiskError> {
+        self.applied.wait_for(|applied| *applied >= log_id.index).await.map_err(|_| self.durability.error())?;
         let bytes = write_record("the last purged log id", &log_id)?;
         self.tail().purge(log_id.index);
         self.writer.complete(|done| Job::Purge(log_id.index, bytes, done)).await

@@ -1,8 +1,10 @@
 //! Snapshots of the state: a file with the metadata first and then the rows.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use database::Storage;
+use database::files::Cursor;
 use database::snapshot::Reader;
 use openraft::{ErrorVerb, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use state::{Row, State};
@@ -15,10 +17,17 @@ use crate::{Error, codec};
 
 pub type Meta = SnapshotMeta<u64, Member>;
 
+/// Index of the last entry in a snapshot.
+pub fn last_index(meta: &Meta) -> u64 {
+    meta.last_log_id.map_or(0, |id| id.index)
+}
+
 /// Builds a snapshot of the state at the time when the builder was made; applying continues meanwhile.
 pub struct Builder {
     pub storage: Storage,
     pub counters: Arc<Counters>,
+    /// Raised to the last index of the snapshot when it is built.
+    pub newest: Arc<AtomicU64>,
     pub state: State,
     pub last_applied: Option<LogId>,
     pub membership: Membership,
@@ -36,6 +45,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let file =
             blocking(move || write(&storage, &state, &head).map_err(|error| disk_error(ErrorVerb::Write, &error)))
                 .await?;
+        self.newest.fetch_max(index, Ordering::SeqCst);
         count(&self.counters.snapshots_built);
         Ok(Snapshot { meta, snapshot: Box::new(file) })
     }
@@ -53,7 +63,8 @@ fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<SnapshotFile, 
 
 /// Reads the metadata of a snapshot.
 pub fn read_meta(file: &SnapshotFile) -> Result<Meta, Error> {
-    let head = Reader::open(file.file(), file.path())?.next().unwrap_or_else(|| {
+    // Unbuffered, because only the beginning is needed.
+    let head = Reader::begin(Cursor::new(Arc::clone(file.file())), file.path())?.next().unwrap_or_else(|| {
         Err(database::Error::Damaged { place: file.path().to_owned(), reason: "the snapshot is empty".into() })
     })?;
     codec::decode("the snapshot header", &head)

@@ -53,6 +53,24 @@ impl SnapshotFile {
         &self.file
     }
 
+    /// Its length in bytes.
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Reads and checks the whole snapshot. A damaged one is removed, so that the next request builds a new one.
+    pub async fn verify(&self) -> Result<(), String> {
+        let (snapshots, file, path) = (self.snapshots.clone(), Arc::clone(&self.file), self.path.clone());
+        let verify = move || database::snapshot::check(&file, &path).inspect_err(|_| drop(snapshots.remove(&path)));
+        match base::spawn_blocking(verify).await.map_err(|error| error.to_string())? {
+            // Without the remedy for other damaged files.
+            Err(database::Error::Damaged { place, reason }) => {
+                Err(format!("{} is corrupted: {reason}", place.display()))
+            }
+            checked => checked.map_err(|error| error.to_string()),
+        }
+    }
+
     /// Polls the call that is under way; `begin` gives its work if there is none.
     fn poll_call<W>(&mut self, context: &mut Context<'_>, begin: impl FnOnce() -> W) -> Poll<io::Result<Vec<u8>>>
     where
@@ -136,7 +154,7 @@ impl AsyncWrite for SnapshotFile {
 }
 
 impl AsyncSeek for SnapshotFile {
-    /// Also abandons a call whose caller was dropped: openraft seeks before each chunk.
+    /// Also abandons a write whose caller was dropped. Without a seek, the same chunk is written again and completes it.
     fn start_seek(mut self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
         let offset = match position {
             SeekFrom::Start(offset) => Some(offset),

@@ -1,7 +1,6 @@
 //! The state machine, as openraft's interface [`RaftStateMachine`] asks for it: applies entries, publishes changes, and
 //! provides and installs snapshots.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,15 +11,15 @@ use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snaps
 use serde::{Deserialize, Serialize};
 use state::State;
 use store::Replica;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::counters::{Counters, count};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::{blocking, weight};
-use crate::raft_storage::snapshot::{Builder, Meta, read_meta, read_rows};
+use crate::raft_storage::snapshot::{Builder, Meta, last_index, read_meta, read_rows};
 use crate::raft_storage::snapshot_file::SnapshotFile;
-use crate::raft_storage::snapshot_policy::Growth;
+use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
 use crate::{Error, codec};
@@ -38,9 +37,9 @@ pub struct StateMachine {
     index: watch::Sender<u64>,
     /// Time of the log; published before the index.
     time_ms: Arc<AtomicU64>,
-    growth: Growth,
-    /// The least number of entries between two snapshots, and the signal that one is due.
-    snapshots: Option<(u64, Arc<Notify>)>,
+    snapshots: Arc<Policy>,
+    /// Last index of the newest snapshot that openraft has been given.
+    newest_snapshot: Arc<AtomicU64>,
 }
 
 /// Written in the same batch as the rows that belong to it.
@@ -59,6 +58,7 @@ impl StateMachine {
         writer: Writer,
         durability: Arc<Durability>,
         counters: Arc<Counters>,
+        snapshots: Arc<Policy>,
         sealer: Option<Arc<dyn Sealer>>,
     ) -> Result<(Self, Arc<Replica>, watch::Receiver<u64>), Error> {
         let (applied, state) = load(&storage, sealer)?;
@@ -66,15 +66,21 @@ impl StateMachine {
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
         let time_ms = Arc::new(AtomicU64::new(state.time_ms()));
-        let (growth, snapshots) = (Growth::default(), None);
-        let machine =
-            Self { storage, writer, durability, counters, replica, state, applied, index, time_ms, growth, snapshots };
+        snapshots.record(0, 0, state.bytes());
+        let machine = Self {
+            storage,
+            writer,
+            durability,
+            counters,
+            replica,
+            state,
+            applied,
+            index,
+            time_ms,
+            snapshots,
+            newest_snapshot: Arc::default(),
+        };
         Ok((machine, shown, watched))
-    }
-
-    /// Returns a signal that is given whenever a snapshot is due, at least `every` entries after the last one.
-    pub fn signal_snapshots(&mut self, every: u64) -> Arc<Notify> {
-        Arc::clone(&self.snapshots.insert((every, Arc::default())).1)
     }
 
     /// The newest time in the state, kept up to date.
@@ -114,8 +120,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut changed = false;
         for entry in &entries {
             let index = entry.log_id.index;
-            self.growth.entries += 1;
-            self.growth.bytes += weight(entry) as u64;
             match &entry.payload {
                 EntryPayload::Blank => answers.push(Answers::default()),
                 EntryPayload::Membership(membership) => {
@@ -139,19 +143,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
         }
         self.index.send_replace(last.index);
-        if let Some((every, due)) = &self.snapshots
-            && self.growth.is_due(*every, self.state.bytes())
-        {
-            due.notify_one();
-        }
+        self.snapshots.record(
+            entries.len() as u64,
+            entries.iter().map(weight).sum::<usize>() as u64,
+            self.state.bytes(),
+        );
         Ok(answers)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.growth = Growth::default();
+        self.snapshots.reset();
         Builder {
             storage: self.storage.clone(),
             counters: Arc::clone(&self.counters),
+            newest: Arc::clone(&self.newest_snapshot),
             state: self.state.clone(),
             last_applied: self.applied.last,
             membership: self.applied.membership.clone(),
@@ -172,48 +177,52 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let state = blocking(move || {
             install(&storage, &snapshot, &record, sealer).map_err(|error| disk_error(ErrorVerb::Write, &error))
         })
-        .await?;
+        .await
+        // openraft's core is waiting in `LogStore::purge`, and ends with that error instead of this one.
+        .inspect_err(|error| self.durability.fail(&error.to_string()))?;
         count(&self.counters.snapshots_installed);
-        info!(last = ?meta.last_log_id, revision = %state.revision(), "installed a snapshot from the leader");
-        (self.state, self.applied, self.growth) = (state, applied, Growth::default());
+        info!(index = last_index(meta), revision = %state.revision(), "installed a snapshot from the leader");
+        (self.state, self.applied) = (state, applied);
+        self.snapshots.reset();
         self.replica.replace(self.state.reader_copy());
         self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
-        self.index.send_replace(meta.last_log_id.map_or(0, |id| id.index));
+        self.newest_snapshot.fetch_max(last_index(meta), Ordering::SeqCst);
+        self.index.send_replace(last_index(meta));
         Ok(())
     }
 
-    /// The newest snapshot; a new one when it is damaged, or when the log no longer reaches back to it. openraft builds
-    /// none by itself here: a leader without a snapshot would have to end when a follower needs one.
+    /// The newest snapshot; a new one when it is missing or unreadable, or when the log no longer reaches back to it.
+    /// openraft builds none by itself here: a leader without a snapshot would have to end when a follower needs one.
     ///
-    /// The file is checked completely each time, so that damage of the disk never reaches another master. That happens
-    /// when a follower needs it, which is seldom, and applying waits meanwhile (about a tenth of a second for 100 MiB).
+    /// Applying waits meanwhile, so only the header is read; `snapshot_sender` checks the rest.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, DiskError> {
-        let storage = self.storage.clone();
-        let found = blocking(move || {
-            let latest = storage.snapshots().latest().map_err(|error| disk_error(ErrorVerb::Read, &error))?;
-            Ok(latest.map(|path| check_snapshot(&storage, path)))
-        })
-        .await?;
-        let (meta, file) = match found {
-            None => return Ok(None),
-            Some(Ok(snapshot)) => snapshot,
-            Some(Err(error)) => {
-                warn!(%error, "failed to load the latest snapshot, building a new one");
-                return self.get_snapshot_builder().await.build_snapshot().await.map(Some);
+        let (storage, newest) = (self.storage.clone(), self.newest_snapshot.load(Ordering::SeqCst));
+        match blocking(move || Ok(latest_snapshot(&storage, newest))).await? {
+            Ok(snapshot) => {
+                let index = snapshot.as_ref().map_or(0, |snapshot| last_index(&snapshot.meta));
+                self.newest_snapshot.fetch_max(index, Ordering::SeqCst);
+                Ok(snapshot)
             }
-        };
-        Ok(Some(Snapshot { meta, snapshot: Box::new(file) }))
+            Err(error) => {
+                warn!(%error, "failed to load the latest snapshot, building a new one");
+                self.get_snapshot_builder().await.build_snapshot().await.map(Some)
+            }
+        }
     }
+}
+
+/// Reads up to which entry the state on disk is applied.
+pub fn load_applied(storage: &Storage) -> Result<Applied, Error> {
+    Ok(storage.applied()?.map(|bytes| codec::decode("the applied state", &bytes)).transpose()?.unwrap_or_default())
 }
 
 /// Reads the state on disk, and up to which entry it is applied.
 pub fn load(storage: &Storage, sealer: Option<Arc<dyn Sealer>>) -> Result<(Applied, State), Error> {
-    let applied = storage.applied()?.map(|bytes| codec::decode("the applied state", &bytes)).transpose()?;
     let rows = storage.rows().map(|row| {
         let (table, key, value) = row?;
         Ok(state::Row { table: table_from(table), key, value })
     });
-    Ok((applied.unwrap_or_default(), load_rows(rows, sealer)?))
+    Ok((load_applied(storage)?, load_rows(rows, sealer)?))
 }
 
 /// Builds a state from rows. A read error names the file, and is the cause of whatever the state then lacks.
@@ -227,19 +236,22 @@ pub fn load_rows(
     Ok(state?)
 }
 
-fn check_snapshot(storage: &Storage, path: PathBuf) -> Result<(Meta, SnapshotFile), Error> {
-    let file = SnapshotFile::open(storage.snapshots(), path.clone())?;
-    database::snapshot::check(file.file(), &path)?;
-    let meta = read_meta(&file)?;
-    let purged: Option<LogId> = match storage.last_purged()? {
-        Some(bytes) => Some(codec::decode("the last purged log id", &bytes)?),
+/// The newest snapshot, which must have all purged entries and reach the index `known`. `None` if none is needed yet.
+fn latest_snapshot(storage: &Storage, known: u64) -> Result<Option<Snapshot<TypeConfig>>, Error> {
+    let purged: Option<LogId> =
+        storage.last_purged()?.map(|bytes| codec::decode("the last purged log id", &bytes)).transpose()?;
+    let snapshot = match storage.snapshots().latest()? {
+        Some(path) => {
+            let file = SnapshotFile::open(storage.snapshots(), path)?;
+            Some(Snapshot { meta: read_meta(&file)?, snapshot: Box::new(file) })
+        }
         None => None,
     };
-    if meta.last_log_id >= purged {
-        return Ok((meta, file));
+    let needed = known.max(purged.map_or(0, |id| id.index));
+    if snapshot.as_ref().map_or(0, |snapshot| last_index(&snapshot.meta)) < needed {
+        return Err(Error::Refused(format!("no snapshot file reaches entry {needed}")));
     }
-    let reason = "the log does not reach back to it".into();
-    Err(database::Error::Damaged { place: path, reason }.into())
+    Ok(snapshot)
 }
 
 /// Checks the file, then replaces the rows, then makes the file the newest snapshot.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::codec;
 use crate::counters::Counters;
 use crate::raft_storage::durability::Durability;
-use crate::types::{DiskError, Entry, LogId, TypeConfig, gone};
+use crate::types::{DiskError, Entry, LogId, TypeConfig};
 
 /// Most queued jobs. Each is at most one append or one apply, so this bounds memory; senders wait when the queue is
 /// full.
@@ -71,6 +71,7 @@ pub struct Writer {
     /// Number of urgent jobs in the queue.
     urgent: Arc<AtomicUsize>,
     thread: DedicatedThread,
+    durability: Arc<Durability>,
 }
 
 /// The receiving end of a [`Writer`].
@@ -118,13 +119,14 @@ impl Writer {
         let (jobs, received) = mpsc::channel(JOBS_MAX);
         let urgent = Arc::new(AtomicUsize::new(0));
         let queue = Queue { jobs: received, urgent: Arc::clone(&urgent) };
+        let durability = Arc::clone(&context.durability);
         let thread = DedicatedThread::spawn("log-writer", |thread| Box::pin(run(context, queue, thread)))?;
-        Ok(Self { jobs, urgent, thread })
+        Ok(Self { jobs, urgent, thread, durability })
     }
 
     /// Queues a job; waits while the queue is full.
     pub async fn send(&self, job: Job) -> Result<(), DiskError> {
-        let permit = self.jobs.reserve().await.map_err(|_| gone("the log writer"))?;
+        let permit = self.jobs.reserve().await.map_err(|_| self.durability.error())?;
         let is_urgent = job.is_urgent();
         // Counted before it is sent, so that the receiver never subtracts first.
         self.urgent.fetch_add(usize::from(is_urgent), Ordering::SeqCst);
@@ -139,7 +141,7 @@ impl Writer {
     pub async fn complete(&self, job: impl FnOnce(Done) -> Job) -> Result<(), DiskError> {
         let (done, waiting) = oneshot::channel();
         self.send(job(done)).await?;
-        waiting.await.map_err(|_| gone("the log writer"))
+        waiting.await.map_err(|_| self.durability.error())
     }
 }
 
@@ -162,7 +164,8 @@ async fn run(context: WriterContext, mut queue: Queue, thread: Blocker) {
             failed => failed,
         };
         if let Err(reason) = written {
-            // The reason is logged first, in one line: the errors that openraft reports afterwards say less.
+            context.durability.fail(&reason);
+            // First, because the errors that openraft reports afterwards bury the reason.
             (context.fatal)(reason.clone());
             step.fail(&reason);
             // The callers that wait are notified by the closed channel.
@@ -262,7 +265,9 @@ impl Step {
         }
         let durability = if self.synced { database::Durability::Synced } else { database::Durability::Ordered };
         let began = Instant::now();
+        context.durability.set_writing(Some(began));
         thread.block(|| context.storage.write(&self.batch, durability)).await.map_err(|error| error.to_string())?;
+        context.durability.set_writing(None);
         if self.synced {
             context.counters.fsync(began.elapsed());
         }

@@ -17,6 +17,7 @@
 //! process of that master responds there, the newcomer exits. None of this is in the log, and releases before 0.3.0 are
 //! sent no reports.
 
+pub mod interrupted_install;
 mod ledger;
 mod monitor;
 mod report;

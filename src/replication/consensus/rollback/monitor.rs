@@ -22,7 +22,7 @@ use crate::{Error, Options, codec};
 /// Interval in which the record is stored if it has changed.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
 /// Name of the record in errors.
-const RECORD: &str = "the record of the other masters' progress";
+pub(super) const RECORD: &str = "the record of the other masters' progress";
 
 /// Why this master must stop, and must not be restarted without an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,8 +65,7 @@ impl Monitor {
         replica: Arc<Replica>,
         applied: watch::Receiver<u64>,
     ) -> Result<Arc<Self>, Error> {
-        let stored: Option<Record> = storage.progress()?.map(|bytes| codec::decode(RECORD, &bytes)).transpose()?;
-        let ledger = Ledger::new(options.id, &options.cluster, stored);
+        let ledger = Ledger::new(options.id, &options.cluster, load_record(storage)?);
         if ledger.record.lost.is_some() {
             warn!("this master was rolled back before its restart, and does not vote until it has caught up");
         }
@@ -308,6 +307,11 @@ impl Monitor {
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The stored record.
+pub(super) fn load_record(storage: &Storage) -> Result<Option<Record>, Error> {
+    storage.progress()?.map(|bytes| codec::decode(RECORD, &bytes)).transpose()
 }
 
 /// The checksum of the command at this index, if the log has one.

@@ -164,7 +164,9 @@ fn a_frozen_leader_is_replaced_and_its_writes_are_fenced() {
     let late = cluster.nodes[old].spawn(async move { consensus.propose(stale, soon()).await });
     drop(hold);
     let outcome = cluster.nodes[old].block_on(|_| late).unwrap();
-    assert_eq!(outcome.unwrap_err(), Error::Refused(Refusal::Fenced(token)));
+    // If the old leader appends it before it learns of the new one, it cannot know that it was not committed.
+    let fenced = Error::Refused(Refusal::Fenced(token));
+    assert!([Error::Unknown(fenced.to_string()), fenced].contains(&outcome.unwrap_err()));
     wait_until("it follows", || cluster.nodes[old].role() == Role::Follower);
     assert_eq!(cluster.nodes[old].read("during"), Some("1".into()), "no stale read after the thaw");
     assert_eq!(cluster.nodes[old].read("stale"), None);

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use database::{Batch, Durability, Storage};
+use state::Command;
 use store::Proposer;
 
 use super::cluster::{Cluster, Node, put, soon, wait_until};
+use crate::types::Payload;
 
 /// The state is about 22 MiB: as many chunks, each an own question and answer.
 const BIG: usize = 44;
@@ -119,6 +122,35 @@ fn snapshot_corrupted_on_disk_is_rebuilt() {
         }
         cluster.settle();
     }
+}
+
+/// Releases up to 0.3.0 purged the log before they had installed a snapshot, and then acknowledged further entries.
+#[test]
+fn follower_whose_log_was_purged_beyond_its_state_catches_up() {
+    let mut cluster = Cluster::new(3);
+    let (leader, behind) = (cluster.wait_leader(), cluster.followers()[0]);
+    cluster.nodes[behind].kill();
+    (0..5).for_each(|round| drop(cluster.nodes[leader].write("a", &round.to_string()).unwrap()));
+    let purged = cluster.nodes[leader].live().consensus.inner().last_log_id().unwrap();
+    let mut batch = Batch::new();
+    batch.purge(purged.index, crate::codec::encode("the last purged log id", &purged).unwrap());
+    Storage::open(&cluster.nodes[behind].dir).unwrap().write(&batch, Durability::Synced).unwrap();
+    cluster.nodes[leader].write("b", "1").unwrap();
+    cluster.start(behind);
+    assert_eq!(cluster.nodes[behind].read("a"), Some("4".into()));
+    wait_until("it votes again", || !cluster.nodes[behind].live().consensus.status().rolled_back);
+    cluster.settle();
+}
+
+/// Release 0.3.0 accepted entries that exceed its own limit for a message.
+#[test]
+fn entry_above_the_frame_limit_of_earlier_releases_replicates() {
+    let cluster = Cluster::new(3);
+    let payload = Payload::new(Command::Transact(vec![put(1, "large", &"x".repeat(5 << 20))])).unwrap();
+    cluster.nodes[cluster.wait_leader()]
+        .block_on(|node| async move { node.inner().raft.client_write(payload).await })
+        .unwrap();
+    assert!(cluster.running().all(|node| node.read("large").is_some()));
 }
 
 fn has_everything(node: &Node) {

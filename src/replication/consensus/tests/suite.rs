@@ -8,13 +8,14 @@ use openraft::testing::{StoreBuilder, Suite};
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, StorageError};
 
 use super::cluster::PATIENCE;
-use crate::codec;
 use crate::counters::Counters;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::LogStore;
+use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::state_machine::{Applied, StateMachine};
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::{Limits, codec};
 
 struct Builder;
 
@@ -44,9 +45,18 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
             fatal: Arc::new(|reason| panic!("{reason}")),
         };
         let writer = Writer::start(context).unwrap();
-        let (machine, _, _) =
-            StateMachine::load(storage.clone(), writer.clone(), Arc::clone(&durability), counters, None).unwrap();
-        Ok((folder, LogStore::new(0, crate::Limits::default(), storage, writer, durability), machine))
+        let (machine, _, _) = StateMachine::load(
+            storage.clone(),
+            writer.clone(),
+            Arc::clone(&durability),
+            counters,
+            Policy::new(Limits::default()),
+            None,
+        )
+        .unwrap();
+        // The suite purges entries that it has not applied.
+        let applied = tokio::sync::watch::channel(u64::MAX).1;
+        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, applied), machine))
     }
 }
 
