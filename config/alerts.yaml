@@ -71,6 +71,10 @@ groups:
     for: 5m
     labels: {severity: warning, finding: disk-filling}
     annotations: {summary: "The disk of {{ $labels.instance }} is filling up. Free up disk space."}
+  - alert: BarqueDiskStalled
+    expr: barque_log_stall_seconds >= 10
+    labels: {severity: critical, finding: disk-stalled}
+    annotations: {summary: "The disk of {{ $labels.instance }} completes no writes. Check the disk and its path."}
   - alert: BarqueSlowSync
     expr: barque_log_fsync_recent_seconds > 0.1
     for: 10m

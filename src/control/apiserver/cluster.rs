@@ -58,6 +58,11 @@ pub trait Cluster: Send + Sync + 'static {
     /// The readiness of this master.
     fn readiness(&self) -> Readiness;
 
+    /// Why this master cannot work although its process runs, such as a disk that hangs.
+    fn malfunction(&self) -> Option<String> {
+        None
+    }
+
     /// Why reads of this master's own copy may be out of date, when it has lost the others.
     fn staleness(&self) -> Option<String>;
 

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use apiserver::{Cluster, ClusterChange, InsightRequest, Readiness};
 use consensus::{Consensus, Leadership};
@@ -26,6 +27,9 @@ use crate::health::{self, Monitor};
 use crate::judge::SharedJudge;
 use crate::key_replacement::Replacement;
 use crate::{insight, join, level, removal, state_size};
+
+/// A master whose disk stalls for longer is not live. It is unready much sooner.
+const LIVE_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// What the API server needs to know about this master.
 pub struct Serving {
@@ -107,6 +111,10 @@ impl Serving {
     }
 }
 
+fn describe_stall(time: Duration) -> String {
+    format!("a write to this master's disk has not completed for {} s", time.as_secs())
+}
+
 /// What the status of the cluster shows of a node.
 struct NodeStatus(Value);
 
@@ -133,6 +141,7 @@ impl Cluster for Serving {
         if self.draining.load(Ordering::SeqCst) {
             reasons.push("this master is stopping".to_owned());
         }
+        reasons.extend(self.consensus.disk_stall().map(describe_stall));
         if !self.leader_known() {
             reasons.push(match self.consensus.status().outdated_address {
                 Some(reason) => format!("this master has moved: {reason}"),
@@ -150,6 +159,10 @@ impl Cluster for Serving {
         }
         let leads = matches!(*self.consensus.leadership().borrow(), Leadership::Leader { .. });
         Readiness { ready: reasons.is_empty(), reasons, leads }
+    }
+
+    fn malfunction(&self) -> Option<String> {
+        self.consensus.disk_stall().filter(|time| *time >= LIVE_STALL_MAX).map(describe_stall)
     }
 
     fn epoch(&self) -> Option<HeaderValue> {

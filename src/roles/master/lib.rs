@@ -112,7 +112,7 @@ pub struct Options {
     pub network: Network,
     /// Heartbeat and election timers.
     pub timers: Timers,
-    /// Minimum number of log entries between two snapshots.
+    /// Minimum number of Raft log entries between snapshots, unless they add up to 64 MiB.
     pub snapshot_every: u64,
     /// Time without a heartbeat after which a node is NotReady.
     pub node_grace: Duration,

@@ -19,6 +19,7 @@ tests:
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 900x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_log_fsync_recent_seconds{job="barque"}', values: 0.005x120}
+  - {series: 'barque_log_stall_seconds{job="barque"}', values: 0x120}
   - {series: 'apiserver_storage_size_bytes{job="barque"}', values: 10x120}
   - {series: 'barque_storage_limit_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_clock_seconds{job="barque"}', values: 0+60x120}
@@ -112,6 +113,7 @@ tests:
   - {series: 'up{job="barque"}', values: 0x120}
   - {series: 'barque_raft_has_leader{job="barque"}', values: 0x120}
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 50x120}
+  - {series: 'barque_log_stall_seconds{job="barque"}', values: 0+60x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 2592000x120}
   - {series: 'barque_evictions_paused{job="barque"}', values: 1x120}
@@ -122,6 +124,7 @@ tests:
     - {labels: '{alertname="BarqueNoMasterAnswers"}', value: 1}
     - {labels: '{alertname="BarqueNoLeader"}', value: 1}
     - {labels: '{alertname="BarqueDiskFull"}', value: 1}
+    - {labels: '{alertname="BarqueDiskStalled"}', value: 1}
     - {labels: '{alertname="BarqueAuthorityInvalid"}', value: 1}
     - {labels: '{alertname="BarqueEvictionsPaused"}', value: 1}
     - {labels: '{alertname="BarqueMasterDown"}', value: 1}

@@ -102,7 +102,8 @@ impl Observation {
     /// How many voters answer this machine and are not cut off from the leader, stuck or rolled back.
     pub fn participating(&self) -> usize {
         let takes_part = |id: u64| {
-            self.answering().any(|(master, facts)| facts.id == id && !facts.rolled_back && !self.is_cut_off(master))
+            let works = |facts: &Facts| !facts.rolled_back && facts.disk_stall_ms.is_none();
+            self.answering().any(|(master, facts)| facts.id == id && works(facts) && !self.is_cut_off(master))
         };
         self.voters().filter(|voter| takes_part(voter.id) && self.stuck_for(voter).is_none()).count()
     }

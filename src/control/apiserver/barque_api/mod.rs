@@ -48,8 +48,13 @@ const HEARTBEAT_DEADLINE: Duration = Duration::from_millis(800);
 pub fn health(api: &Api, which: Health, verbose: bool) -> Response {
     let text = "text/plain; charset=utf-8";
     match which {
-        Health::Live if verbose => reply::of(200, text, "[+]ping ok\nlivez check passed\n"),
-        Health::Live => reply::of(200, text, "ok"),
+        Health::Live => match api.cluster.malfunction() {
+            Some(reason) => {
+                reply::of(503, text, format!("[+]ping ok\n[-]cluster failed: {reason}\nlivez check failed\n"))
+            }
+            None if verbose => reply::of(200, text, "[+]ping ok\nlivez check passed\n"),
+            None => reply::of(200, text, "ok"),
+        },
         Health::Ready => {
             let readiness = api.cluster.readiness();
             let mut reasons = readiness.reasons;

@@ -39,6 +39,8 @@ pub struct Facts {
     pub outdated_address: Option<String>,
     /// Whether it has lost entries or a vote, and has not caught up yet.
     pub rolled_back: bool,
+    /// For how long a write to its disk has been under way, in milliseconds, if that is too long for it to take part.
+    pub disk_stall_ms: Option<u64>,
     /// The time that nine of ten recent syncs of its log stayed below, in microseconds; 0 with too few syncs.
     pub fsync_recent_us: u64,
     /// Raft ids of the other members that last reported a nearly full disk.

@@ -29,6 +29,8 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
     gauges.one("disk_reserve_bytes", "Disk space that is reserved for the log", facts.disk.reserve());
     let recent = Duration::from_micros(facts.fsync_recent_us);
     gauges.seconds("log_fsync_recent_seconds", "90th percentile of the recent syncs of the log", recent);
+    let stall = Duration::from_millis(facts.disk_stall_ms.unwrap_or(0));
+    gauges.seconds("log_stall_seconds", "For how long a stalled write to the log has been under way", stall);
     let nodes = |counts: fn(&NodeFacts) -> bool| facts.nodes.iter().filter(|node| counts(node)).count() as u64;
     gauges.one("nodes_not_ready", "Nodes that are not Ready", nodes(|node| !node.ready));
     gauges.one("nodes_disk_pressure", "Nodes with disk pressure", nodes(|node| node.disk_pressure.is_some()));

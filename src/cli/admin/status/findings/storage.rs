@@ -35,6 +35,13 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     }
     for (master, facts) in seen.answering() {
         found.extend(space(&master.name, facts));
+        found.extend(facts.disk_stall_ms.map(|ms| {
+            Critical.finding(
+                "disk-stalled",
+                format!("The disk of master {} has not completed a write for {} s.", master.name, ms / 1_000),
+                "Check the disk and its path with `dmesg` on that machine. The master takes part again when it responds.",
+            )
+        }));
         if facts.fsync_recent_us > SYNC_US_MAX {
             let ms = facts.fsync_recent_us / 1_000;
             found.push(Warning.finding(

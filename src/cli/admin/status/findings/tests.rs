@@ -153,6 +153,8 @@ fn full_disks_slow_syncs_and_state_near_its_size_limit_are_reported() {
         check(&with(&[3], "disk.free", json!(free_mib << 20)), codes, &[]);
     }
     check(&with(ALL, "disk.holds_state", json!(true)), &["disks-refuse-writes"], &[]);
+    let stalled = with(&[2], "disk_stall_ms", json!(4_200));
+    check(&stalled, &["disk-stalled", "no-fault-tolerance"], &["m2 has not completed a write for 4 s"]);
     check(&with(&[2], "fsync_recent_us", json!(300_000)), &["slow-sync"], &["m2 takes 300 ms"]);
     check(&with(ALL, "size.bytes", json!(79 << 20)), &[], &[]);
     check(&with(ALL, "size.bytes", json!(80 << 20)), &["state-size"], &["uses 80 of 100 MiB"]);
