@@ -29,7 +29,7 @@ override BARQUE_RELEASED := $(abspath $(BARQUE_RELEASED))
 export BARQUE_RELEASED
 endif
 
-.PHONY: up down env build images reference test lint check stress fuzz chaos bench differential
+.PHONY: up down env build images reference test lint check stress fuzz simulate chaos bench differential
 .PHONY: package test-package test-machines fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
@@ -107,6 +107,18 @@ stress: tools-build
 # Searches for input that breaks a decoder of untrusted bytes: seconds for each; FUZZ="600 protobuf spdy" takes ten minutes for two of them.
 fuzz: tools-build
 	$(IN_TREE) chaos/fuzz/fuzz.sh $(or $(FUZZ),60)
+
+# The replicated log under virtual time and seeded faults: see docs/simulator.md. MINUTES=60 searches for longer, SEED=7 or PLAN=file
+# replays, and PLANTED=1 or PLANTED=name checks that planted bugs are found.
+SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator
+REPLAY := $(or $(SEED),$(abspath $(PLAN)))
+simulate: tools-build
+ifdef PLANTED
+	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
+else
+	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \
+		$(if $(REPLAY),$(if $(SHRINK),shrink,replay --trace $(or $(TRACE),events)) '$(REPLAY)',search --minutes $(or $(MINUTES),5))
+endif
 
 # What is measured is the program that people install.
 # It is used under the lock of its build, because another checkout could replace it.

@@ -10,10 +10,11 @@ use clap::ValueEnum;
 
 use crate::outcome::{Outcome, violation};
 use crate::plan::Plan;
+use crate::shared::{now, plan_time};
 use crate::trace::Detail;
 
-/// Real time after which a run counts as a task that never yields.
-const DEADLINE: Duration = Duration::from_secs(180);
+/// Real time that one virtual millisecond may take; after that, some task never yields.
+const STEP_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs a plan in a new process.
 pub fn run(plan: &Plan, detail: Detail) -> io::Result<Outcome> {
@@ -42,8 +43,9 @@ pub fn serve(detail: Detail) -> io::Result<()> {
     io::stdin().read_to_string(&mut text)?;
     let plan: Plan = text.parse().map_err(io::Error::other)?;
     std::thread::spawn(|| {
-        std::thread::sleep(DEADLINE);
-        eprintln!("it hangs at {} ms", crate::shared::plan_time());
+        let times = std::iter::repeat_with(|| (now(), std::thread::sleep(STEP_DEADLINE)).0);
+        times.take_while(|before| *before != now()).for_each(drop);
+        eprintln!("it hangs at {} ms", plan_time());
         std::process::exit(1);
     });
     Ok(serde_json::to_writer(io::stdout(), &crate::run::run(&plan, detail))?)

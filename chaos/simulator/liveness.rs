@@ -21,6 +21,8 @@ use crate::world::World;
 
 /// Time in which each master of a healed quorum must serve a write and a read.
 const QUORUM_DEADLINE: u64 = 10_000;
+/// For how long the clients go on meanwhile. They may write more than a slow link or a small limit lets through.
+const LOAD_TIME: u64 = 3_000;
 /// Time in which all masters must converge, beside what their links need to carry the data.
 const CONVERGENCE_DEADLINE: u64 = 20_000;
 
@@ -69,13 +71,17 @@ impl World {
             order.sort_by_key(|id| *id == self.leader() as u64 + 1);
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
-        self.run_until(10 * QUORUM_DEADLINE, |world| {
+        self.run_until(u64::MAX, |world| {
             if world.heal_quorum(&mut quorum, &order)? {
                 since = now();
             }
             let waiting = probes.waiting(world, &quorum);
-            let is_late = now() > since + QUORUM_DEADLINE && !waiting.is_empty();
-            if is_late && world.is_served_from_outside(&quorum, &mut probes)? {
+            world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
+            let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
+            let is_late = now() > since + QUORUM_DEADLINE
+                && (!is_led_from_outside || now() > since + QUORUM_DEADLINE + 2 * world.time_to_copy_a_disk())
+                && !waiting.is_empty();
+            if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
                 return Ok(true);
             }
             ensure!(!is_late, "quorum-does-not-serve", "of the healed masters {quorum:?}, {waiting:?} have not served");
@@ -111,10 +117,7 @@ impl World {
 
     /// With more than three voters, a leader outside the healed quorum may be connected to as many masters as any other
     /// one. Then it is enough that some quorum serves.
-    fn is_served_from_outside(&mut self, quorum: &BTreeSet<u64>, probes: &mut Probes) -> Checked<bool> {
-        if quorum.len() <= 2 || quorum.contains(&(self.leader() as u64 + 1)) {
-            return Ok(false);
-        }
+    fn does_any_quorum_serve(&mut self, probes: &mut Probes) -> Checked<bool> {
         self.run_until(QUORUM_DEADLINE / 2, |world| {
             probes.waiting(world, &world.usable());
             Ok(world.is_quorum(&probes.served.lock()))
@@ -157,7 +160,8 @@ impl World {
         let size =
             |machine: &Machine| Family::all().map(|family| machine.disk().lock().durable().bytes_of(family)).sum();
         let bytes: usize = self.machines.iter().map(size).max().unwrap_or(0);
-        let slowest = self.faults.active.iter().map(|fault| fault.value.div_ceil(8).max(1)).min();
+        let throttles = self.faults.active.iter().filter(|fault| fault.action == Action::Throttle);
+        let slowest = throttles.map(|fault| fault.value.div_ceil(8).max(1)).min();
         slowest.map_or(0, |bytes_per_ms| bytes as u64 / bytes_per_ms)
     }
 }

@@ -4,9 +4,12 @@ use std::sync::{Mutex, PoisonError};
 
 use check::Verdict;
 use check::history::History;
+use database::engine::Family;
 
 use crate::clients;
 use crate::disk::Image;
+use crate::invariants::state::Reference;
+use crate::machine::Machine;
 use crate::outcome::{Checked, Ending, Outcome, Path, ensure, violation};
 use crate::plan::{Expectation, Plan};
 use crate::shared::{Shared, begin_plan, now, plan_time};
@@ -16,6 +19,8 @@ use crate::world::World;
 
 /// Time in which a cluster without faults must be formed.
 const FORMATION_DEADLINE: u64 = 20_000;
+/// By how much a log may exceed its limit: one entry of the largest size.
+const LOG_SLACK_BYTES: u64 = 4 << 20;
 
 /// The first panic of a task since it was last taken.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -50,7 +55,7 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     let terms = world.logs.leaders.len();
     world.script = Script::new(&plan.steps);
     (0..plan.settings.duration).try_for_each(|_| world.step())?;
-    world.script = Script::default();
+    let installs = std::mem::take(&mut world.script).installs;
     let (elections, outage) = ((world.logs.leaders.len() - terms) as u64, longest_outage(&clients.lock().history));
 
     world.check_quorum_serves()?;
@@ -58,6 +63,7 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
     for machine in world.masters() {
         world.reference.check_stored(machine.id, machine.disk().lock().durable())?;
+        check_log_size(machine, plan, &world.reference)?;
     }
     let mut history = std::mem::take(&mut clients.lock().history);
     history.watches.push(world.reference.watching.clone());
@@ -68,6 +74,7 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
         let (holds, found) = match *expectation {
             Expectation::Reached(path) => (world.reached.contains(&path), format!("{:?}", world.reached)),
             Expectation::Elections(most) => (elections <= most, elections.to_string()),
+            Expectation::Installs(most) => (installs <= most, installs.to_string()),
             Expectation::Outage(longest) => (outage <= longest, outage.to_string()),
         };
         ensure!(holds, "expectation", "expected {expectation:?}, found {found}");
@@ -90,6 +97,19 @@ fn form_cluster(world: &mut World) -> Checked {
         }))
     })?;
     ensure!(is_formed, "no-cluster", "{masters} masters have not formed a cluster in {FORMATION_DEADLINE} ms");
+    Ok(())
+}
+
+/// A log has at most two intervals between snapshots, and what is kept for a follower that gets a snapshot. Entries that
+/// were written while a snapshot was being built are left over until the next one.
+fn check_log_size(machine: &Machine, plan: &Plan, reference: &Reference) -> Checked {
+    let disk = machine.disk().lock();
+    let image = disk.durable();
+    let snapshot = image.files.values().map(|file| file.lock().bytes.len()).max().unwrap_or(0) as u64;
+    let (bytes, entries) =
+        (image.bytes_of(Family::Log) as u64, image.keys.get(&Family::Log).map_or(0, |log| log.len()));
+    let most = 4 * plan.settings.log_bytes.max(snapshot).max(reference.newest().bytes()) + LOG_SLACK_BYTES;
+    ensure!(bytes <= most, "log-too-large", "m{} keeps {entries} entries with {bytes} bytes", machine.id);
     Ok(())
 }
 

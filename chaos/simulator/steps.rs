@@ -22,12 +22,14 @@ pub struct Script {
     armed: Vec<Step>,
     /// Whether faults end when their time is over.
     is_running: bool,
+    /// Snapshots that were installed meanwhile.
+    pub installs: u64,
 }
 
 impl Script {
     pub fn new(steps: &[Step]) -> Self {
         let (armed, timed): (Vec<Step>, Vec<Step>) = steps.iter().cloned().partition(|step| step.trigger.is_some());
-        Self { timed: timed.into_iter().map(|step| (step, None)).collect(), armed, is_running: true }
+        Self { timed: timed.into_iter().map(|step| (step, None)).collect(), armed, is_running: true, installs: 0 }
     }
 }
 
@@ -36,6 +38,7 @@ impl World {
     pub fn reach(&mut self, moment: Moment, machine: usize) {
         if moment == Moment::AfterInstall {
             self.reached.insert(Path::Install);
+            self.script.installs += 1;
         }
         let fires = |step: &Step| {
             let trigger = step.trigger.filter(|trigger| trigger.moment == moment && step.at <= plan_time());

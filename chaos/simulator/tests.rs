@@ -1,1 +1,67 @@
-//! x
+//! The simulator's part of `make test`: fixed seeds, the committed plans, and the simulator's own promises.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+/// How many seeds run, from 0 on: about two minutes of CPU time.
+const SEEDS: &str = "240";
+
+fn simulator(arguments: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).output().expect("the simulator starts")
+}
+
+#[track_caller]
+fn assert_passes(output: &Output) {
+    let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{printed}{errors}");
+}
+
+fn files_in(folder: &str) -> Vec<PathBuf> {
+    let entries = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).read_dir().expect("a folder");
+    let files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    assert!(!files.is_empty(), "{folder} is empty");
+    files
+}
+
+#[test]
+fn fixed_seeds_break_no_invariant_and_reach_every_rare_path() {
+    assert_passes(&simulator(&["search", "--from", "0", "--seeds", SEEDS, "--minutes", "60", "--no-shrink"]));
+}
+
+#[test]
+fn committed_plans_pass_under_twenty_schedules() {
+    let files = files_in("plans");
+    let arguments = ["plans"].into_iter().chain(files.iter().map(|file| file.to_str().expect("UTF-8")));
+    assert_passes(&simulator(&arguments.collect::<Vec<_>>()));
+}
+
+#[test]
+fn same_seed_prints_the_same_trace_and_another_seed_does_not() {
+    let [first, second, other] = ["7", "7", "8"].map(|seed| simulator(&["replay", seed, "--trace", "writes"]));
+    assert!(first.stderr.len() > 10_000, "a trace of {} bytes", first.stderr.len());
+    assert!(first == second && first.stderr != other.stderr);
+    assert_eq!(simulator(&["replay", "7", "--trace", "off"]).stdout, first.stdout, "printing changes nothing");
+}
+
+#[test]
+fn failing_plan_is_reported_and_shrunk_to_the_step_that_causes_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let plan = "duration 1500\nat 50 compact\nat 100 kill leader for 900\nat 200 burst m2 3x\nexpect elections 0\n";
+    std::fs::write(&file, plan).unwrap();
+    let path = file.path().to_str().unwrap();
+    let replayed = simulator(&["replay", path]);
+    assert_eq!(replayed.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&replayed.stdout).contains("VIOLATION expectation"));
+    let shrunk = String::from_utf8(simulator(&["shrink", path]).stdout).unwrap();
+    let steps: Vec<&str> = shrunk.lines().filter(|line| line.starts_with("at ")).collect();
+    assert!(matches!(steps[..], [step] if step.contains("kill leader")), "{shrunk}");
+}
+
+/// `make simulate PLANTED=1` takes too long for every change, but its patches must not go stale.
+#[test]
+fn planted_bugs_apply_to_the_present_code() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
+    for patch in files_in("planted") {
+        assert_passes(&Command::new("git").args(["apply", "--check"]).arg(patch).current_dir(root).output().unwrap());
+    }
+}

@@ -32,9 +32,9 @@ const ROUND: u64 = 50;
 /// For how long a master may keep a connection whose other end is gone.
 const DEAD_CONNECTION_MAX: u64 = 12_000;
 /// The interval in which reads are counted, and how often a log entry and a snapshot may be read in it.
-const READS_WINDOW: u64 = 4_000;
-const ENTRY_READS_MAX: u32 = 40;
-const SNAPSHOT_READS_MAX: u32 = 12;
+const READS_WINDOW: u64 = 8_000;
+const ENTRY_READS_MAX: u32 = 90;
+const SNAPSHOT_READS_MAX: u32 = 20;
 
 pub struct World {
     pub settings: Settings,

@@ -3,6 +3,7 @@
 mod import_cycles;
 mod layers;
 mod links;
+mod simulated;
 mod test_code;
 mod typed_views;
 

@@ -121,9 +121,8 @@ impl Disk {
                 operation,
                 Operation::Write { synced: true, .. } | Operation::Sync(..) | Operation::Rename(..)
             );
-            let longest = self.sync_time.max(1) + self.condition.slower_by;
-            let random = &mut self.random;
-            let due = *self.due.get_or_insert_with(|| now() + if syncs { random.random_range(1..=longest) } else { 0 });
+            let due = self.due.unwrap_or_else(|| now() + if syncs { self.draw_sync_time() } else { 0 });
+            self.due = Some(due);
             if due > now() {
                 return;
             }
@@ -134,6 +133,12 @@ impl Disk {
             self.completed += 1;
             self.waiting.drain(..).for_each(Waker::wake);
         }
+    }
+
+    /// Now and then a sync takes several times as long, so that a leader's can outlast the round trip to a follower.
+    fn draw_sync_time(&mut self) -> u64 {
+        let usual = self.sync_time.max(1) * if self.random.random_bool(0.1) { 6 } else { 1 };
+        self.random.random_range(1..=usual + self.condition.slower_by)
     }
 
     fn complete(&mut self, operation: Operation) {
@@ -225,6 +230,7 @@ impl Disk {
         }
         self.queue.clear();
         self.waiting.clear();
+        self.reads.clear();
         (self.due, self.ticket, self.has_failed) = (None, None, false);
         self.session += 1;
     }

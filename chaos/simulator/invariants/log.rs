@@ -14,7 +14,7 @@ use crate::trace::{self, Detail};
 /// One set of voters, or the old and the new one during a change.
 pub type Voters = Rc<Vec<BTreeSet<u64>>>;
 
-pub fn is_quorum(voters: &Voters, masters: &BTreeSet<u64>) -> bool {
+pub fn is_quorum(voters: &[BTreeSet<u64>], masters: &BTreeSet<u64>) -> bool {
     voters.iter().all(|set| 2 * set.intersection(masters).count() > set.len())
 }
 
@@ -23,8 +23,9 @@ struct Entry {
     bytes: Bytes,
     content: Content,
     previous: Option<LogId>,
-    /// The voters as of this entry.
+    /// The voters as of this entry, and the entry that has set them.
     voters: Voters,
+    voters_since: LogId,
     /// The masters that have stored it while they were in its term.
     holders: BTreeSet<u64>,
     /// By Raft's rule: those are a quorum, for this entry or for a later one of a log that has it.
@@ -217,19 +218,21 @@ impl Logs {
 
     fn add_entry(&mut self, id: LogId, bytes: &Bytes, previous: Option<LogId>) -> Checked {
         let content = decoded(inspect::content(bytes))?;
-        let voters = match &content {
-            Content::Voters(voters) => Rc::new(voters.clone()),
-            _ => {
-                previous.and_then(|id| self.entries.get(&id)).map(|entry| Rc::clone(&entry.voters)).unwrap_or_default()
-            }
+        let inherited = previous.and_then(|id| self.entries.get(&id));
+        let (voters, voters_since) = match (&content, inherited) {
+            (Content::Voters(voters), _) => (Rc::new(voters.clone()), id),
+            (_, Some(entry)) => (Rc::clone(&entry.voters), entry.voters_since),
+            (_, None) => (Voters::default(), id),
         };
         let newest = self.newest_voters.entry(id.term).or_default();
         if id.index >= newest.0 {
             *newest = (id.index, Rc::clone(&voters));
         }
         let holders = BTreeSet::new();
-        self.entries
-            .insert(id, Entry { bytes: bytes.clone(), content, previous, voters, holders, is_committed: false });
+        self.entries.insert(
+            id,
+            Entry { bytes: bytes.clone(), content, previous, voters, voters_since, holders, is_committed: false },
+        );
         Ok(())
     }
 
@@ -237,19 +240,30 @@ impl Logs {
     /// the term of that entry. Counting the copies of an entry of an earlier term is not enough (Figure 8 of the Raft
     /// paper).
     fn is_committed(&mut self, id: LogId) -> bool {
-        let has_quorum = |(id, entry): &(&LogId, &Entry)| {
-            let newest = self.newest_voters.get(&id.term).map(|(_, voters)| voters);
-            !entry.is_committed
-                && newest.into_iter().chain([&entry.voters]).any(|voters| is_quorum(voters, &entry.holders))
-        };
-        let newly: Vec<LogId> = self.entries.range(id..).filter(has_quorum).map(|(id, _)| *id).collect();
-        for id in newly {
+        let open = self.entries.range(self.applied.last().map_or(id, |last| id.min(*last))..);
+        for id in open.filter(|(_, entry)| !entry.is_committed).map(|(id, _)| *id).collect::<Vec<_>>() {
+            if !self.has_quorum(id) {
+                continue;
+            }
             let mut next = Some(id);
             while let Some(entry) = next.and_then(|id| self.entries.get_mut(&id)).filter(|entry| !entry.is_committed) {
                 (entry.is_committed, next) = (true, entry.previous);
             }
         }
         self.entries.get(&id).is_some_and(|entry| entry.is_committed)
+    }
+
+    /// Whether a quorum has stored an entry during its term, by any voters that its leader may have counted.
+    fn has_quorum(&self, id: LogId) -> bool {
+        let Some(entry) = self.entries.get(&id) else { return false };
+        let newest = self.newest_voters.get(&id.term).map(|(_, voters)| voters.as_slice());
+        // Once a joint configuration is committed, the leader goes on to its new half, before any disk shows that.
+        let is_settled = self.entries.get(&entry.voters_since).is_some_and(|change| change.is_committed);
+        let new_half = entry.voters.get(1..).filter(|half| is_settled && !half.is_empty());
+        [Some(entry.voters.as_slice()), newest, new_half]
+            .into_iter()
+            .flatten()
+            .any(|voters| is_quorum(voters, &entry.holders))
     }
 
     /// Takes the news that a master has applied its log up to `index`.

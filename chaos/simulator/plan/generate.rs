@@ -29,7 +29,7 @@ const WEIGHTS: [(Action, u32); 33] = [
     (Action::SlowDisk, 6),
     (Action::HangDisk, 6),
     (Action::FailDisk, 2),
-    (Action::RollBack, 4),
+    (Action::RollBack, 6),
     (Action::DamageSnapshot, 2),
     (Action::LoseSnapshot, 2),
     (Action::Add, 3),
@@ -104,8 +104,9 @@ fn settings(random: &mut SmallRng) -> Settings {
         link_delay: pick(random, &[0, 0, 1, 3, 15]),
         link_jitter: pick(random, &[0, 0, 2, 10]),
         socket_bytes: pick(random, &[64 << 10, default.socket_bytes, 4 << 20]),
-        sync_time: pick(random, &[1, 3, 12, 30]),
+        sync_time: pick(random, &[1, 3, 10, 20]),
         snapshot_every: pick(random, &[5, 15, 50, 200, 200]),
+        log_bytes: pick(random, &[20_000, 1 << 20, default.log_bytes]),
         tail_bytes: pick(random, &[1_000, 20_000, default.tail_bytes]),
         append_bytes: pick(random, &[1_500, 20_000, default.append_bytes]),
         append_entries: pick(random, &[2, 8, default.append_entries]),
@@ -165,6 +166,7 @@ fn target(random: &mut SmallRng, settings: &Settings, action: Action) -> Target 
     let masters = settings.masters as usize;
     match random.random_range(0..10) {
         0..2 if takes_several => pick(random, &[Target::All, Target::Others, Target::Others]),
+        0..4 if action == Action::RollBack => Target::Follower(1),
         0..6 => Target::Leader,
         6..9 => Target::Follower(random.random_range(1..masters.max(2))),
         _ => Target::Master(random.random_range(1..=masters)),

@@ -74,10 +74,11 @@ pub struct Settings {
     pub link_jitter: u64,
     /// Bytes that a connection takes before its writer has to wait.
     pub socket_bytes: u64,
-    /// Longest sync of a healthy disk.
+    /// Longest sync of a healthy disk, nine times in ten.
     pub sync_time: u64,
     /// This and the following are those of [`consensus::Limits`].
     pub snapshot_every: u64,
+    pub log_bytes: u64,
     pub tail_bytes: u64,
     pub append_bytes: u64,
     pub append_entries: u64,
@@ -100,6 +101,7 @@ impl Default for Settings {
             socket_bytes: 1 << 20,
             sync_time: 2,
             snapshot_every: limits.snapshot_every,
+            log_bytes: limits.log_bytes,
             tail_bytes: limits.tail_bytes as u64,
             append_bytes: limits.append_bytes as u64,
             append_entries: limits.append_entries,
@@ -113,6 +115,7 @@ impl Settings {
     pub fn limits(&self) -> consensus::Limits {
         consensus::Limits {
             snapshot_every: self.snapshot_every,
+            log_bytes: self.log_bytes,
             tail_bytes: self.tail_bytes as usize,
             append_bytes: self.append_bytes as usize,
             append_entries: self.append_entries,
@@ -260,6 +263,8 @@ pub enum Expectation {
     Reached(Path),
     /// At most so many elections are won while the steps run.
     Elections(u64),
+    /// At most so many snapshots are installed while the steps run.
+    Installs(u64),
     /// No two acknowledged writes are further apart while the steps run.
     Outage(u64),
 }

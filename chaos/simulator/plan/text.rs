@@ -33,7 +33,16 @@ impl Settings {
         if !(1..=7).contains(&masters) {
             return Err("masters must be between 1 and 7".into());
         }
-        if [socket_bytes, snapshot_every, append_entries, snapshot_chunk_bytes, settings.waiting_writes].contains(&0) {
+        if [
+            socket_bytes,
+            snapshot_every,
+            append_entries,
+            snapshot_chunk_bytes,
+            settings.waiting_writes,
+            settings.log_bytes,
+        ]
+        .contains(&0)
+        {
             return Err("limits must not be 0".into());
         }
         Ok(settings)
@@ -47,6 +56,7 @@ impl fmt::Display for Plan {
         self.expectations.iter().try_for_each(|expectation| match expectation {
             Expectation::Reached(path) => writeln!(out, "expect reached {path}"),
             Expectation::Elections(count) => writeln!(out, "expect elections {count}"),
+            Expectation::Installs(count) => writeln!(out, "expect installs {count}"),
             Expectation::Outage(time) => writeln!(out, "expect outage {time}"),
         })
     }
@@ -149,8 +159,9 @@ impl Words<'_> {
         match self.0.next() {
             Some("reached") => self.parse("a path").map(Expectation::Reached),
             Some("elections") => self.number("").map(Expectation::Elections),
+            Some("installs") => self.number("").map(Expectation::Installs),
             Some("outage") => self.number("").map(Expectation::Outage),
-            _ => Err("expected `reached`, `elections` or `outage`".into()),
+            _ => Err("expected `reached`, `elections`, `installs` or `outage`".into()),
         }
     }
 

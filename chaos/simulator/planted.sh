@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Plants each bug of planted/ in turn, and requires random seeds to find it. It changes the sources, so `make simulate`
+# runs it in the build tree.
+#   planted.sh PATTERN BUILD_COMMAND...
+set -euo pipefail
+
+SEEDS=2000
+pattern=$1
+shift
+simulator=$CARGO_TARGET_DIR/debug/simulator
+from=${FROM:-$((RANDOM * 32768))}
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+missed=0
+count=0
+
+for patch in chaos/simulator/planted/*"$pattern"*.patch; do
+  [ -e "$patch" ] || { echo "planted: no patch in chaos/simulator/planted has '$pattern' in its name" >&2; exit 2; }
+  git apply "$patch"
+  "$@" --quiet
+  "$simulator" search --from "$from" --seeds "$SEEDS" --minutes 600 --no-shrink >"$log" || true
+  git apply --reverse "$patch"
+  count=$((count + 1))
+  # The line `Breaks: ...` of a patch names the invariants that it can break.
+  invariants=$(sed -n 's/^Breaks: //p' "$patch" | sed 's/, /|/g')
+  if found=$(grep -m 1 -E "^seed [0-9]+: ($invariants):" "$log"); then
+    seed=${found%%:*}
+    printf 'found  %-34s after %4d seeds: %s\n' "$(basename "$patch" .patch)" $((${seed#seed } - from + 1)) "${found:0:140}"
+  else
+    printf 'MISSED %s\n' "$(basename "$patch" .patch)"
+    cat "$log"
+    missed=$((missed + 1))
+  fi
+done
+echo "$((count - missed)) of $count planted bugs were found"
+[ "$missed" = 0 ]
