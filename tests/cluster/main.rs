@@ -7,6 +7,7 @@ mod deployment;
 mod disk;
 mod fixture;
 mod hollow;
+mod hung_disk;
 mod keys;
 mod mistakes;
 mod operations;
