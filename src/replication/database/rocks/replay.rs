@@ -149,10 +149,8 @@ mod tests {
         let wal = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap();
         let file = &std::fs::read(wal).unwrap()[..70_000];
         let check = |closed_at: Option<u64>| {
-            let catalog = Catalog {
-                closed_wals: closed_at.map(|length| (4, length)).into_iter().collect(),
-                ..Catalog::default()
-            };
+            let mut catalog = Catalog::default();
+            catalog.closed_wals.extend(closed_at.map(|length| (4, length)));
             Replay::new(&catalog).check_file(4, file, 70_000).ok()
         };
         assert_eq!((check(Some(70_000)), check(None)), (Some(70_000), None));
