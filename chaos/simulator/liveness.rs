@@ -26,6 +26,11 @@ const LOAD_TIME: u64 = 3_000;
 /// Time in which all masters must converge, beside what their links need to carry the data.
 const CONVERGENCE_DEADLINE: u64 = 20_000;
 
+/// The ending of a run whose plan has destroyed too many masters.
+pub fn quorum_lost() -> Ending {
+    Ending::Excused("too many masters are lost for a quorum".into())
+}
+
 /// Finds out which masters serve a write and then a read.
 #[derive(Default)]
 struct Probes {
@@ -66,9 +71,12 @@ impl World {
     pub fn check_quorum_serves(&mut self) -> Checked {
         let mut order: Vec<u64> = self.masters().map(|machine| machine.id).collect();
         order.shuffle(&mut self.random);
-        // Mostly without the leader, whose faults then stay.
-        if self.random.random_bool(0.6) {
-            order.sort_by_key(|id| *id == self.leader() as u64 + 1);
+        match self.random.random_range(0..10) {
+            // Without the leader, whose faults then stay.
+            0..5 => order.sort_by_key(|id| *id == self.leader() as u64 + 1),
+            // Without the masters that are down, so that no spare one takes over.
+            5..9 => order.sort_by_key(|id| self.faults.of_machine(*id as usize - 1).is_down),
+            _ => {}
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
         self.run_until(u64::MAX, |world| {
@@ -107,7 +115,7 @@ impl World {
             }
         }
         if !self.is_quorum(quorum) {
-            return Err(Ending::Excused("too many masters are lost for a quorum".into()));
+            return Err(quorum_lost());
         }
         trace::note(None, format_args!("HEALED {quorum:?}; all other faults stay"));
         self.faults.healed.extend(quorum.iter().map(|id| *id as usize - 1));
@@ -137,13 +145,15 @@ impl World {
             let members: BTreeSet<u64> =
                 world.masters().map(|one| one.id).filter(|id| !world.is_removed(*id)).collect();
             if !world.is_quorum(&world.masters().map(|machine| machine.id).collect()) {
-                return Err(Ending::Excused("too many masters are lost for a quorum".into()));
+                return Err(quorum_lost());
             }
             behind = probes.waiting(world, &members);
             let newest = world.logs.applied.len() as u64 - 1;
-            let is_level =
+            let is_caught_up =
                 |machine: &Machine| machine.status().is_some_and(|own| own.last_applied == newest && !own.rolled_back);
-            behind.extend(world.masters().filter(|one| members.contains(&one.id) && !is_level(one)).map(|one| one.id));
+            behind.extend(
+                world.masters().filter(|one| members.contains(&one.id) && !is_caught_up(one)).map(|one| one.id),
+            );
             Ok(behind.is_empty() && world.operator.pending().next().is_none())
         })?;
         let pending: Vec<_> = self.operator.pending().collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Consensus, Leadership, Member, Options, Status, Timers};
+use rand::Rng;
 use store::{Liveness, Proposer, Replica, Store};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
@@ -90,7 +91,8 @@ pub fn address(machine: usize, has_moved: bool) -> String {
 impl Machine {
     pub fn new(number: usize, settings: Settings, network: Shared<Network>, image: Image) -> Self {
         let random = |owner: &str| random_stream(settings.schedule, (owner, number));
-        let disk = Disk::new(image, settings.sync_time, random("disk"));
+        let sync_time = settings.sync_time + random("sync time").random_range(0..=settings.sync_spread);
+        let disk = Disk::new(image, sync_time, random("disk"));
         Self {
             number,
             id: number as u64 + 1,

@@ -128,7 +128,10 @@ fn search(seeds: std::ops::Range<u64>, time: Duration, keeps_going: bool, shrink
     if summary.violations.is_empty() && !missed.is_empty() {
         println!("no seed has reached {}: run more seeds", missed.join(", "));
     }
-    Ok(summary.violations.is_empty() && missed.is_empty())
+    if summary.has_too_many_excuses() {
+        println!("too many runs were excused: replay some of them to see why");
+    }
+    Ok(summary.violations.is_empty() && missed.is_empty() && !summary.has_too_many_excuses())
 }
 
 fn replay(plan: &Plan, detail: Detail) -> io::Result<bool> {
@@ -150,7 +153,7 @@ fn shrink(plan: Plan) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A plan passes if no schedule breaks an invariant, and most are not excused.
+/// A plan passes if no schedule breaks an invariant or is excused.
 fn run_plans(files: &[PathBuf], schedules: u64) -> io::Result<bool> {
     let mut passed = true;
     for file in files {
@@ -163,10 +166,9 @@ fn run_plans(files: &[PathBuf], schedules: u64) -> io::Result<bool> {
             Ok(true)
         })?;
         let endings = endings.lock();
-        let violated = endings.iter().any(|(_, ending)| matches!(ending, Ending::Violation(_)));
-        let holds = !violated && 2 * endings.len() as u64 <= schedules;
+        let holds = endings.is_empty();
         println!("{} {}", if holds { "ok    " } else { "FAILED" }, file.display());
-        for (schedule, ending) in endings.iter().filter(|_| !holds) {
+        for (schedule, ending) in endings.iter() {
             println!("       schedule {schedule}: {ending:?}");
         }
         passed &= holds;

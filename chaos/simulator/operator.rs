@@ -37,7 +37,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub fn ask(&mut self, request: Request) {
+    pub fn submit(&mut self, request: Request) {
         self.jobs.push(Job { request, is_done: Shared::default(), attempt: Arc::default() });
     }
 

@@ -10,7 +10,10 @@ shift
 simulator=$CARGO_TARGET_DIR/debug/simulator
 from=${FROM:-$((RANDOM * 32768))}
 log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+unpatched=$(mktemp -p "$CARGO_TARGET_DIR")
+trap 'rm -f "$log" "$unpatched"' EXIT
+"$@" --quiet
+install "$simulator" "$unpatched"
 missed=0
 count=0
 
@@ -25,6 +28,7 @@ for patch in chaos/simulator/planted/*"$pattern"*.patch; do
   invariants=$(sed -n 's/^Breaks: //p' "$patch" | sed 's/, /|/g')
   if found=$(grep -m 1 -E "^seed [0-9]+: ($invariants):" "$log"); then
     seed=${found%%:*}
+    "$unpatched" replay "${seed#seed }" --trace off >"$log" || { echo "planted: $seed also fails without $patch" >&2; exit 1; }
     printf 'found  %-34s after %4d seeds: %s\n' "$(basename "$patch" .patch)" $((${seed#seed } - from + 1)) "${found:0:140}"
   else
     printf 'MISSED %s\n' "$(basename "$patch" .patch)"

@@ -23,8 +23,10 @@ pub struct Rollback {
     pub master: u64,
     vote: Vote,
     last: Option<LogId>,
-    /// It has reported that it was rolled back.
-    was_told: bool,
+    /// The highest index that it had and that was known to be committed.
+    committed: u64,
+    /// Its present process has reported that it was rolled back.
+    was_detected: bool,
 }
 
 impl World {
@@ -47,8 +49,10 @@ impl World {
         let copy = copies.find(|(at, _)| at + age >= now()).map(|(_, images)| images[number].clone());
         let Some(image) = copy.filter(|_| self.rollback.is_none() && self.is_quorum(&others)) else { return Ok(false) };
         self.end_process(number, true)?;
+        let applied = self.logs.applied.len() as u64 - 1;
         let disk = self.logs.disk(master);
-        self.rollback = Some(Rollback { master, vote: disk.vote, last: disk.last(), was_told: false });
+        let committed = disk.last().map_or(0, |last| last.index.min(applied));
+        self.rollback = Some(Rollback { master, vote: disk.vote, last: disk.last(), committed, was_detected: false });
         self.machines[number].disk().lock().restore(&image);
         self.logs.restore(master, &image)?;
         // Later copies are of a history that has not happened.
@@ -56,14 +60,15 @@ impl World {
         Ok(true)
     }
 
-    /// Notes that the master has been told, or has regained what it lost.
+    /// Notes that the master has detected its rollback, or has regained what it lost.
     pub fn watch_rollback(&mut self) {
         let Some(rollback) = &mut self.rollback else { return };
         let machine = &self.machines[rollback.master as usize - 1];
         let disk = self.logs.disk(rollback.master);
         let reports = machine.status().map(|status| status.rolled_back);
+        rollback.was_detected &= reports.is_some();
         if reports == Some(true) {
-            rollback.was_told = true;
+            rollback.was_detected = true;
             self.reached.insert(Path::RolledBack);
         }
         let has_regained = disk.last() >= rollback.last && disk.vote.term >= rollback.vote.term;
@@ -85,13 +90,17 @@ impl World {
             return Ok(());
         }
         if !self.machines[master as usize - 1].status().is_some_and(|status| status.rolled_back) {
-            // Also when it has caught up with a leader that had not yet sent it all that it once had.
-            let was_told = rollback.was_told;
-            return if was_told {
-                Ok(())
-            } else {
-                Err(Ending::Excused(format!("nobody told m{master} of its rollback")))
-            };
+            if !rollback.was_detected {
+                return Err(Ending::Excused(format!("the rollback of m{master} was not detected")));
+            }
+            // It may have caught up with a leader that lacks the uncommitted entries that it once had.
+            let (stored, committed) = (last.map_or(0, |last| last.index), rollback.committed);
+            ensure!(
+                !has_voted || stored >= committed,
+                "vote-after-rollback",
+                "m{master} votes with {stored} of {committed} committed entries"
+            );
+            return Ok(());
         }
         let voters = self.logs.possible_voters(self.masters().map(|machine| machine.id));
         let is_absent = |id: &u64| {

@@ -6,11 +6,12 @@ use check::Verdict;
 use check::history::History;
 use database::engine::Family;
 
-use crate::clients;
+use crate::clients::{self, Clients};
 use crate::disk::Image;
 use crate::invariants::state::Reference;
+use crate::liveness::quorum_lost;
 use crate::machine::Machine;
-use crate::outcome::{Checked, Ending, Outcome, Path, ensure, violation};
+use crate::outcome::{Checked, Outcome, Path, ensure, violation};
 use crate::plan::{Expectation, Plan};
 use crate::shared::{Shared, begin_plan, now, plan_time};
 use crate::steps::Script;
@@ -19,8 +20,8 @@ use crate::world::World;
 
 /// Time in which a cluster without faults must be formed.
 const FORMATION_DEADLINE: u64 = 20_000;
-/// By how much a log may exceed its limit: one entry of the largest size.
-const LOG_SLACK_BYTES: u64 = 4 << 20;
+/// By how much a log may exceed its limit, beside its largest entry.
+const LOG_SLACK_BYTES: u64 = 256 << 10;
 
 /// The first panic of a task since it was last taken.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -58,16 +59,14 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     let installs = std::mem::take(&mut world.script).installs;
     let (elections, outage) = ((world.logs.leaders.len() - terms) as u64, longest_outage(&clients.lock().history));
 
-    world.check_quorum_serves()?;
-    world.check_convergence()?;
-    world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
-    for machine in world.masters() {
-        world.reference.check_stored(machine.id, machine.disk().lock().durable())?;
-        check_log_size(machine, plan, &world.reference)?;
+    let liveness = world.check_quorum_serves().and_then(|()| world.check_convergence());
+    if liveness.as_ref().is_err_and(|ending| *ending == quorum_lost()) {
+        check_safety(world, &clients)?;
     }
-    let mut history = std::mem::take(&mut clients.lock().history);
-    history.watches.push(world.reference.watching.clone());
-    check_history(&history)?;
+    liveness?;
+    world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
+    check_safety(world, &clients)?;
+    world.masters().try_for_each(|machine| check_log_size(machine, plan, &world.reference))?;
 
     collect_paths(world);
     for expectation in &plan.expectations {
@@ -100,6 +99,16 @@ fn form_cluster(world: &mut World) -> Checked {
     Ok(())
 }
 
+/// Checks the state on every disk, and what the clients observed.
+fn check_safety(world: &World, clients: &Shared<Clients>) -> Checked {
+    for machine in world.masters() {
+        world.reference.check_stored(machine.id, machine.disk().lock().durable())?;
+    }
+    let mut history = std::mem::take(&mut clients.lock().history);
+    history.watches.push(world.reference.watching.clone());
+    check_history(&history)
+}
+
 /// A log has at most two intervals between snapshots, and what is kept for a follower that gets a snapshot. Entries that
 /// were written while a snapshot was being built are left over until the next one.
 fn check_log_size(machine: &Machine, plan: &Plan, reference: &Reference) -> Checked {
@@ -108,7 +117,9 @@ fn check_log_size(machine: &Machine, plan: &Plan, reference: &Reference) -> Chec
     let snapshot = image.files.values().map(|file| file.lock().bytes.len()).max().unwrap_or(0) as u64;
     let (bytes, entries) =
         (image.bytes_of(Family::Log) as u64, image.keys.get(&Family::Log).map_or(0, |log| log.len()));
-    let most = 4 * plan.settings.log_bytes.max(snapshot).max(reference.newest().bytes()) + LOG_SLACK_BYTES;
+    let largest = image.keys.get(&Family::Log).and_then(|log| log.values().map(|entry| entry.len()).max());
+    let limit = plan.settings.log_bytes.max(snapshot).max(reference.newest().bytes());
+    let most = 4 * limit + largest.unwrap_or(0) as u64 + LOG_SLACK_BYTES;
     ensure!(bytes <= most, "log-too-large", "m{} keeps {entries} entries with {bytes} bytes", machine.id);
     Ok(())
 }
@@ -127,7 +138,7 @@ fn check_history(history: &History) -> Checked {
         Verdict::Violated(findings) => findings.first().map_or(Ok(()), |first| {
             Err(violation(first.rule, format_args!("{}\n    {}", first.text, first.excerpt.join("\n    "))))
         }),
-        Verdict::Undecided(reason) => Err(Ending::Excused(format!("the history is undecided: {reason}"))),
+        Verdict::Undecided(reason) => Err(violation("undecided-history", reason)),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::trace::Detail;
 
 /// One seed in so many runs twice, and must give the same trace.
 const REPEATED: u64 = 20;
+const EXCUSED_PERCENT_MAX: u64 = 10;
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 /// Violations of one invariant that are printed.
 const SHOWN_MAX: usize = 3;
@@ -39,9 +40,7 @@ impl Summary {
         match outcome.ending {
             None => {}
             Some(Ending::Excused(reason)) => {
-                let kind =
-                    reason.split(':').next().unwrap_or_default().replace(|letter: char| letter.is_ascii_digit(), "N");
-                *self.excused.entry(kind).or_default() += 1;
+                *self.excused.entry(reason.replace(|letter: char| letter.is_ascii_digit(), "N")).or_default() += 1;
             }
             Some(Ending::Violation(violation)) => {
                 let known = self.violations.entry(violation.invariant.clone()).or_default();
@@ -51,6 +50,11 @@ impl Summary {
                 known.push((seed, violation));
             }
         }
+    }
+
+    /// Whether so many runs were excused that the search proves too little.
+    pub fn has_too_many_excuses(&self) -> bool {
+        self.excused.values().sum::<u64>() > self.runs.max(100) * EXCUSED_PERCENT_MAX / 100
     }
 
     /// The rare paths that no run has reached.

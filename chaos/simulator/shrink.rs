@@ -1,6 +1,7 @@
 //! Shrinks a plan that breaks an invariant, by delta debugging: removes steps, then simplifies those that are left and
 //! the settings, for as long as the same invariant breaks.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use crate::child;
@@ -14,17 +15,17 @@ const SCHEDULES: u64 = 4;
 /// A plan that is as small as this finds, and still breaks `invariant`.
 pub fn shrink(plan: Plan, invariant: &str) -> io::Result<Plan> {
     minimize(plan, |candidate| {
-        let failing = Shared::new(None);
+        let failing = Shared::new(BTreeMap::new());
         child::on_all_cores(0..SCHEDULES, |offset| {
             let mut plan = candidate.clone();
             plan.settings.schedule = (plan.settings.schedule + offset) & u64::from(u32::MAX);
             let fails = child::run(&plan, Detail::Off)?.violation().is_some_and(|found| found.invariant == invariant);
             if fails {
-                failing.lock().get_or_insert(plan);
+                failing.lock().insert(offset, plan);
             }
             Ok(!fails)
         })?;
-        let failing = failing.lock().take();
+        let failing = failing.lock().pop_first().map(|(_, plan)| plan);
         Ok(failing
             .inspect(|plan| println!("still fails with {} steps in {} ms", plan.steps.len(), plan.settings.duration)))
     })

@@ -89,6 +89,7 @@ impl World {
         let text = step.describe(machines.iter().map(names));
         let cause = step.trigger.map(|trigger| format!(" ({})", trigger.moment)).unwrap_or_default();
         trace::note(None, format_args!("STEP {text}{cause}"));
+        self.must_detect_clone &= !step.action.shape().lasts && step.targets.len() < 2;
         match &mut machines[..] {
             [] => self.act(step.action),
             [targets] => {
@@ -120,8 +121,8 @@ impl World {
     fn act(&mut self, action: Action) {
         match action {
             Action::Add => self.join(None),
-            Action::RaiseLevel => self.operator.ask(Request::RaiseLevel),
-            Action::Compact => self.operator.ask(Request::Compact),
+            Action::RaiseLevel => self.operator.submit(Request::RaiseLevel),
+            Action::Compact => self.operator.submit(Request::Compact),
             _ => {}
         }
     }
@@ -132,7 +133,7 @@ impl World {
             let machine = self.add_machine(Image::default());
             machine.name = name.unwrap_or_else(|| machine.name.clone());
             let request = Request::Add(machine.id, machine.member());
-            self.operator.ask(request);
+            self.operator.submit(request);
         }
     }
 
@@ -155,7 +156,7 @@ impl World {
             Action::Clone => self.clone_master(number),
             Action::DamageSnapshot => machine.disk().lock().damage_snapshot(),
             Action::LoseSnapshot => machine.disk().lock().lose_snapshots(),
-            Action::Remove => self.operator.ask(Request::Remove(machine.id)),
+            Action::Remove => self.operator.submit(Request::Remove(machine.id)),
             Action::Replace => self.replace(number)?,
             Action::Recover => {
                 recovery::check(machine.id, machine.disk().lock().durable(), &self.reference, &self.logs.applied)?;
@@ -181,6 +182,7 @@ impl World {
         let (id, name, image) = (original.id, original.name.clone(), original.disk().lock().durable().without_cache());
         let has_clone = self.machines.iter().any(|machine| is_clone(machine) && !machine.is_retired);
         if self.machines.len() < MACHINES_MAX && !has_clone {
+            self.must_detect_clone = self.faults.active.is_empty() && original.status().is_some();
             let clone = self.add_machine(image);
             (clone.id, clone.name) = (id, name);
         }

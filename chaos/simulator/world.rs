@@ -52,9 +52,11 @@ pub struct World {
     pub copies: Option<VecDeque<(u64, Vec<Image>)>>,
     pub reached: BTreeSet<Path>,
     pub random: SmallRng,
+    /// Whether there has been no fault since the latest clone was made, so that it must detect its original.
+    pub must_detect_clone: bool,
     conditions: Vec<Condition>,
     /// Whether masters look for each other at both of their addresses.
-    searches: bool,
+    tries_both_addresses: bool,
 }
 
 impl World {
@@ -74,8 +76,9 @@ impl World {
             copies: has(Action::RollBack).then(VecDeque::new),
             reached: BTreeSet::new(),
             random: random_stream(plan.settings.schedule, "world"),
+            must_detect_clone: false,
             conditions: Vec::new(),
-            searches: has(Action::Move),
+            tries_both_addresses: has(Action::Move),
         }
     }
 
@@ -183,7 +186,7 @@ impl World {
     }
 
     fn start(&mut self, number: usize) -> Checked {
-        let others = (0..self.machines.len()).filter(|other| self.searches && *other != number);
+        let others = (0..self.machines.len()).filter(|other| self.tries_both_addresses && *other != number);
         let addresses = others.flat_map(|other| [false, true].map(|moved| machine::address(other, moved))).collect();
         trace::note(Some(number), format_args!("starts"));
         self.machines[number].start(addresses)
@@ -243,8 +246,11 @@ impl World {
     }
 
     fn observe_master(&mut self, number: usize, has_started: bool) -> Checked {
+        let original = &self.machines[self.machines[number].id as usize - 1];
+        let must_be_refused = self.must_detect_clone && !self.tries_both_addresses && original.process.is_some();
         let machine = &mut self.machines[number];
         if has_started && is_clone(machine) {
+            ensure!(!must_be_refused, "clone-started", "a clone of m{} runs beside its original", machine.id);
             // The original did not answer, so this one is taken for a master that has moved. It has sent nothing yet.
             machine.is_retired = true;
             machine.kill();

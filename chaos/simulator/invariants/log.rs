@@ -81,9 +81,10 @@ impl Durable {
         let [purged, applied] = [self.purged, self.applied].map(|id| id.map(|id| id.index));
         ensure!(purged <= applied, "purged-beyond-applied", "m{master} has purged {purged:?} and applied {applied:?}");
         if let Some((first, last)) = self.log.keys().next().zip(self.log.keys().next_back()) {
-            let is_whole = last - first + 1 == self.log.len() as u64 && *first == purged.map_or(0, |index| index + 1);
+            let is_contiguous =
+                last - first + 1 == self.log.len() as u64 && *first == purged.map_or(0, |index| index + 1);
             ensure!(
-                is_whole,
+                is_contiguous,
                 "gap-in-log",
                 "m{master} has {} entries from {first} to {last}, after {purged:?}",
                 self.log.len()
@@ -132,7 +133,7 @@ impl Logs {
         applied.into_iter().chain(ends).filter_map(|id| Some(Rc::clone(&self.entries.get(&id)?.voters))).collect()
     }
 
-    /// Takes a disk that was put back to an earlier content.
+    /// Records a disk that was put back to an earlier content.
     pub fn restore(&mut self, master: u64, image: &Image) -> Checked {
         let mut disk = Durable::default();
         image.as_mutations().iter().try_for_each(|(family, mutation)| disk.change(*family, mutation))?;
@@ -140,7 +141,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Takes a write that has returned to the master.
+    /// Records a write that has returned to the master.
     pub fn record_return(&mut self, master: u64, mutations: &Mutations) -> Checked {
         for (family, mutation) in mutations {
             if let (Family::Raft, Mutation::Put(key, bytes)) = (family, mutation)
@@ -160,7 +161,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Takes a write that has become durable.
+    /// Records a write that has become durable.
     pub fn record_write(&mut self, master: u64, mutations: &Mutations) -> Checked {
         let machine = Some(master as usize - 1);
         for (family, mutation) in mutations {
@@ -192,7 +193,7 @@ impl Logs {
         if vote.won { self.record_leader(vote.term, vote.master) } else { Ok(()) }
     }
 
-    /// Takes the news that a master leads in a term.
+    /// Records that a master leads in a term.
     pub fn record_leader(&mut self, term: u64, master: u64) -> Checked {
         let first = *self.leaders.entry(term).or_insert(master);
         ensure!(first == master, "two-leaders", "m{first} and m{master} both lead in term {term}");
@@ -266,7 +267,7 @@ impl Logs {
             .any(|voters| is_quorum(voters, &entry.holders))
     }
 
-    /// Takes the news that a master has applied its log up to `index`.
+    /// Records that a master has applied its log up to `index`.
     pub fn record_applied(&mut self, master: u64, index: u64) -> Checked {
         let on_disk = self.disk(master).id_at(index);
         let id = on_disk.ok_or_else(|| not_committed(master, index, "is not on its disk"))?;

@@ -74,12 +74,13 @@ pub fn generate(seed: u64) -> Plan {
         .collect();
     // Faults that are still there when liveness is checked.
     for _ in 0..pick(random, &[0, 1, 1, 2]) {
-        let at = settings.duration - scattered(random, 50, 2_000);
+        let at = settings.duration - log_uniform(random, 50, 2_000);
         steps.push(Step { at, ..permanent_fault(random, &settings, &GRAY_FAILURES, Target::Leader) });
     }
     // Without a spare master, fewer defects are hidden by an election.
-    if random.random_bool(0.25) {
-        steps.push(permanent_fault(random, &settings, &[Action::Kill, Action::PowerCut], Target::Follower(1)));
+    if random.random_bool(0.3) {
+        let step = permanent_fault(random, &settings, &[Action::Kill, Action::PowerCut], Target::Follower(2));
+        steps.push(Step { at: pick(random, &[0, step.at]), ..step });
     }
     steps.sort_by_key(|step| step.at);
     Plan { settings, steps, expectations: Vec::new() }
@@ -105,6 +106,7 @@ fn settings(random: &mut SmallRng) -> Settings {
         link_jitter: pick(random, &[0, 0, 2, 10]),
         socket_bytes: pick(random, &[64 << 10, default.socket_bytes, 4 << 20]),
         sync_time: pick(random, &[1, 3, 10, 20]),
+        sync_spread: pick(random, &[0, 0, 30]),
         snapshot_every: pick(random, &[5, 15, 50, 200, 200]),
         log_bytes: pick(random, &[20_000, 1 << 20, default.log_bytes]),
         tail_bytes: pick(random, &[1_000, 20_000, default.tail_bytes]),
@@ -119,9 +121,10 @@ fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggere
     let action = pick(random, actions);
     let shape = action.shape();
     let trigger = random.random_bool(triggered).then(|| Trigger {
-        moment: pick(random, Moment::ALL),
+        // Most of Raft's rules concern a change of leader.
+        moment: if random.random_bool(0.2) { Moment::Elected } else { pick(random, Moment::ALL) },
         of: pick(random, &[Target::All, Target::All, Target::All, Target::Leader, Target::Others]),
-        after: if random.random_bool(0.6) { 0 } else { scattered(random, 1, 100) },
+        after: if random.random_bool(0.6) { 0 } else { log_uniform(random, 1, 100) },
     });
     let first = match trigger {
         Some(_) if random.random_bool(0.7) => Target::It,
@@ -136,13 +139,13 @@ fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggere
         targets.reverse();
     }
     let value = match action {
-        Action::ClockAhead | Action::ClockBehind => scattered(random, 1, 100_000),
-        Action::Delay => scattered(random, 2, 400),
-        Action::Throttle => scattered(random, 1_000, 50_000),
-        Action::SlowDisk => scattered(random, 10, 1_500),
-        Action::RollBack => scattered(random, 200, 3_000),
+        Action::ClockAhead | Action::ClockBehind => log_uniform(random, 1, 100_000),
+        Action::Delay => log_uniform(random, 2, 400),
+        Action::Throttle => log_uniform(random, 1_000, 50_000),
+        Action::SlowDisk => log_uniform(random, 10, 1_500),
+        Action::RollBack => log_uniform(random, 200, 3_000),
         Action::WriteObject | Action::WriteEvent => pick(random, &[100, 500, 1_100, 1_500, 1_500]),
-        Action::Burst => scattered(random, 3, 40),
+        Action::Burst => log_uniform(random, 3, 40),
         _ => 0,
     };
     let duration = match action {
@@ -150,7 +153,7 @@ fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggere
         Action::Throttle => pick(random, &[2_000, FOREVER]),
         _ => match random.random_range(0..20) {
             0 => FOREVER,
-            1..7 => scattered(random, 30, 400),
+            1..7 => log_uniform(random, 30, 400),
             7..16 => random.random_range(400..1_500),
             _ => random.random_range(1_500..4_000),
         },
@@ -178,7 +181,7 @@ fn pick<T: Copy>(random: &mut SmallRng, choices: &[T]) -> T {
 }
 
 /// A number between the bounds, with each doubling as likely as any other.
-fn scattered(random: &mut SmallRng, low: u64, high: u64) -> u64 {
+fn log_uniform(random: &mut SmallRng, low: u64, high: u64) -> u64 {
     let from = low << random.random_range(0..=(high / low).ilog2());
     random.random_range(from..=(2 * from).min(high))
 }

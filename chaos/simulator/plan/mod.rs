@@ -76,6 +76,8 @@ pub struct Settings {
     pub socket_bytes: u64,
     /// Longest sync of a healthy disk, nine times in ten.
     pub sync_time: u64,
+    /// Most time that is added to it, drawn once for each disk.
+    pub sync_spread: u64,
     /// This and the following are those of [`consensus::Limits`].
     pub snapshot_every: u64,
     pub log_bytes: u64,
@@ -100,6 +102,7 @@ impl Default for Settings {
             link_jitter: 0,
             socket_bytes: 1 << 20,
             sync_time: 2,
+            sync_spread: 0,
             snapshot_every: limits.snapshot_every,
             log_bytes: limits.log_bytes,
             tail_bytes: limits.tail_bytes as u64,
