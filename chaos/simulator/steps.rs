@@ -36,10 +36,9 @@ impl Script {
 impl World {
     /// A machine has reached a moment of the protocol: fires the steps that wait for it.
     pub fn reach(&mut self, moment: Moment, machine: usize) {
-        if moment == Moment::AfterInstall {
-            self.reached.insert(Path::Install);
-            self.script.installs += 1;
-        }
+        // An install can survive a power cut without ever completing.
+        self.reached.extend((moment == Moment::BeforeInstall).then_some(Path::Install));
+        self.script.installs += u64::from(moment == Moment::AfterInstall);
         let fires = |step: &Step| {
             let trigger = step.trigger.filter(|trigger| trigger.moment == moment && step.at <= plan_time());
             trigger.is_some_and(|trigger| self.resolve(trigger.of, None).contains(&machine))
