@@ -73,6 +73,13 @@ async fn yaml_patch_and_gzip_bombs_are_rejected_with_bounded_cpu_and_memory() {
         format!(r#"{{"metadata":{{"name":"x"}},"spec":{{"containers":[{}]}}}}"#, vec!["null"; 600_000].join(","));
     let requirements = format!("{CM}?labelSelector={}", vec!["a!%3Db"; 2_000].join(","));
     let fields = format!("{CM}?fieldSelector={}", vec!["metadata.name!%3Db"; 2_000].join(","));
+    // Compressing this takes longer than all the requests, so it is done before the measurement.
+    let mut packer = GzEncoder::new(Vec::new(), Compression::best());
+    for _ in 0..256 {
+        packer.write_all(&vec![b' '; 1 << 20]).unwrap();
+    }
+    packer.write_all(config_map("packed").to_string().as_bytes()).unwrap();
+    let packed = packer.finish().unwrap();
     let mut ordinary = config_map("ordinary");
     ordinary["data"] =
         (0..20_000).map(|at| (format!("key-{at}"), json!("value"))).collect::<serde_json::Map<_, _>>().into();
@@ -100,13 +107,7 @@ async fn yaml_patch_and_gzip_bombs_are_rejected_with_bounded_cpu_and_memory() {
         ],
     )
     .await;
-    // Bodies are not unpacked, whatever they say of themselves.
-    let mut packer = GzEncoder::new(Vec::new(), Compression::best());
-    for _ in 0..256 {
-        packer.write_all(&vec![b' '; 1 << 20]).unwrap();
-    }
-    packer.write_all(config_map("packed").to_string().as_bytes()).unwrap();
-    let packed = packer.finish().unwrap();
+    // Bodies are not decompressed, whatever their encoding header says.
     let headers = [("content-type", JSON), ("content-encoding", "gzip")];
     world.send(admin(), "POST", CM, &headers, &packed).await.expect(400);
     let all = processor_ticks() - before;
