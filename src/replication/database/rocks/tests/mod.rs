@@ -365,9 +365,11 @@ fn folder_in_use_is_not_repaired() {
     let _storage = Storage::open(folder.path()).unwrap();
     let newest = folder.path().join(wals(&load(folder.path())).pop().unwrap());
     fs::write(&newest, [1, 2, 3]).unwrap();
-    let before = load(folder.path());
     assert!(matches!(Storage::open(folder.path()), Err(Error::InUse { .. })));
-    assert!(load(folder.path()) == before, "the folder was changed");
+    // The open database may be compacting, so its other files can change.
+    assert_eq!(fs::read(&newest).unwrap(), [1, 2, 3]);
+    let mut names = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert!(!names.any(|name| name.to_string_lossy().starts_with("TORN-")), "a tail was dropped");
 }
 
 #[test]
