@@ -67,7 +67,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
                 inner.contact.record_message();
             }
             if matches!(answer, Ok(AppendEntriesResponse::Success)) && last >= committed {
-                inner.monitor.record_catch_up(term, committed);
+                inner.monitor.record_catch_up(term, committed).await;
             }
             Response::AppendEntries(answer)
         }

@@ -145,11 +145,15 @@ impl Ledger {
         before.is_none()
     }
 
-    /// Ends a rollback if this master holds `committed`, all that the leader of `term` has committed; returns whether it
-    /// did. Only an entry of the leader's own term proves that nothing is missing before it.
+    /// Whether this master was rolled back, and holding `committed`, all that the leader of `term` has committed, ends
+    /// that. Only an entry of the leader's own term proves that nothing is missing before it.
+    pub fn has_caught_up(&self, term: u64, committed: LogId) -> bool {
+        self.record.lost.is_some_and(|lost| committed.leader_id.term == term && lost.is_reached(term, Some(committed)))
+    }
+
+    /// Ends a rollback if this master [has caught up](Self::has_caught_up); returns whether it did.
     pub fn end_rollback(&mut self, term: u64, committed: LogId) -> bool {
-        let caught_up = |lost: &mut Mark| committed.leader_id.term == term && lost.is_reached(term, Some(committed));
-        self.record.lost.take_if(caught_up).is_some()
+        self.has_caught_up(term, committed) && self.record.lost.take().is_some()
     }
 
     /// Whether this master may act as a candidate or a leader in `term`.

@@ -100,7 +100,7 @@ impl Monitor {
             let members = handles.raft.metrics().borrow().membership_config.clone();
             self.ledger().retain(|id| members.membership().get_node(&id).is_some(), Instant::now());
             if own.leads && self.may_lead(own.progress.term) {
-                self.record_catch_up(own.progress.term, own.progress.committed);
+                self.record_catch_up(own.progress.term, own.progress.committed).await;
             }
             self.save(&handles).await;
         }
@@ -175,9 +175,19 @@ impl Monitor {
         self.ledger().record_progress(id, mark);
     }
 
-    /// Records that this master holds `committed`, all that the leader of `term` has committed.
-    pub fn record_catch_up(&self, term: u64, committed: Option<LogId>) {
-        if committed.is_some_and(|committed| self.ledger().end_rollback(term, committed)) {
+    /// Records that this master holds `committed`, all that the leader of `term` has committed. A rollback ends on
+    /// disk first, so that a master which has reported its end still votes after a power cut.
+    pub async fn record_catch_up(&self, term: u64, committed: Option<LogId>) {
+        let Some(committed) = committed.filter(|id| self.ledger().has_caught_up(term, *id)) else { return };
+        let Some(handles) = self.handles() else { return };
+        let mut saved = self.saved.lock().await;
+        let mut record = match &*self.ledger() {
+            ledger if ledger.has_caught_up(term, committed) => ledger.record.clone(),
+            _ => return,
+        };
+        record.lost = None;
+        queue(&handles, &mut saved, record).await;
+        if handles.writer.complete(Job::Barrier).await.is_ok() && self.ledger().end_rollback(term, committed) {
             info!("this master has caught up after its rollback, and votes again");
         }
     }
@@ -294,18 +304,23 @@ impl Monitor {
     async fn save(&self, handles: &Handles) {
         let mut saved = self.saved.lock().await;
         let record = self.ledger().record.clone();
-        if record == *saved {
-            return;
-        }
-        let Ok(bytes) = codec::encode(RECORD, &record) else { return };
-        // A writer that has failed ends the process itself.
-        if handles.writer.send(Job::Progress { record: bytes, synced: record.lost != saved.lost }).await.is_ok() {
-            *saved = record;
-        }
+        queue(handles, &mut saved, record).await;
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Queues `record` for the disk, unless it equals `saved`, the one that was queued last.
+async fn queue(handles: &Handles, saved: &mut Record, record: Record) {
+    if record == *saved {
+        return;
+    }
+    let Ok(bytes) = codec::encode(RECORD, &record) else { return };
+    // A writer that has failed ends the process itself.
+    if handles.writer.send(Job::Progress { record: bytes, synced: record.lost != saved.lost }).await.is_ok() {
+        *saved = record;
     }
 }
 
