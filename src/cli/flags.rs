@@ -8,13 +8,13 @@ const LIFE_MAX: Duration = Duration::from_hours(365 * 24);
 /// The longest common name of a certificate.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Parses a number and a unit, as in `90s` or `30d`.
+/// Parses a duration as kubectl does (`90s`, `1h30m`), or whole days (`30d`).
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let seconds = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)].into_iter().find_map(|(unit, seconds)| {
-        let number: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(u64::from(number) * seconds)
-    });
-    seconds.map(Duration::from_secs).ok_or_else(|| "write a whole number and a unit, as in 90s, 10m, 12h or 30d".into())
+    let duration = match text.strip_suffix('d') {
+        Some(days) => days.parse::<u32>().ok().map(|days| Duration::from_hours(24) * days),
+        None => objects::time::parse_duration(text).ok().and_then(|duration| duration.try_into().ok()),
+    };
+    duration.ok_or_else(|| "use a duration such as 90s, 10m, 1h30m or 30d".into())
 }
 
 /// Parses `--user`.
@@ -56,9 +56,10 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_needs_a_unit() {
+    fn duration_is_in_the_notation_of_kubectl_or_whole_days() {
         assert_eq!(["0s", "2m", "1h", "30d"].map(|text| duration(text).unwrap().as_secs()), [0, 120, 3_600, 2_592_000]);
-        for text in ["", "30", "d", "-1d", "1.5h", "1y", "99999999999999999999d"] {
+        assert_eq!(["1h30m", "1.5h"].map(|text| duration(text).unwrap().as_secs()), [5_400, 5_400]);
+        for text in ["", "30", "d", "-1d", "-1s", "1.5d", "1y", "99999999999999999999d"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
+use crate::flags;
 use crate::output::Output;
 
 /// The cluster and the output format.
@@ -79,7 +80,7 @@ pub struct HistoryArgs {
     #[arg(short, long)]
     pub namespace: Option<String>,
     /// Show only changes within this time, such as 30m, 1h or 2d
-    #[arg(long, value_name = "DURATION", value_parser = since)]
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub since: Option<Duration>,
     /// Number of changes to show, counted from the newest
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
@@ -108,11 +109,4 @@ pub struct UndeleteArgs {
     pub without_data: bool,
     #[command(flatten)]
     pub cluster: ClusterArgs,
-}
-
-fn since(text: &str) -> Result<Duration, String> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
-    let parsed = || objects::time::parse_duration(text).ok().and_then(|duration| duration.try_into().ok());
-    let duration = days.map(|days| Duration::from_hours(24) * days.into()).or_else(parsed);
-    duration.ok_or_else(|| "use a duration such as 30m, 1h or 2d".to_owned())
 }

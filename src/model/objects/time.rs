@@ -107,6 +107,37 @@ pub fn parse_duration(text: &str) -> Result<SignedDuration, String> {
     Ok(SignedDuration::from_nanos(nanos))
 }
 
+/// Formats a duration as Go does: `1h2m3.5s`, `15ms`, `0s`.
+pub fn format_duration(duration: SignedDuration) -> String {
+    let sign = if duration.is_negative() { "-" } else { "" };
+    let nanos = duration.as_nanos().unsigned_abs();
+    let fraction = |value: u128, unit: u128| -> String {
+        let (whole, rest) = (value / unit, value % unit);
+        if rest == 0 {
+            return whole.to_string();
+        }
+        let width = unit.ilog10() as usize;
+        format!("{whole}.{}", format!("{rest:0width$}").trim_end_matches('0'))
+    };
+    let text = match nanos {
+        0 => "0s".into(),
+        1..1_000 => format!("{nanos}ns"),
+        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
+        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
+        _ => {
+            let minute = 60_000_000_000;
+            let seconds = fraction(nanos % minute, 1_000_000_000);
+            let minutes = nanos / minute;
+            match (minutes / 60, minutes % 60) {
+                (0, 0) => format!("{seconds}s"),
+                (0, minutes) => format!("{minutes}m{seconds}s"),
+                (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
+            }
+        }
+    };
+    format!("{sign}{text}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,6 +197,23 @@ mod tests {
             ("99999999h", None),
         ] {
             assert_eq!(parse_duration(text).ok().map(|length| length.as_secs()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_formatted_as_in_go() {
+        for (nanos, text) in [
+            (0, "0s"),
+            (1, "1ns"),
+            (1_500, "1.5µs"),
+            (15_000_000, "15ms"),
+            (1_500_000_000, "1.5s"),
+            (90_000_000_000, "1m30s"),
+            (3_600_000_000_000, "1h0m0s"),
+            (-90_000_000_000, "-1m30s"),
+            (i64::MIN, "-2562047h47m16.854775808s"),
+        ] {
+            assert_eq!(format_duration(SignedDuration::from_nanos(nanos)), text);
         }
     }
 

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use crate::canonical::{WARNINGS_MAX, Warning, omitted};
 use crate::fields::{self, Field, Label, Message, SCHEMA, SchemaAlternative, Type};
 use crate::{Status, kind, time};
-use scalars::{go_duration, int_or_string, timestamp};
+use scalars::{int_or_string, timestamp};
 use wire::{Fault, Raw, Reader};
 
 /// First bytes of a body.
@@ -276,7 +276,7 @@ impl Decoder {
                         nanos = value as i64;
                     }
                 }
-                Ok(Some(Value::String(go_duration(nanos))))
+                Ok(Some(Value::String(time::format_duration(jiff::SignedDuration::from_nanos(nanos)))))
             }
             (Type::FieldsV1 | Type::RawExtension, Raw::Bytes(bytes)) => self.free(bytes, depth),
             (Type::SchemaOr(instead), Raw::Bytes(bytes)) => self.schema_or(instead, bytes, depth),

@@ -36,34 +36,3 @@ pub(super) fn timestamp(bytes: &[u8]) -> Result<Option<jiff::Timestamp>, String>
     }
     jiff::Timestamp::new(seconds, nanos).map(Some).map_err(|_| "a time is out of range".to_owned())
 }
-
-/// A duration as Go writes it: `1h2m3.5s`, `15ms`, `0s`.
-pub(super) fn go_duration(nanos: i64) -> String {
-    let sign = if nanos < 0 { "-" } else { "" };
-    let nanos = nanos.unsigned_abs();
-    let fraction = |value: u64, unit: u64| -> String {
-        let (whole, rest) = (value / unit, value % unit);
-        if rest == 0 {
-            return whole.to_string();
-        }
-        let width = unit.ilog10() as usize;
-        format!("{whole}.{}", format!("{rest:0width$}").trim_end_matches('0'))
-    };
-    let text = match nanos {
-        0 => "0s".into(),
-        1..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
-        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
-        _ => {
-            let minute = 60_000_000_000;
-            let seconds = fraction(nanos % minute, 1_000_000_000);
-            let minutes = nanos / minute;
-            match (minutes / 60, minutes % 60) {
-                (0, 0) => format!("{seconds}s"),
-                (0, minutes) => format!("{minutes}m{seconds}s"),
-                (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
-            }
-        }
-    };
-    format!("{sign}{text}")
-}

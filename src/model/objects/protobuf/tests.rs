@@ -352,23 +352,6 @@ fn split_messages_merge_and_packed_numbers_decode() {
     );
 }
 
-#[test]
-fn durations_read_as_in_go() {
-    for (nanos, text) in [
-        (0, "0s"),
-        (1, "1ns"),
-        (1_500, "1.5µs"),
-        (15_000_000, "15ms"),
-        (1_500_000_000, "1.5s"),
-        (90_000_000_000, "1m30s"),
-        (3_600_000_000_000, "1h0m0s"),
-        (-90_000_000_000, "-1m30s"),
-        (i64::MIN, "-2562047h47m16.854775808s"),
-    ] {
-        assert_eq!(go_duration(nanos), text);
-    }
-}
-
 pub(super) fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hex")).collect()
 }

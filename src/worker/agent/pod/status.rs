@@ -5,7 +5,7 @@
 use super::record::{ContainerRecord, ImageState, PodRecord};
 use super::resize;
 use super::sync;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Wanted, ContainerStatus, Pod, VolumeMount};
 use objects::pod_phase;
 use objects::time;
@@ -429,7 +429,7 @@ fn waiting(input: &StatusInput<'_>, wanted: &Wanted, record: Option<&ContainerRe
     if input.backing_off.contains(&wanted.name) {
         let attempt = observed.latest(&wanted.name).map_or(0, |it| it.attempt);
         let seconds = record.map_or(0, |it| it.crash_backoff.delay_seconds(attempt));
-        let delay = if seconds < 60 { format!("{seconds}s") } else { format!("{}m{}s", seconds / 60, seconds % 60) };
+        let delay = time::format_duration(SignedDuration::from_secs(seconds));
         let (name, namespace) = (pod.metadata.name.as_deref(), pod.metadata.namespace.as_deref());
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         return json!({
