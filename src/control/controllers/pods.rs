@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+pub(crate) use objects::pod_phase::Phase;
 use objects::{Resource, Status, pod_phase};
 use registry::Draft;
 use serde::Deserialize;
@@ -25,23 +26,6 @@ pub(crate) const BURST_REPLICAS: usize = 500;
 const BATCH: usize = 50;
 /// Pods that are admitted before the thread is yielded to other tasks.
 const YIELD_EVERY: usize = 10;
-
-/// The phase of a pod, in the order in which surplus pods are deleted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Phase {
-    Pending,
-    Unknown,
-    Running,
-    Succeeded,
-    Failed,
-}
-
-impl Phase {
-    /// Whether a pod in this phase has terminated.
-    pub fn is_terminal(self) -> bool {
-        matches!(self, Self::Succeeded | Self::Failed)
-    }
-}
 
 /// The state of a pod, as decisions read it.
 #[derive(Debug, Clone)]
@@ -139,13 +123,7 @@ impl PodInfo {
             name: stored.key.name.to_string(),
             uid: meta.uid.to_string(),
             node: meta.field("spec.nodeName").to_owned(),
-            phase: match meta.field("status.phase") {
-                "Running" => Phase::Running,
-                "Succeeded" => Phase::Succeeded,
-                "Failed" => Phase::Failed,
-                "Unknown" => Phase::Unknown,
-                _ => Phase::Pending,
-            },
+            phase: Phase::of(meta.field("status.phase")),
             ready_since,
             terminating: meta.deleting,
             created,
