@@ -75,6 +75,7 @@ impl Site {
         for (sample, own) in [
             ("name: node-1", format!("name: {name}")),
             ("/var/lib/barque/node", here.join(&name).display().to_string()),
+            ("/var/lib/kubelet", here.join(format!("{name}-kubelet")).display().to_string()),
             ("/etc/barque/token", token.display().to_string()),
             ("address: 10.0.0.11", format!("address: {address}")),
             ("port: 10250", format!("port: {port}")),

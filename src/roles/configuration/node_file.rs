@@ -44,7 +44,7 @@ pub struct NodeFile {
     pub volumes_dir: Option<PathBuf>,
     /// Total capacity for local persistent volumes, such as `200Gi`. Defaults to half of the disk.
     pub volumes_size: Option<String>,
-    /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine.
+    /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine or the runtime is `sim`.
     pub kubelet_dir: Option<PathBuf>,
     /// Number of agents on this machine; each reports its share of the CPU and memory.
     pub share: Option<u32>,

@@ -1,7 +1,7 @@
 //! The parts that the agent of a node runs with: certificates, client, gateway, container runtime and options.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use base::files::DiskError;
@@ -12,7 +12,7 @@ use crate::Error;
 use crate::folder::{agent_folder, sim_folder};
 use crate::join::Record;
 use crate::rejoin::Rejoin;
-use crate::settings::{KUBELET_DIR, Settings};
+use crate::settings::Settings;
 
 /// The port at which load balancers ask for a node's health, as that of kube-proxy.
 const HEALTH_PORT: u16 = 10_256;
@@ -93,10 +93,8 @@ impl Node {
         options.beside_master = access.masters.addresses().iter().any(is_local) || settings.master_config.exists();
         options.shutdown = settings.shutdown;
         options.volumes_dir.clone_from(&settings.volumes_dir);
-        // Agents that share a machine would share the drivers' folder as well.
-        let kubelet_dir = settings.kubelet_dir.clone();
-        if let Some(dir) = kubelet_dir.or_else(|| (settings.share == 1).then(|| PathBuf::from(KUBELET_DIR))) {
-            options.kubelet_dir = dir;
+        if let Some(dir) = &settings.kubelet_dir {
+            options.kubelet_dir.clone_from(dir);
         }
         options.volumes_bytes = settings.volumes_bytes;
         options.to_agents = Some(tls::agent_client(&trust.serving, Arc::clone(&certificates.client.certificate))?);
