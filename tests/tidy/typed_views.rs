@@ -44,16 +44,43 @@ fn directly_decoded_fields(code: &str) -> Vec<&str> {
     found
 }
 
-#[test]
-fn fields_of_kubernetes_types_are_decoded_by_views() {
+/// The lines that name a Kubernetes type and call a decoder of `serde_json`, outside of tests.
+fn directly_decoded_values(code: &str) -> Vec<&str> {
+    let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or(code);
+    let names = kubernetes_names(code);
+    let is_type = |word: &str| names.contains(&word) && word.starts_with(char::is_uppercase);
+    code.lines().filter(|line| line.contains("serde_json::from_") && words(line).any(is_type)).map(str::trim).collect()
+}
+
+/// What `find` finds in the product's code outside `views`.
+fn found_outside_views(find: fn(&str) -> Vec<&str>) -> Vec<String> {
     let is_checked =
-        |name: &String| name.starts_with("src/") && !name.starts_with("src/model/views/") && !name.contains("/tests");
+        |name: &String| name.starts_with("src/") && !name.starts_with("src/model/views/") && !name.contains("tests");
     let mut found = Vec::new();
     for name in all_sources().iter().map(|path| shown(path)).filter(is_checked) {
-        let code = read(&name);
-        found.extend(directly_decoded_fields(&code).iter().map(|line| format!("{name}: {line}")));
+        found.extend(find(&read(&name)).iter().map(|line| format!("{name}: {line}")));
     }
+    found
+}
+
+#[test]
+fn fields_of_kubernetes_types_are_decoded_by_views() {
+    let found = found_outside_views(directly_decoded_fields);
     assert!(found.is_empty(), "add #[serde(deserialize_with = \"views::field\")]: {found:#?}");
+}
+
+#[test]
+fn values_of_kubernetes_types_are_decoded_by_views() {
+    let found = found_outside_views(directly_decoded_values);
+    assert!(found.is_empty(), "call views::from_bytes or views::from_value: {found:#?}");
+}
+
+#[test]
+fn directly_decoded_values_are_recognized() {
+    let lines = ["let pod: Pod = serde_json::from_value(value)?;", "serde_json::from_slice::<Pod>(bytes)"];
+    let others = "let pod: Pod = views::from_value(value)?;\nlet own: Own = serde_json::from_slice(bytes)?;";
+    let code = format!("use k8s_openapi::api::core::v1::Pod;\n{}\n{others}", lines.join("\n"));
+    assert_eq!(directly_decoded_values(&code), lines);
 }
 
 #[test]
