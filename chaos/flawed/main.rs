@@ -1,6 +1,5 @@
 //! A master with a planted fault, which a campaign must find. It is not part of any package.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use chaos::Flaw;
 use clap::Parser;
 use database::Storage;
-use serde::Deserialize;
+use master::config::MasterFile;
 use state::{Change, Committed, Origin, Transaction};
 use store::proposer::BoxFuture;
 use store::{Error, NodeHeartbeat, Proposer, UsageRequest, UsageResponse};
@@ -32,42 +31,6 @@ struct Cli {
     config: PathBuf,
 }
 
-/// The keys that the campaign writes.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-// TODO: this is a partial copy of `configuration::MasterFile`, which could serve here too.
-struct File {
-    name: String,
-    dir: PathBuf,
-    api: Port,
-    peers: Port,
-    join: Option<Join>,
-    timers: Timers,
-    #[serde(default)]
-    other_masters: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Port {
-    listen: SocketAddr,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Join {
-    masters: Vec<String>,
-    token_file: PathBuf,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Timers {
-    heartbeat_ms: u64,
-    election_ms_min: u64,
-    election_ms_max: u64,
-    snapshot_every: u64,
-}
-
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build();
@@ -84,7 +47,8 @@ fn main() -> ExitCode {
 async fn run(cli: &Cli) -> Result<(), String> {
     base::telemetry::init(base::telemetry::Format::Text, "info,openraft=off").map_err(|error| error.to_string())?;
     let text = std::fs::read_to_string(&cli.config).map_err(|error| error.to_string())?;
-    let file: File = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let file: MasterFile = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let options = file.options().map_err(|error| error.to_string())?;
     let parts = match cli.flaw {
         // The campaign plants these from outside.
         Flaw::KeptMember
@@ -121,42 +85,8 @@ async fn run(cli: &Cli) -> Result<(), String> {
     };
     let shutdown = base::Shutdown::new();
     let (up, _) = oneshot::channel();
-    let running = master::run_with(options(file)?, parts, up, shutdown.stopping());
+    let running = master::run_with(options, parts, up, shutdown.stopping());
     running.await.map_err(|error| error.to_string())
-}
-
-fn options(file: File) -> Result<master::Options, String> {
-    let port = |port: Port| master::Port { listen: port.listen, advertise: port.listen.to_string() };
-    let joined = file.dir.join("master.json").exists();
-    let join = match file.join.filter(|_| !joined) {
-        Some(join) => {
-            let token = std::fs::read_to_string(&join.token_file).map_err(|error| error.to_string())?;
-            let token = token.trim().parse().map_err(|error: identity::Error| error.to_string())?;
-            Some(master::JoinOptions { masters: join.masters, token, deadline: PATIENCE })
-        }
-        None => None,
-    };
-    let ms = Duration::from_millis;
-    Ok(master::Options {
-        audit: master::audit::Options::in_folder(&file.dir),
-        backups: master::backups::Options::default(),
-        name: file.name,
-        dir: file.dir,
-        api: port(file.api),
-        peers: port(file.peers),
-        other_masters: file.other_masters,
-        names: Vec::new(),
-        join,
-        network: master::Network::default(),
-        timers: master::Timers {
-            heartbeat: ms(file.timers.heartbeat_ms),
-            election_min: ms(file.timers.election_ms_min),
-            election_max: ms(file.timers.election_ms_max),
-        },
-        snapshot_every: file.timers.snapshot_every,
-        node_grace: ms(4_000),
-        state_bytes_max: master::STATE_BYTES_MAX,
-    })
 }
 
 /// Stands between the store and consensus, and does wrong.
