@@ -68,7 +68,7 @@ fn injected_early_acknowledgement_is_detected() {
 }
 
 #[test]
-fn injected_reliance_on_clocks_is_detected() {
+fn injected_bug_that_trusts_the_clock_of_a_master_is_detected() {
     planted("trusted-clock");
 }
 

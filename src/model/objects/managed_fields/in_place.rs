@@ -81,7 +81,7 @@ mod tests {
     use crate::property_tests::pick;
 
     #[test]
-    fn in_place_update_equals_the_update_of_decoded_entries() {
+    fn fast_path_records_the_same_managed_fields_as_the_general_path() {
         let (kind, mut random) = (kind::by_kind("v1", "Pod").unwrap(), StdRng::seed_from_u64(1));
         let mut old = json!({"metadata": {"name": "p"}, "spec": {"containers": [], "nodeName": "n"}, "status": {}});
         update(kind, None, &mut old, "creator", "2026-07-24T08:00:00Z", None).unwrap();

@@ -95,7 +95,7 @@ fn a_lagging_follower_gets_a_snapshot() {
 }
 
 #[test]
-fn a_restarted_follower_deposes_nobody() {
+fn restarted_follower_causes_no_election() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (token, term) = (cluster.nodes[leader].token(), cluster.term());
@@ -122,7 +122,7 @@ fn a_restarted_follower_deposes_nobody() {
 }
 
 #[test]
-fn a_frozen_follower_deposes_nobody() {
+fn frozen_follower_causes_no_election() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (token, term) = (cluster.nodes[leader].token(), cluster.term());
@@ -215,7 +215,7 @@ fn write_that_a_follower_ignores_in_one_term_commits_in_a_later_term() {
 /// One master has failed in an election, so its term is the newest; another one has an entry that it lacks. Each would
 /// refuse the other for ever if the second could not adopt the term of the first.
 #[test]
-fn a_newer_term_does_not_keep_a_longer_log_from_leading() {
+fn longest_log_wins_although_another_master_has_a_newer_term() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (behind, other) = (cluster.followers()[0], cluster.followers()[1]);
@@ -236,7 +236,7 @@ fn a_newer_term_does_not_keep_a_longer_log_from_leading() {
 
 /// Where processors are busy, answers to appends take a multiple of a heartbeat. That is no failure.
 #[test]
-fn slow_answers_depose_nobody() {
+fn slow_responses_to_appends_cause_no_election() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let (token, term) = (cluster.nodes[leader].token(), cluster.term());
@@ -273,7 +273,7 @@ fn write_is_applied_once_despite_clock_skew() {
 }
 
 #[test]
-fn a_handover_is_short() {
+fn leadership_transfer_pauses_writes_only_briefly() {
     let cluster = Cluster::new(3);
     let leader = cluster.wait_leader();
     let term = cluster.term();
@@ -316,7 +316,7 @@ fn a_handover_is_short() {
 /// A new leader rejects candidates for a while. An election then would only cost it leadership, and no master would
 /// lead.
 #[test]
-fn a_new_leader_hands_over_in_one_election() {
+fn new_leader_transfers_leadership_in_one_election() {
     let mut cluster = Cluster::new(3);
     let first = cluster.wait_leader();
     cluster.nodes[first].kill();

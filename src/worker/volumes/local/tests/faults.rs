@@ -21,7 +21,7 @@ fn from_api(annotations: &serde_json::Value, mode: &str) -> LocalVolume {
 }
 
 #[tokio::test]
-async fn move_without_space_refuses_an_incremental_round_and_keeps_deleted_volumes() {
+async fn volume_move_on_a_full_disk_refuses_to_send_only_changes_and_purges_no_deleted_volume() {
     require!(let Some(both) = on_small_disk().await, "root, loop devices and XFS");
     let volumes = &both.0.volumes;
     volumes.make(&volume("one", 300, true)).await.unwrap();
