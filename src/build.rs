@@ -1,6 +1,6 @@
 //! The build script: passes on the commit that the program is built from, for `barque version`.
-
-// TODO: checkouts that share a target directory can get each other's commit.
+//!
+//! `make` passes the commit in itself. With plain `cargo`, checkouts that share a target directory can get each other's.
 
 use std::path::Path;
 use std::process::Command;
