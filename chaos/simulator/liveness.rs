@@ -23,6 +23,8 @@ use crate::world::World;
 const QUORUM_DEADLINE: u64 = 10_000;
 /// For how long the clients go on meanwhile. They may write more than a slow link or a small limit lets through.
 const LOAD_TIME: u64 = 3_000;
+/// The longest interval between two appends to a master that counts as catching up.
+const APPEND_INTERVAL_MAX: u64 = 600;
 /// Time in which all masters must converge, beside what their links need to carry the data.
 const CONVERGENCE_DEADLINE: u64 = 20_000;
 
@@ -66,6 +68,36 @@ impl Probes {
     }
 }
 
+/// Measures for how long masters are held back by the limit on the entries in one append. Plans shrink that limit from
+/// 1,024 to as few as two, so that a follower needs a round trip for every two entries that it lacks.
+#[derive(Default)]
+struct CatchUp {
+    /// The last entry of each master and since when it is the last, while it lacks more than one append can carry.
+    behind: BTreeMap<u64, (u64, u64)>,
+    held_back: BTreeMap<u64, u64>,
+}
+
+impl CatchUp {
+    /// The longest time so far in which one of these masters was that far behind and kept receiving entries.
+    fn update(&mut self, world: &mut World, masters: &BTreeSet<u64>) -> u64 {
+        let newest = world.logs.applied.len() as u64;
+        for &id in masters {
+            let last = world.logs.disk(id).last().map_or(0, |last| last.index);
+            if last + world.settings.append_entries >= newest {
+                self.behind.remove(&id);
+                continue;
+            }
+            let (before, since) = self.behind.entry(id).or_insert((last, now()));
+            if last > *before {
+                let interval = Some(now() - *since).filter(|interval| *interval <= APPEND_INTERVAL_MAX);
+                *self.held_back.entry(id).or_default() += interval.unwrap_or(0);
+                (*before, *since) = (last, now());
+            }
+        }
+        self.held_back.values().copied().max().unwrap_or(0)
+    }
+}
+
 impl World {
     /// Heals a random quorum, which must then serve.
     pub fn check_quorum_serves(&mut self) -> Checked {
@@ -79,15 +111,17 @@ impl World {
             _ => {}
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
+        let mut catch_up = CatchUp::default();
         self.run_until(u64::MAX, |world| {
             if world.heal_quorum(&mut quorum, &order)? {
-                since = now();
+                (since, catch_up) = (now(), CatchUp::default());
             }
+            let deadline = since + QUORUM_DEADLINE + catch_up.update(world, &quorum);
             let waiting = probes.waiting(world, &quorum);
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
-            let is_late = now() > since + QUORUM_DEADLINE
-                && (!is_led_from_outside || now() > since + QUORUM_DEADLINE + 2 * world.time_to_copy_a_disk())
+            let is_late = now() > deadline
+                && (!is_led_from_outside || now() > deadline + 2 * world.time_to_copy_a_disk())
                 && !waiting.is_empty();
             if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
                 return Ok(true);
