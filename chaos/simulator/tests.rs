@@ -10,6 +10,15 @@ fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).output().expect("the simulator starts")
 }
 
+/// Runs the simulator at a low priority: its time is virtual, so it can use what other tests leave. With autogrouping
+/// only the priority of its session counts (sched(7)). A new session would outlive a test that is killed.
+fn simulator_in_background(arguments: &[&str]) -> Output {
+    let script = r#"echo 10 >/proc/self/autogroup; exec nice -n 10 "$0" "$@""#;
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "setsid", "sh", "-c", script, env!("CARGO_BIN_EXE_simulator")]);
+    command.args(arguments).output().expect("setpriv starts")
+}
+
 #[track_caller]
 fn assert_passes(output: &Output) {
     let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -25,14 +34,23 @@ fn files_in(folder: &str) -> Vec<PathBuf> {
 
 #[test]
 fn fixed_seeds_break_no_invariant_and_reach_every_rare_path() {
-    assert_passes(&simulator(&["search", "--from", "0", "--seeds", SEEDS, "--minutes", "60", "--no-shrink"]));
+    assert_passes(&simulator_in_background(&[
+        "search",
+        "--from",
+        "0",
+        "--seeds",
+        SEEDS,
+        "--minutes",
+        "60",
+        "--no-shrink",
+    ]));
 }
 
 #[test]
 fn committed_plans_pass_under_twenty_schedules() {
     let files = files_in("plans");
     let arguments = ["plans"].into_iter().chain(files.iter().map(|file| file.to_str().expect("UTF-8")));
-    assert_passes(&simulator(&arguments.collect::<Vec<_>>()));
+    assert_passes(&simulator_in_background(&arguments.collect::<Vec<_>>()));
 }
 
 #[test]

@@ -14,8 +14,9 @@ for name in $(compgen -e); do
   esac
 done
 
-# kubectl, Helm and docker are Go programs that run briefly; by default they spend half of their time collecting garbage.
-export GOGC=800
+# kubectl, Helm and docker are Go programs that run briefly. By default they spend half of their time collecting garbage, and
+# a fifth of the rest on further threads.
+export GOGC=800 GOMAXPROCS=1
 
 HOME=$(mktemp -d -t barque-home.XXXXXX)
 trap 'rm -rf "$HOME"' EXIT
