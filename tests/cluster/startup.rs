@@ -141,7 +141,8 @@ fn invalid_config_files_and_paths_fail_with_an_error_that_names_the_cause() {
     };
     let place = Place::make(here, "m", "127.0.0.1", None);
     let good = std::fs::read_to_string(place.arguments()[2]).unwrap();
-    let line = good.lines().position(|line| line.contains("heartbeatMs")).expect("the line of heartbeatMs") + 1;
+    let heartbeat = format!("heartbeatMs: {}", harness::Timers::CALM.heartbeat);
+    let line = good.lines().position(|line| line.contains(&heartbeat)).expect("the line of heartbeatMs") + 1;
     let line = format!("line {line}");
     let none = here.join("none").display().to_string();
     let api = &*place.api;
@@ -154,13 +155,9 @@ fn invalid_config_files_and_paths_fail_with_an_error_that_names_the_cause() {
         ),
         (&["master", "--config", &file("b", "]")], 1, &["failed to parse", "fix it"]),
         (&["master", "--config", &file("c", "\u{0}\u{1}")], 1, &["failed to parse"]),
+        (&["master", "--config", &file("d", &good.replace(&heartbeat, "heartbeatMs: 10000"))], 2, &["electionMsMin"]),
         (
-            &["master", "--config", &file("d", &good.replace("heartbeatMs: 60", "heartbeatMs: 10000"))],
-            2,
-            &["electionMsMin"],
-        ),
-        (
-            &["master", "--config", &file("e", &good.replace("heartbeatMs: 60", "heartbeatMs: soon"))],
+            &["master", "--config", &file("e", &good.replace(&heartbeat, "heartbeatMs: soon"))],
             1,
             &["failed to parse", &*line],
         ),
