@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, machine};
 
-/// Where storage drivers mount their volumes, unless the configuration names another directory.
-const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// The API of a master whose configuration is missing.
 const DEFAULT_API: &str = "127.0.0.1:6443";
 
@@ -50,7 +48,7 @@ pub struct Node {
     pub gateway: Option<SocketAddr>,
     pub runtime: RuntimeChoice,
     pub volumes_dir: Option<PathBuf>,
-    pub kubelet_dir: PathBuf,
+    pub kubelet_dir: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
 }
 
@@ -132,6 +130,7 @@ impl Node {
         let record = node::join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
+        let kubelet_dir = file.effective_kubelet_dir();
         if masters.is_empty() {
             masters.extend(record.iter().flat_map(|record| record.masters.clone()).chain(file.masters));
         }
@@ -142,7 +141,7 @@ impl Node {
             gateway: file.gateway.map(reachable),
             runtime: file.runtime.unwrap_or(RuntimeChoice::Auto),
             volumes_dir: file.volumes_dir.as_deref().map(as_service),
-            kubelet_dir: file.kubelet_dir.unwrap_or_else(|| KUBELET_DIR.into()),
+            kubelet_dir,
             token_file: file.token_file,
         })
     }

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EvictionFile, ImageCleanupFile, LogFile};
 
+/// Where the manifests of CSI drivers look for a node's agent.
+const KUBELET_DIR: &str = "/var/lib/kubelet";
+
 /// A node's configuration file. `config/node.yaml` is a commented example.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -74,6 +77,15 @@ pub struct NodeFile {
     /// Leases for StatefulSet pods that have opted in to automatic failover.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverFile>,
+}
+
+impl NodeFile {
+    /// The directory that the agent shares with CSI drivers; `None` is one in its own data directory. The machine's
+    /// drivers are not for an agent with the runtime `sim`, or for one that shares the machine with others.
+    pub fn effective_kubelet_dir(&self) -> Option<PathBuf> {
+        let owns_machine = self.runtime != Some(RuntimeChoice::Sim) && self.share.unwrap_or(1) == 1;
+        self.kubelet_dir.clone().or_else(|| owns_machine.then(|| KUBELET_DIR.into()))
+    }
 }
 
 /// The settings of failover leases.
@@ -145,5 +157,20 @@ impl RuntimeChoice {
             Self::Docker => runtime::Backend::Docker,
             Self::Sim => runtime::Backend::Sim,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_with_runtime_sim_or_on_a_shared_machine_does_not_use_the_default_kubelet_dir() {
+        let dir = |runtime, share| NodeFile { runtime, share, ..NodeFile::default() }.effective_kubelet_dir();
+        assert_eq!(dir(None, None), Some("/var/lib/kubelet".into()));
+        assert_eq!(dir(Some(RuntimeChoice::Docker), Some(1)), Some("/var/lib/kubelet".into()));
+        assert_eq!([dir(Some(RuntimeChoice::Sim), None), dir(None, Some(3))], [None, None]);
+        let named = NodeFile { kubelet_dir: Some("/k".into()), share: Some(3), ..NodeFile::default() };
+        assert_eq!(named.effective_kubelet_dir(), Some("/k".into()));
     }
 }

@@ -19,8 +19,6 @@ const PORT: u16 = 10_250;
 const VXLAN_PORT: u16 = 4789;
 /// The longest shutdown for pods: after 30 minutes systemd reboots or powers off by force.
 const SHUTDOWN_SECONDS_MAX: u32 = 1500;
-/// Where the manifests of storage drivers look for a node's agent.
-const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// The configuration of a master that `barque init` or `barque join` has set up.
 const MASTER_CONFIG: &str = "/etc/barque/master.yaml";
 
@@ -71,6 +69,7 @@ impl Settings {
         token: Option<&str>,
         join_deadline: Duration,
     ) -> Result<Self, Error> {
+        let kubelet_dir = file.effective_kubelet_dir();
         let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
         let joined = dir.join("node.json").exists();
         let token_file = file.token_file.clone().filter(|_| token.is_none());
@@ -99,7 +98,6 @@ impl Settings {
         check_external(external_address)?;
         check_labels(file.labels.keys())?;
         check_sysctls(&file.allowed_unsafe_sysctls)?;
-        let (runtime, share) = (file.runtime.unwrap_or(RuntimeChoice::Auto), file.share.unwrap_or(1));
         Ok(Self {
             name,
             dir,
@@ -111,14 +109,14 @@ impl Settings {
             port: file.port.unwrap_or(PORT),
             host_port_address: file.host_port_address,
             gateway: file.gateway,
-            runtime,
+            runtime: file.runtime.unwrap_or(RuntimeChoice::Auto),
             pod_network: file.pod_network.unwrap_or_default(),
             vxlan_port: file.vxlan_port.unwrap_or(VXLAN_PORT),
             external_ips: file.external_ips,
             volumes_dir: file.volumes_dir,
-            kubelet_dir: file.kubelet_dir.or_else(|| default_kubelet_dir(runtime, share)),
+            kubelet_dir,
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
-            share,
+            share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,
             master_config: master_config(config_path),
             shutdown: shutdown(&file.shutdown.unwrap_or_default())?,
@@ -163,12 +161,6 @@ impl Settings {
 /// Where a master on this machine would have its configuration: beside the node's, or else in the default place.
 fn master_config(node_config: Option<&Path>) -> PathBuf {
     node_config.map_or_else(|| PathBuf::from(MASTER_CONFIG), |path| path.with_file_name("master.yaml"))
-}
-
-/// An agent registers with every CSI driver in this folder. Those of the machine are not for an agent that simulates its
-/// containers, or that shares the machine with others.
-fn default_kubelet_dir(runtime: RuntimeChoice, share: u32) -> Option<PathBuf> {
-    (runtime != RuntimeChoice::Sim && share == 1).then(|| KUBELET_DIR.into())
 }
 
 /// The bytes of `volumesSize`.
@@ -283,15 +275,6 @@ mod tests {
         ] {
             assert_eq!(master_config(node.map(Path::new)), Path::new(master), "{node:?}");
         }
-    }
-
-    #[test]
-    fn simulated_nodes_and_nodes_that_share_a_machine_leave_its_csi_drivers_alone() {
-        let machines = Some(PathBuf::from("/var/lib/kubelet"));
-        assert_eq!(default_kubelet_dir(RuntimeChoice::Docker, 1), machines);
-        assert_eq!(default_kubelet_dir(RuntimeChoice::Auto, 1), machines);
-        assert_eq!(default_kubelet_dir(RuntimeChoice::Docker, 3), None);
-        assert_eq!(default_kubelet_dir(RuntimeChoice::Sim, 1), None);
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub async fn clean(node: &Node, force: bool, progress: &mut Progress) -> Result<
     if let Some(dir) = data::volumes_dir(node).and_then(|dir| dir.canonicalize().ok()) {
         volumes::unmount_local_volumes(&dir)?;
     }
-    if let Ok(dir) = node.kubelet_dir.canonicalize() {
+    if let Some(dir) = node.kubelet_dir.as_ref().and_then(|dir| dir.canonicalize().ok()) {
         for point in driver_mounts(&dir, volumes::mount_points(&dir)?) {
             // Lazily: the volume's server may be gone.
             program::run("umount", &["--lazy", "--no-canonicalize", &point.to_string_lossy()], UMOUNT_DEADLINE).await?;
