@@ -25,6 +25,8 @@ const QUORUM_DEADLINE: u64 = 10_000;
 const LOAD_TIME: u64 = 3_000;
 /// The longest interval between two appends to a master that counts as catching up.
 const APPEND_INTERVAL_MAX: u64 = 600;
+/// The most by which catching up extends [`QUORUM_DEADLINE`].
+const CATCH_UP_MAX: u64 = 30_000;
 /// Time in which all masters must converge, beside what their links need to carry the data.
 const CONVERGENCE_DEADLINE: u64 = 20_000;
 
@@ -78,23 +80,24 @@ struct CatchUp {
 }
 
 impl CatchUp {
-    /// The longest time so far in which one of these masters was that far behind and kept receiving entries.
+    /// The longest time so far in which one of these masters was that far behind and kept receiving full appends.
     fn update(&mut self, world: &mut World, masters: &BTreeSet<u64>) -> u64 {
-        let newest = world.logs.applied.len() as u64;
+        let (newest, limit) = (world.logs.applied.len() as u64 - 1, world.settings.append_entries);
         for &id in masters {
             let last = world.logs.disk(id).last().map_or(0, |last| last.index);
-            if last + world.settings.append_entries >= newest {
+            if last + limit >= newest {
                 self.behind.remove(&id);
                 continue;
             }
             let (before, since) = self.behind.entry(id).or_insert((last, now()));
             if last > *before {
-                let interval = Some(now() - *since).filter(|interval| *interval <= APPEND_INTERVAL_MAX);
-                *self.held_back.entry(id).or_default() += interval.unwrap_or(0);
+                if last - *before >= limit && now() - *since <= APPEND_INTERVAL_MAX {
+                    *self.held_back.entry(id).or_default() += now() - *since;
+                }
                 (*before, *since) = (last, now());
             }
         }
-        self.held_back.values().copied().max().unwrap_or(0)
+        self.held_back.values().copied().max().unwrap_or(0).min(CATCH_UP_MAX)
     }
 }
 
