@@ -1,6 +1,7 @@
 //! The build script: passes on the commit that the program is built from, for `barque version`.
 //!
-//! `make` passes the commit in itself. With plain `cargo`, checkouts that share a target directory can get each other's.
+//! `make` passes the commit in itself. With plain `cargo`, checkouts that share a target directory can get each other's
+//! commit.
 
 use std::path::Path;
 use std::process::Command;

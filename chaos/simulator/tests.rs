@@ -11,9 +11,11 @@ fn simulator(arguments: &[&str]) -> Output {
 }
 
 /// Runs the simulator at a low priority: its time is virtual, so it can use what other tests leave. With autogrouping
-/// only the priority of its session counts (sched(7)). A new session would outlive a test that is killed.
+/// only the priority of its session counts (sched(7)); the kernel takes one such change in a tenth of a second.
+/// `--pdeathsig` ends it with the test, because nextest's signals do not reach another session.
 fn simulator_in_background(arguments: &[&str]) -> Output {
-    let script = r#"echo 10 >/proc/self/autogroup; exec nice -n 10 "$0" "$@""#;
+    let script =
+        r#"for _ in 1 2 3; do echo 10 >/proc/self/autogroup && break; sleep 0.2; done; exec nice -n 10 "$0" "$@""#;
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "setsid", "sh", "-c", script, env!("CARGO_BIN_EXE_simulator")]);
     command.args(arguments).output().expect("setpriv starts")

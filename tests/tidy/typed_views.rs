@@ -44,7 +44,8 @@ fn directly_decoded_fields(code: &str) -> Vec<&str> {
     found
 }
 
-/// The lines that name a Kubernetes type and call a decoder of `serde_json`, outside of tests.
+/// The lines that name a Kubernetes type and call a decoder of `serde_json`, outside of tests. A type that is
+/// inferred from another line is not found.
 fn directly_decoded_values(code: &str) -> Vec<&str> {
     let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or(code);
     let names = kubernetes_names(code);

@@ -15,7 +15,7 @@ for name in $(compgen -e); do
 done
 
 # kubectl, Helm and docker are Go programs that run briefly. By default they spend half of their time collecting garbage, and
-# a fifth of the rest on further threads.
+# a fifth of the rest on further threads. Servers such as Prometheus inherit this too.
 export GOGC=800 GOMAXPROCS=1
 
 HOME=$(mktemp -d -t barque-home.XXXXXX)
