@@ -89,7 +89,9 @@ fn assert_told(running: &mut Running) {
     assert_eq!(status.code(), Some(1), "{log}");
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("No space left on device")).collect();
     assert!(lines.len() == 1 && lines[0].starts_with("barque: "), "one line says it: {log}");
-    assert!(lines[0].contains("data/db") && lines[0].contains("check free space"), "{log}");
+    // A snapshot that is due may be written before the next entry.
+    let names_the_place = lines[0].contains("data/db") || lines[0].contains("data/snapshots/");
+    assert!(names_the_place && lines[0].contains("check free space"), "{log}");
 }
 
 /// Those of `names` that are not there, by a linearizable read.
