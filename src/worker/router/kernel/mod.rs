@@ -385,7 +385,11 @@ impl Router {
         let host = State::read(None).await?;
         let uplink = host.link(&names.uplink);
         if uplink.is_none() && !path.exists() {
-            return Ok(());
+            // The rules outlast a namespace that somebody else has deleted. Without root or `nft` there are none.
+            let listed = programs::order("nft", &["list", "table", IPV4, &names.namespace], None, "").await;
+            if listed.is_err() {
+                return Ok(());
+            }
         }
         if let Err(error) = firewall::remove(&names).await {
             let comment = &names.namespace;

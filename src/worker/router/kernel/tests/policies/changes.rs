@@ -136,6 +136,19 @@ fn rules_outlast_the_agent_and_come_back_after_a_flush() {
 }
 
 #[test]
+fn rules_on_the_machine_are_removed_although_the_namespace_of_the_router_is_gone() {
+    testkit::require!(can_enforce(), "root, ip, nft and IPv6");
+    let scene = Scene::new("gone");
+    let Setup { cluster, node, .. } = setup(&scene.east.own.node, 2, HOSTS[0]);
+    let names = crate::kernel::names::Names::new(&cluster, &node);
+    scene.east.place.run(ip(None, &format!("link delete dev {}\n", names.uplink))).unwrap();
+    here(ip(None, &format!("netns delete {}\n", names.namespace))).unwrap();
+    assert!(scene.east.nft(false, &["list", "tables"]).contains("barque"));
+    scene.east.place.run(Router::remove(&cluster, &node)).unwrap();
+    assert!(!scene.east.nft(false, &["list", "tables"]).contains("barque"));
+}
+
+#[test]
 fn connections_outlast_a_new_policy_but_not_their_pod() {
     testkit::require!(can_enforce(), "root, ip, nft and IPv6");
     let scene = Scene::new("tracked");
