@@ -418,7 +418,7 @@ pub async fn compacted_resource_version_gets_410() {
     let masters = Masters::for_failover().await;
     let at = masters.leader();
     let old = revision(&at.post(&at.of("v1", "secrets"), &secret("a")).await.expect(201));
-    forget(at, old).await;
+    forget(&masters, old).await;
     for at in masters.doors() {
         gone(at, old).await;
     }
@@ -437,8 +437,9 @@ async fn gone(at: &Door, old: u64) {
     assert_eq!(lines.event().await, None, "nothing comes after it");
 }
 
-/// Writes until the cluster has forgotten this revision: history is bounded by its bytes.
-pub async fn forget(at: &Door, old: u64) {
+/// Writes until every master has compacted this revision: history is bounded by its bytes.
+pub async fn forget(masters: &Masters, old: u64) {
+    let at = masters.leader();
     let path = at.of("v1", "configmaps");
     let large =
         |letter: char| json!({"metadata": {"name": "large"}, "data": {"a": letter.to_string().repeat(1_000_000)}});
@@ -448,7 +449,9 @@ pub async fn forget(at: &Door, old: u64) {
         at.put(&format!("{path}/large"), &large(letter)).await.expect(200);
     }
     let past = format!("/api/v1/secrets?limit=1&resourceVersion={old}&resourceVersionMatch=Exact");
-    until("the past to be forgotten", async || (at.get(&past).await.code == 410).then_some(())).await;
+    for at in masters.doors() {
+        until("the revision to be compacted", async || (at.get(&past).await.code == 410).then_some(())).await;
+    }
 }
 
 pub async fn future_resource_version_waits_and_then_gets_504() {
