@@ -384,20 +384,13 @@ impl Router {
         let path = names.path();
         let host = State::read(None).await?;
         let uplink = host.link(&names.uplink);
-        if uplink.is_none() && !path.exists() {
-            // The rules outlast a namespace that somebody else has deleted. Without root or `nft` there are none.
-            let listed = programs::order("nft", &["list", "table", IPV4, &names.namespace], None, "").await;
-            if listed.is_err() {
-                return Ok(());
-            }
+        // The rules outlast a namespace that somebody else has deleted.
+        if uplink.is_none() && !path.exists() && !has_rules(&names).await? {
+            return Ok(());
         }
         if let Err(error) = firewall::remove(&names).await {
             let comment = &names.namespace;
             tracing::warn!(%error, comment, "failed to remove the iptables rules with this comment; delete them by hand");
-        }
-        match nft(None, &tables::removal(IPV4, &names.namespace)).await {
-            Err(Error::Missing { .. }) => {}
-            other => other?,
         }
         match policies::delete(None, &names.policy_table()).await {
             Err(Error::Missing { .. }) => {}
@@ -406,6 +399,11 @@ impl Router {
         // A kernel without IPv6 does not know such tables.
         if let Err(error) = nft(None, &tables::removal(IPV6, &names.namespace)).await {
             tracing::debug!(%error, "failed to remove the IPv6 table");
+        }
+        // The last of the rules, because `has_rules` looks for it.
+        match nft(None, &tables::removal(IPV4, &names.namespace)).await {
+            Err(Error::Missing { .. }) => {}
+            other => other?,
         }
         if uplink.is_some() {
             ip(None, &format!("link delete dev {}\n", names.uplink)).await?;
@@ -561,6 +559,17 @@ async fn fits(path: &Path, setup: &Setup) -> Result<bool, Error> {
     let addresses = state.link(UPLINK).into_iter().flat_map(|link| &link.addresses);
     let addresses: Vec<IpAddr> = addresses.copied().filter(IpAddr::is_ipv4).collect();
     Ok(addresses.is_empty() || addresses.contains(&setup.own.router.into()))
+}
+
+/// Whether the host has a router's IPv4 table. Without root, `nft` or nftables in the kernel it cannot have made one.
+async fn has_rules(names: &Names) -> Result<bool, Error> {
+    const ABSENT: [&str; 3] = ["No such file or directory", "not permitted", "not supported"];
+    match programs::order("nft", &["list", "table", IPV4, &names.namespace], None, "").await {
+        Ok(_) => Ok(true),
+        Err(Error::Missing { .. }) => Ok(false),
+        Err(Error::Program { said, .. }) if ABSENT.iter().any(|words| said.contains(words)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Whether a link in a router is one of those made here.
