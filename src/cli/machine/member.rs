@@ -130,7 +130,7 @@ impl Node {
         let record = node::join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
-        let kubelet_dir = file.effective_kubelet_dir();
+        let kubelet_dir = file.effective_kubelet_dir(node::was_simulated(&dir));
         if masters.is_empty() {
             masters.extend(record.iter().flat_map(|record| record.masters.clone()).chain(file.masters));
         }

@@ -81,9 +81,9 @@ pub struct NodeFile {
 
 impl NodeFile {
     /// The directory that the agent shares with CSI drivers; `None` is one in its own data directory. The machine's
-    /// drivers are not for an agent with the runtime `sim`, or for one that shares the machine with others.
-    pub fn effective_kubelet_dir(&self) -> Option<PathBuf> {
-        let owns_machine = self.runtime != Some(RuntimeChoice::Sim) && self.share.unwrap_or(1) == 1;
+    /// drivers are not for an agent whose containers are simulated, or for one that shares the machine with others.
+    pub fn effective_kubelet_dir(&self, is_simulated: bool) -> Option<PathBuf> {
+        let owns_machine = !is_simulated && self.runtime != Some(RuntimeChoice::Sim) && self.share.unwrap_or(1) == 1;
         self.kubelet_dir.clone().or_else(|| owns_machine.then(|| KUBELET_DIR.into()))
     }
 }
@@ -166,11 +166,12 @@ mod tests {
 
     #[test]
     fn node_with_runtime_sim_or_on_a_shared_machine_does_not_use_the_default_kubelet_dir() {
-        let dir = |runtime, share| NodeFile { runtime, share, ..NodeFile::default() }.effective_kubelet_dir();
+        let dir = |runtime, share| NodeFile { runtime, share, ..NodeFile::default() }.effective_kubelet_dir(false);
+        assert_eq!(NodeFile::default().effective_kubelet_dir(true), None, "`auto` without Docker, or a flag");
         assert_eq!(dir(None, None), Some("/var/lib/kubelet".into()));
         assert_eq!(dir(Some(RuntimeChoice::Docker), Some(1)), Some("/var/lib/kubelet".into()));
         assert_eq!([dir(Some(RuntimeChoice::Sim), None), dir(None, Some(3))], [None, None]);
         let named = NodeFile { kubelet_dir: Some("/k".into()), share: Some(3), ..NodeFile::default() };
-        assert_eq!(named.effective_kubelet_dir(), Some("/k".into()));
+        assert_eq!(named.effective_kubelet_dir(true), Some("/k".into()));
     }
 }

@@ -93,7 +93,8 @@ impl Node {
         options.beside_master = access.masters.addresses().iter().any(is_local) || settings.master_config.exists();
         options.shutdown = settings.shutdown;
         options.volumes_dir.clone_from(&settings.volumes_dir);
-        if let Some(dir) = &settings.kubelet_dir {
+        if let Some(dir) = if runtime.is_simulated() { &settings.simulated_kubelet_dir } else { &settings.kubelet_dir }
+        {
             options.kubelet_dir.clone_from(dir);
         }
         options.volumes_bytes = settings.volumes_bytes;
@@ -137,5 +138,7 @@ pub(crate) async fn open_runtime(settings: &Settings, record: &Record) -> Result
         docker_host: None,
         sim_folder: sim_folder(&settings.dir),
     };
-    Ok(runtime::connect(options).await?)
+    let runtime = runtime::connect(options).await?;
+    crate::folder::record_runtime(&settings.dir, runtime.is_simulated())?;
+    Ok(runtime)
 }

@@ -16,7 +16,7 @@ mod run;
 mod settings;
 
 pub use error::Error;
-pub use folder::{agent_folder, sim_folder};
+pub use folder::{agent_folder, sim_folder, was_simulated};
 pub use relocation::relocate;
 pub use run::{Hooks, run};
 pub use settings::Settings;

@@ -42,6 +42,8 @@ pub struct Settings {
     pub(crate) volumes_dir: Option<PathBuf>,
     /// `None` is a folder of the agent's own.
     pub(crate) kubelet_dir: Option<PathBuf>,
+    /// The same if the containers turn out to be simulated.
+    pub(crate) simulated_kubelet_dir: Option<PathBuf>,
     pub(crate) volumes_bytes: Option<u64>,
     pub(crate) share: u32,
     pub(crate) reserved: agent::Reserved,
@@ -69,7 +71,8 @@ impl Settings {
         token: Option<&str>,
         join_deadline: Duration,
     ) -> Result<Self, Error> {
-        let kubelet_dir = file.effective_kubelet_dir();
+        let [kubelet_dir, simulated_kubelet_dir] =
+            [false, true].map(|is_simulated| file.effective_kubelet_dir(is_simulated));
         let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
         let joined = dir.join("node.json").exists();
         let token_file = file.token_file.clone().filter(|_| token.is_none());
@@ -115,6 +118,7 @@ impl Settings {
             external_ips: file.external_ips,
             volumes_dir: file.volumes_dir,
             kubelet_dir,
+            simulated_kubelet_dir,
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
             share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,

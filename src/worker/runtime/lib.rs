@@ -57,6 +57,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// What the engine and the machine are.
     fn info(&self) -> Answer<'_, Info>;
 
+    /// Whether its containers are only simulated.
+    fn is_simulated(&self) -> bool {
+        false
+    }
+
     /// Whether the engine responds at all. A busy engine answers this while other calls time out.
     fn ping(&self) -> Answer<'_, ()>;
 

@@ -229,6 +229,10 @@ impl Inner {
 }
 
 impl Runtime for Sim {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
     fn info(&self) -> Answer<'_, Info> {
         Box::pin(async {
             let _reachable = self.shared.reach()?;
