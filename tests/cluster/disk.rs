@@ -89,9 +89,7 @@ fn assert_told(running: &mut Running) {
     assert_eq!(status.code(), Some(1), "{log}");
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("No space left on device")).collect();
     assert!(lines.len() == 1 && lines[0].starts_with("barque: "), "one line says it: {log}");
-    // A snapshot that is due may be written before the next entry.
-    let names_the_place = lines[0].contains("data/db") || lines[0].contains("data/snapshots/");
-    assert!(names_the_place && lines[0].contains("check free space"), "{log}");
+    assert!(lines[0].contains("data/db") && lines[0].contains("check free space"), "{log}");
 }
 
 /// Those of `names` that are not there, by a linearizable read.
@@ -153,6 +151,15 @@ fn cluster_with_full_disks_rejects_growth_and_keeps_running() {
     let answer = caller.try_create("afterwards", WRITE_BYTES);
     assert!(matches!(answer, Some((201, _))), "{answer:?}: {}", running.log());
     written.push("afterwards".into());
+
+    // A snapshot may become due, and must not be the write that finds the disk full.
+    running.stop();
+    let elsewhere = folder.path().join("snapshots");
+    std::fs::create_dir(&elsewhere).unwrap();
+    std::fs::remove_dir_all(disk.inside("snapshots")).unwrap();
+    std::os::unix::fs::symlink(elsewhere, disk.inside("snapshots")).unwrap();
+    let mut running = disk.start(&place);
+    place.ready(&mut running);
 
     // Something else takes the rest, what the log needs too.
     disk.fill("filler");
