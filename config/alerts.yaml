@@ -44,6 +44,20 @@ groups:
     expr: max by (job) (barque_raft_members_diverged) > 0
     labels: {severity: critical, finding: master-diverged}
     annotations: {summary: "Masters of {{ $labels.job }} have lost committed entries. Run `barque status`."}
+  - alert: BarqueMasterDamaged
+    expr: max by (job) (barque_raft_members_damaged) > 0
+    for: 2m
+    labels: {severity: critical, finding: master-damaged}
+    annotations: {summary: "The data of a master of {{ $labels.job }} is damaged, and not repaired yet. Run `barque status`."}
+  - alert: BarqueStatesDiffer
+    expr: max by (job) (barque_raft_members_differing) > 0
+    for: 1m
+    labels: {severity: critical, finding: states-differ}
+    annotations: {summary: "The states of masters of {{ $labels.job }} differ, and no majority agrees. Run `barque status`."}
+  - alert: BarqueMasterRepaired
+    expr: barque_recent_repairs > 0
+    labels: {severity: warning, finding: master-repaired}
+    annotations: {summary: "Master {{ $labels.instance }} had damaged data and was repaired. Check its disk and memory."}
   - alert: BarqueCloneRefused
     expr: max by (job) (barque_raft_members_cloned) > 0
     labels: {severity: warning, finding: clone-refused}

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::clients::write_event;
 use crate::machine::Machine;
 use crate::outcome::{Checked, Ending, ensure};
-use crate::plan::Action;
+use crate::plan::{Action, Settings};
 use crate::shared::{Shared, now};
 use crate::trace;
 use crate::world::World;
@@ -23,10 +23,6 @@ use crate::world::World;
 const QUORUM_DEADLINE: u64 = 10_000;
 /// For how long the clients go on meanwhile. They may write more than a slow link or a small limit lets through.
 const LOAD_TIME: u64 = 3_000;
-/// The longest interval between two appends to a master that counts as catching up.
-const APPEND_INTERVAL_MAX: u64 = 600;
-/// The most by which catching up extends [`QUORUM_DEADLINE`].
-const CATCH_UP_MAX: u64 = 30_000;
 /// Time in which all masters must converge, beside what their links need to carry the data.
 const CONVERGENCE_DEADLINE: u64 = 20_000;
 
@@ -70,37 +66,6 @@ impl Probes {
     }
 }
 
-/// Measures for how long masters are held back by the limit on the entries in one append. Plans shrink that limit from
-/// 1,024 to as few as two, so that a follower needs a round trip for every two entries that it lacks.
-#[derive(Default)]
-struct CatchUp {
-    /// The last entry of each master and since when it is the last, while it lacks more than one append can carry.
-    behind: BTreeMap<u64, (u64, u64)>,
-    held_back: BTreeMap<u64, u64>,
-}
-
-impl CatchUp {
-    /// The longest time so far in which one of these masters was that far behind and kept receiving full appends.
-    fn update(&mut self, world: &mut World, masters: &BTreeSet<u64>) -> u64 {
-        let (newest, limit) = (world.logs.applied.len() as u64 - 1, world.settings.append_entries);
-        for &id in masters {
-            let last = world.logs.disk(id).last().map_or(0, |last| last.index);
-            if last + limit >= newest {
-                self.behind.remove(&id);
-                continue;
-            }
-            let (before, since) = self.behind.entry(id).or_insert((last, now()));
-            if last > *before {
-                if last - *before >= limit && now() - *since <= APPEND_INTERVAL_MAX {
-                    *self.held_back.entry(id).or_default() += now() - *since;
-                }
-                (*before, *since) = (last, now());
-            }
-        }
-        self.held_back.values().copied().max().unwrap_or(0).min(CATCH_UP_MAX)
-    }
-}
-
 impl World {
     /// Heals a random quorum, which must then serve.
     pub fn check_quorum_serves(&mut self) -> Checked {
@@ -114,12 +79,12 @@ impl World {
             _ => {}
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
-        let mut catch_up = CatchUp::default();
+        self.restore_append_limit();
         self.run_until(u64::MAX, |world| {
             if world.heal_quorum(&mut quorum, &order)? {
-                (since, catch_up) = (now(), CatchUp::default());
+                since = now();
             }
-            let deadline = since + QUORUM_DEADLINE + catch_up.update(world, &quorum);
+            let deadline = since + QUORUM_DEADLINE;
             let waiting = probes.waiting(world, &quorum);
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
@@ -133,6 +98,16 @@ impl World {
             Ok(waiting.is_empty())
         })?;
         Ok(())
+    }
+
+    /// Plans shrink the entries in one append to as few as two. That is a fault too: a distant follower then needs a round
+    /// trip for every two entries that it lacks.
+    fn restore_append_limit(&mut self) {
+        let entries = Settings::default().append_entries;
+        self.settings.append_entries = entries;
+        for machine in &mut self.machines {
+            machine.set_append_entries(entries);
+        }
     }
 
     /// Heals masters in this order until they are a quorum, also after a membership change. Returns whether it healed
@@ -181,7 +156,9 @@ impl World {
         let has_converged = self.run_until(deadline, |world| {
             let members: BTreeSet<u64> =
                 world.masters().map(|one| one.id).filter(|id| !world.is_removed(*id)).collect();
-            if !world.is_quorum(&world.masters().map(|machine| machine.id).collect()) {
+            if !world
+                .is_quorum(&world.masters().map(|machine| machine.id).filter(|id| !world.is_damaged(*id)).collect())
+            {
                 return Err(quorum_lost());
             }
             behind = probes.waiting(world, &members);
@@ -191,6 +168,7 @@ impl World {
             behind.extend(
                 world.masters().filter(|one| members.contains(&one.id) && !is_caught_up(one)).map(|one| one.id),
             );
+            behind.extend(world.unrepaired().filter(|id| members.contains(id)));
             Ok(behind.is_empty() && world.operator.pending().next().is_none())
         })?;
         let pending: Vec<_> = self.operator.pending().collect();

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Consensus, Leadership, Member, Options, Status, Timers};
+use consensus::{Applicant, Clearance, Consensus, Denial, LastKnown, Leadership, Member, Options, Status, Timers};
+use futures::{FutureExt, TryFutureExt};
 use rand::Rng;
 use store::{Liveness, Proposer, Replica, Store};
 use tokio::runtime::{Builder, Runtime};
@@ -42,6 +43,23 @@ pub enum Exit {
     Failed(String),
     /// It must not be started again: it is a clone, or has another history.
     Halted(consensus::Error),
+    /// It has found this damage. The next process asks for a repair.
+    Damaged(String),
+    /// It has asked, and may replace its data.
+    Cleared(Clearance),
+    /// It has asked, and cannot be repaired now.
+    NotRepaired,
+}
+
+impl From<consensus::Error> for Exit {
+    fn from(error: consensus::Error) -> Self {
+        use consensus::Error::{Cloned, Diverged, Forked};
+        match error.damage() {
+            Some(reason) => Self::Damaged(reason),
+            None if matches!(error, Cloned(_) | Diverged(_) | Forked) => Self::Halted(error),
+            None => Self::Failed(error.to_string()),
+        }
+    }
 }
 
 /// What the main task of a process reports.
@@ -71,6 +89,11 @@ pub struct Machine {
     pub name: String,
     /// It listens on the second of its two addresses.
     pub has_moved: bool,
+    pub has_ever_moved: bool,
+    /// What its master has stored for a repair.
+    pub last_known: LastKnown,
+    /// The damage with which its last process ended.
+    pub found_damage: Option<String>,
     /// It never runs again.
     pub is_retired: bool,
     /// Its process is not started before this time.
@@ -98,6 +121,9 @@ impl Machine {
             id: number as u64 + 1,
             name: format!("m{}", number + 1),
             has_moved: false,
+            has_ever_moved: false,
+            last_known: LastKnown::default(),
+            found_damage: None,
             is_retired: false,
             start_at: 0,
             ended_at: 0,
@@ -143,10 +169,30 @@ impl Machine {
         let runtime =
             runtime.map_err(|error| violation("simulator", format_args!("failed to make a runtime: {error}")))?;
         let (reports, stop) = (Shared::<Reports>::default(), Arc::new(Notify::new()));
-        let (fatal, failures) = mpsc::channel(1);
         let endpoint = Endpoint { network: self.network.clone(), machine: self.number, id: self.id };
         self.network.lock().power_on(self.number);
-        let options = Options {
+        let main = match self.found_damage.take() {
+            Some(reason) => {
+                let (cluster, address, last_known) = (CLUSTER.into(), self.member().peer, self.last_known.clone());
+                let dialer = Arc::new(endpoint);
+                let applicant = Applicant { cluster, id: self.id, address, other_masters, dialer, last_known };
+                ask_for_repair(applicant, reason, Arc::clone(&stop)).boxed()
+            }
+            None => {
+                let (fatal, failures) = mpsc::channel(1);
+                let options = self.options(endpoint, other_masters, fatal);
+                let main = run(options, self.disk().clone(), reports.clone(), Arc::clone(&stop), failures);
+                main.unwrap_or_else(Exit::from).boxed()
+            }
+        };
+        let ending = reports.clone();
+        runtime.spawn(main.map(move |exit| ending.lock().exit = Some(exit)));
+        self.process = Some(Process { master: None, running_since: now(), missed: 0, reports, stop, runtime });
+        Ok(())
+    }
+
+    fn options(&self, endpoint: Endpoint, other_masters: Vec<String>, fatal: mpsc::Sender<String>) -> Options {
+        Options {
             cluster: CLUSTER.into(),
             id: self.id,
             member: self.member(),
@@ -160,18 +206,13 @@ impl Machine {
             announced: Arc::new(|_| Ok(())),
             // The first reason counts.
             fatal: Arc::new(move |reason| drop(fatal.try_send(reason))),
-        };
-        let main = run(options, self.disk().clone(), reports.clone(), Arc::clone(&stop), failures);
-        let ending = reports.clone();
-        runtime.spawn(Box::pin(async move {
-            let exit = Box::pin(main).await.unwrap_or_else(|error| match error {
-                consensus::Error::Cloned(_) => Exit::Halted(error),
-                error => Exit::Failed(error.to_string()),
-            });
-            ending.lock().exit = Some(exit);
-        }));
-        self.process = Some(Process { master: None, running_since: now(), missed: 0, reports, stop, runtime });
-        Ok(())
+        }
+    }
+
+    /// Changes the limit of its master, and of its later processes.
+    pub fn set_append_entries(&mut self, entries: u64) {
+        self.settings.append_entries = entries;
+        self.with_master(|master| master.consensus.set_append_entries(entries));
     }
 
     /// Runs one millisecond. Returns whether the master has started in it, or why the process has to end.
@@ -187,6 +228,8 @@ impl Machine {
         });
         let Reports { started, exit } = std::mem::take(&mut *process.reports.lock());
         exit.map_or(Ok(()), Err)?;
+        // The limit may have changed while it was starting.
+        started.iter().for_each(|master| master.consensus.set_append_entries(self.settings.append_entries));
         Ok(started.map(|master| process.master = Some(master)).is_some())
     }
 
@@ -245,8 +288,8 @@ async fn run(
     });
     let exit = tokio::select! {
         () = stop.notified() => Exit::Stopped,
-        reason = failures.recv() => Exit::Failed(reason.unwrap_or_default()),
-        error = consensus.halted() => Exit::Halted(error),
+        reason = failures.recv() => consensus.corruption().map_or(Exit::Failed(reason.unwrap_or_default()), Exit::from),
+        error = consensus.halted() => error.into(),
         () = consensus.removed() => Exit::Removed,
     };
     if matches!(exit, Exit::Stopped) {
@@ -255,4 +298,17 @@ async fn run(
         consensus.shutdown().await;
     }
     Ok(exit)
+}
+
+/// The main task of a process whose predecessor has found damage.
+async fn ask_for_repair(applicant: Applicant, reason: String, stop: Arc<Notify>) -> Exit {
+    tokio::select! {
+        () = stop.notified() => Exit::Stopped,
+        answer = applicant.wait_for_clearance(&reason, Instant::now()) => match answer {
+            Ok(clearance) => Exit::Cleared(clearance),
+            Err(Denial::Impossible(_)) => Exit::NotRepaired,
+            Err(Denial::Removed) => Exit::Removed,
+            Err(Denial::Halted(error)) => Exit::Halted(error),
+        },
+    }
 }

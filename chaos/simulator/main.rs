@@ -3,6 +3,7 @@
 
 mod child;
 mod clients;
+mod damage;
 mod disk;
 mod faults;
 mod host;

@@ -59,6 +59,7 @@ crate::plan::named! {
         Pipelining = "pipelining",
         RolledBack = "rolled-back",
         Removal = "removal",
+        Repair = "repair",
     }
 }
 

@@ -6,6 +6,7 @@
 
 use consensus::inspect::{LogId, Vote};
 
+use crate::disk::Image;
 use crate::outcome::{Checked, Ending, Path, ensure};
 use crate::shared::now;
 use crate::trace;
@@ -27,6 +28,8 @@ pub struct Rollback {
     committed: u64,
     /// Its present process has reported that it was rolled back.
     was_detected: bool,
+    /// It is the result of a repair, so the master must know of it from its start.
+    is_repair: bool,
 }
 
 impl World {
@@ -47,17 +50,28 @@ impl World {
         others.remove(&master);
         let mut copies = self.copies.iter().flatten().filter(|(_, images)| images.len() > number);
         let copy = copies.find(|(at, _)| at + age >= now()).map(|(_, images)| images[number].clone());
-        let Some(image) = copy.filter(|_| self.rollback.is_none() && self.is_quorum(&others)) else { return Ok(false) };
+        let Some(image) = copy.filter(|_| self.rollback.is_none() && self.damaged.is_none() && self.is_quorum(&others))
+        else {
+            return Ok(false);
+        };
         self.end_process(number, true)?;
+        self.put_back(number, &image, false)?;
+        Ok(true)
+    }
+
+    /// Replaces the content of a disk whose process has ended.
+    pub fn put_back(&mut self, number: usize, image: &Image, is_repair: bool) -> Checked {
+        let master = self.machines[number].id;
         let applied = self.logs.applied.len() as u64 - 1;
         let disk = self.logs.disk(master);
         let committed = disk.last().map_or(0, |last| last.index.min(applied));
-        self.rollback = Some(Rollback { master, vote: disk.vote, last: disk.last(), committed, was_detected: false });
-        self.machines[number].disk().lock().restore(&image);
-        self.logs.restore(master, &image)?;
+        self.rollback =
+            Some(Rollback { master, vote: disk.vote, last: disk.last(), committed, was_detected: false, is_repair });
+        self.machines[number].disk().lock().restore(image);
+        self.logs.restore(master, image)?;
         // Later copies are of a history that has not happened.
         self.copies.iter_mut().for_each(|copies| copies.clear());
-        Ok(true)
+        Ok(())
     }
 
     /// Notes that the master has detected its rollback, or has regained what it lost.
@@ -90,7 +104,7 @@ impl World {
             return Ok(());
         }
         if !self.machines[master as usize - 1].status().is_some_and(|status| status.rolled_back) {
-            if !rollback.was_detected {
+            if !rollback.was_detected && !rollback.is_repair {
                 return Err(Ending::Excused(format!("the rollback of m{master} was not detected")));
             }
             // It may have caught up with a leader that lacks the uncommitted entries that it once had.

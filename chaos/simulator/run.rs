@@ -11,6 +11,7 @@ use crate::disk::Image;
 use crate::invariants::state::Reference;
 use crate::liveness::quorum_lost;
 use crate::machine::Machine;
+use crate::operator::Request;
 use crate::outcome::{Checked, Outcome, Path, ensure, violation};
 use crate::plan::{Expectation, Plan};
 use crate::shared::{Shared, begin_plan, now, plan_time};
@@ -96,12 +97,24 @@ fn form_cluster(world: &mut World) -> Checked {
         }))
     })?;
     ensure!(is_formed, "no-cluster", "{masters} masters have not formed a cluster in {FORMATION_DEADLINE} ms");
+    if world.settings.level > 1 {
+        let compares = |machine: &Machine| machine.status().is_some_and(|status| status.agreed_at.is_some());
+        let is_raised = world.run_until(FORMATION_DEADLINE, |world| {
+            // The leader refuses while it has no connection to a master.
+            if world.operator.pending().next().is_none() && world.reference.newest().level() == 1 {
+                world.operator.submit(Request::RaiseLevel);
+            }
+            Ok(world.reference.newest().level() > 1 && (masters == 1 || world.machines.iter().all(compares)))
+        })?;
+        ensure!(is_raised, "no-cluster", "the masters have not compared their states in {FORMATION_DEADLINE} ms");
+    }
     Ok(())
 }
 
 /// Checks the state on every disk, and what the clients observed.
 fn check_safety(world: &World, clients: &Shared<Clients>) -> Checked {
-    for machine in world.masters() {
+    // `check_convergence` covers a damaged master.
+    for machine in world.masters().filter(|machine| !world.is_damaged(machine.id)) {
         world.reference.check_stored(machine.id, machine.disk().lock().durable())?;
     }
     let mut history = std::mem::take(&mut clients.lock().history);

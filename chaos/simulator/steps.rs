@@ -148,9 +148,13 @@ impl World {
             Action::RollBack => return self.roll_back(number, step.value),
             // An operator waits for a join before doing any of these.
             Action::Move | Action::Clone | Action::Remove if is_joining => return Ok(false),
+            // Nothing is promised about these.
+            Action::Move | Action::Clone | Action::Recover if self.is_damaged(machine.id) => return Ok(false),
+            Action::LoseRow | Action::CorruptDisk | Action::Diverge => return self.damage(number, step.action),
             Action::Move => {
                 self.end_process(number, false)?;
                 self.machines[number].has_moved ^= true;
+                self.machines[number].has_ever_moved = true;
             }
             Action::Clone => self.clone_master(number),
             Action::DamageSnapshot => machine.disk().lock().damage_snapshot(),

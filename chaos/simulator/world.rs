@@ -9,6 +9,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
 use crate::clients::{self, Clients};
+use crate::damage::Damaged;
 use crate::disk::{self, Image, Read};
 use crate::faults::{Condition, Faults};
 use crate::invariants::log::{Logs, is_quorum};
@@ -48,6 +49,7 @@ pub struct World {
     pub logs: Logs,
     pub reference: Reference,
     pub rollback: Option<Rollback>,
+    pub damaged: Option<Damaged>,
     /// Earlier contents of all disks with their times, if the plan rolls one back.
     pub copies: Option<VecDeque<(u64, Vec<Image>)>>,
     pub reached: BTreeSet<Path>,
@@ -73,6 +75,7 @@ impl World {
             logs: Logs::default(),
             reference: Reference::default(),
             rollback: None,
+            damaged: None,
             copies: has(Action::RollBack).then(VecDeque::new),
             reached: BTreeSet::new(),
             random: random_stream(plan.settings.schedule, "world"),
@@ -108,7 +111,7 @@ impl World {
     /// The ids of the masters that can be relied on for a quorum.
     pub fn usable(&self) -> BTreeSet<u64> {
         let is_rolled_back = |id| self.rollback.as_ref().is_some_and(|rollback| rollback.master == id);
-        self.masters().map(|machine| machine.id).filter(|id| !is_rolled_back(*id)).collect()
+        self.masters().map(|machine| machine.id).filter(|id| !is_rolled_back(*id) && !self.is_damaged(*id)).collect()
     }
 
     /// Whether these masters are a quorum, whichever of the membership changes under way takes effect.
@@ -226,7 +229,10 @@ impl World {
         }
         for event in events {
             match event {
-                disk::Event::Reached(moment) => self.reach(moment, number),
+                disk::Event::Reached(moment) => {
+                    self.check_contagion(moment, id)?;
+                    self.reach(moment, number);
+                }
                 disk::Event::Returned(mutations) => self.logs.record_return(id, &mutations)?,
                 disk::Event::Durable(mutations) => {
                     trace::hash((number, mutations.iter().map(|(_, mutation)| mutation.size()).sum::<usize>()));
@@ -248,6 +254,7 @@ impl World {
     fn observe_master(&mut self, number: usize, has_started: bool) -> Checked {
         let original = &self.machines[self.machines[number].id as usize - 1];
         let must_be_refused = self.must_detect_clone && !self.tries_both_addresses && original.process.is_some();
+        let may_differ = self.may_differ(self.machines[number].id);
         let machine = &mut self.machines[number];
         if has_started && is_clone(machine) {
             ensure!(!must_be_refused, "clone-started", "a clone of m{} runs beside its original", machine.id);
@@ -267,7 +274,9 @@ impl World {
             self.reference.check_served(id, index, &master.replica.shared())?;
         }
         if has_started {
-            self.reference.check_stored(id, machine.disk().lock().durable())?;
+            if !may_differ {
+                self.reference.check_stored(id, machine.disk().lock().durable())?;
+            }
             if let Some(clients) = &self.clients {
                 clients::start(clients, machine, &self.settings);
             }
@@ -290,6 +299,7 @@ impl World {
             Exit::Failed(reason) => (has_failed && reason.contains(disk::INJECTED_ERROR), false),
             Exit::Removed => (self.is_removed(machine.id), true),
             Exit::Halted(error) => (is_clone(machine) && matches!(error, consensus::Error::Cloned(_)), true),
+            Exit::Damaged(_) | Exit::Cleared(_) | Exit::NotRepaired => (self.is_damaged(machine.id), false),
         };
         ensure!(is_expected, "unexpected-exit", "m{}: {exit:?}", number + 1);
         if matches!(exit, Exit::Removed) {
@@ -297,7 +307,13 @@ impl World {
         }
         let machine = &mut self.machines[number];
         (machine.is_retired, machine.start_at) = (is_final, now() + RESTART_DELAY);
-        self.end_process(number, false)
+        self.end_process(number, false)?;
+        match exit {
+            Exit::Damaged(reason) => self.machines[number].found_damage = Some(reason),
+            Exit::Cleared(clearance) => self.repair(number, &clearance)?,
+            _ => {}
+        }
+        Ok(())
     }
 
     fn round(&mut self) -> Checked {
@@ -305,6 +321,7 @@ impl World {
         self.operator.attempt(&self.machines[leader]);
         self.copy_disks();
         self.watch_rollback();
+        self.watch_damage();
         for (number, last_contact) in self.network.lock().dead_connections() {
             let since = self.machines[number].process.as_ref().map_or(now(), |process| process.running_since);
             let age = now() - since.max(last_contact);

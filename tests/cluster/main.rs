@@ -14,6 +14,7 @@ mod operations;
 mod program;
 mod quorum;
 mod releases;
+mod repair;
 mod setup;
 mod side_by_side;
 mod startup;

@@ -10,7 +10,7 @@ use database::engine::{Change, Engine, Family, Scan};
 use database::files::{File, Files};
 use database::{Durability, Error, Storage};
 
-use super::{Content, Disk, Operation, Read};
+use super::{Content, Disk, INJECTED_ERROR, Operation, Read};
 use crate::shared::Shared;
 
 const DIR: &str = "/data";
@@ -19,8 +19,7 @@ const DIR: &str = "/data";
 pub fn open(disk: &Shared<Disk>) -> Result<Storage, Error> {
     let session = {
         let disk = &mut *disk.lock();
-        disk.sync(disk.cached.len());
-        disk.visible = disk.durable.clone();
+        disk.visible = disk.synced().clone();
         disk.session
     };
     let handle = Arc::new(Handle { disk: disk.clone(), session });
@@ -46,6 +45,9 @@ impl Engine for Handle {
     }
 
     fn scan(&self, family: Family, from: &[u8]) -> Scan<'_> {
+        if self.disk.lock().visible.corrupted == Some(family) {
+            return Box::new(std::iter::once(Err(Error::Damaged { place: DIR.into(), reason: INJECTED_ERROR.into() })));
+        }
         let mut start = Bound::Included(Bytes::copy_from_slice(from));
         let mut is_first = true;
         Box::new(std::iter::from_fn(move || {

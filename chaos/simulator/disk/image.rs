@@ -70,6 +70,8 @@ pub struct Content {
 pub struct Image {
     pub keys: BTreeMap<Family, BTreeMap<Bytes, Bytes>>,
     pub files: BTreeMap<PathBuf, Shared<Content>>,
+    /// A column family whose checksums are wrong, so that every scan of it fails.
+    pub corrupted: Option<Family>,
 }
 
 impl Image {
@@ -96,7 +98,7 @@ impl Image {
     pub fn without_cache(&self) -> Self {
         let synced = |content: &Content| Content { bytes: content.bytes[..content.synced].to_vec(), ..*content };
         let files = self.files.iter().map(|(path, content)| (path.clone(), Shared::new(synced(&content.lock()))));
-        Self { keys: self.keys.clone(), files: files.collect() }
+        Self { keys: self.keys.clone(), files: files.collect(), corrupted: self.corrupted }
     }
 
     /// Bytes of the values in one column family.

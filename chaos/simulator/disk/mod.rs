@@ -112,6 +112,22 @@ impl Disk {
         &self.durable
     }
 
+    pub fn visible(&self) -> &Image {
+        &self.visible
+    }
+
+    /// Makes all completed writes durable, and returns the result.
+    pub fn synced(&mut self) -> &Image {
+        self.sync(self.cached.len());
+        &self.durable
+    }
+
+    /// Changes the content behind the back of the master.
+    pub fn alter(&mut self, change: impl Fn(&mut Image)) {
+        change(&mut self.durable);
+        change(&mut self.visible);
+    }
+
     /// Completes the operations that are due.
     pub fn advance(&mut self) {
         while !self.condition.hangs

@@ -3,12 +3,13 @@
 
 use rand::Rng;
 use rand::rngs::SmallRng;
+use state::level::LEVEL;
 
 use super::{Action, Moment, Plan, Settings, Step, Target, Trigger};
 use crate::shared::random_stream;
 
 /// Kinds of faults with their weights in a plan that has them.
-const WEIGHTS: [(Action, u32); 33] = [
+const WEIGHTS: [(Action, u32); 36] = [
     (Action::Kill, 8),
     (Action::PowerCut, 12),
     (Action::Stop, 4),
@@ -32,6 +33,9 @@ const WEIGHTS: [(Action, u32); 33] = [
     (Action::RollBack, 6),
     (Action::DamageSnapshot, 2),
     (Action::LoseSnapshot, 2),
+    (Action::LoseRow, 4),
+    (Action::CorruptDisk, 4),
+    (Action::Diverge, 4),
     (Action::Add, 3),
     (Action::Remove, 3),
     (Action::Replace, 2),
@@ -114,6 +118,9 @@ fn settings(random: &mut SmallRng) -> Settings {
         append_entries: pick(random, &[2, 8, default.append_entries]),
         snapshot_chunk_bytes: pick(random, &[16_000, 100_000, default.snapshot_chunk_bytes]),
         waiting_writes: pick(random, &[2, 16, default.waiting_writes]),
+        level: pick(random, &[1, LEVEL.into(), LEVEL.into()]),
+        scrub_page_bytes: pick(random, &[2_000, default.scrub_page_bytes]),
+        scrub_pause: pick(random, &[500, 2_000, default.scrub_pause]),
     }
 }
 

@@ -3,6 +3,8 @@
 mod generate;
 mod text;
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 pub use generate::generate;
@@ -60,6 +62,8 @@ pub struct Settings {
     /// Seeds all that the plan leaves open: latencies, the clients' calls, the order of machines and tasks.
     pub schedule: u64,
     pub masters: u64,
+    /// The level of the cluster when the steps begin: 1, or that of this release.
+    pub level: u64,
     /// How long steps may begin and end.
     pub duration: u64,
     /// Clients on each master.
@@ -86,6 +90,8 @@ pub struct Settings {
     pub append_entries: u64,
     pub snapshot_chunk_bytes: u64,
     pub waiting_writes: u64,
+    pub scrub_page_bytes: u64,
+    pub scrub_pause: u64,
 }
 
 impl Default for Settings {
@@ -94,6 +100,7 @@ impl Default for Settings {
         Self {
             schedule: 0,
             masters: 3,
+            level: 1,
             duration: 5_000,
             clients: 1,
             client_pause: 100,
@@ -110,6 +117,8 @@ impl Default for Settings {
             append_entries: limits.append_entries,
             snapshot_chunk_bytes: limits.snapshot_chunk_bytes,
             waiting_writes: limits.waiting_writes as u64,
+            scrub_page_bytes: limits.scrub_page_bytes as u64,
+            scrub_pause: limits.scrub_pause.as_millis() as u64,
         }
     }
 }
@@ -124,6 +133,8 @@ impl Settings {
             append_entries: self.append_entries,
             snapshot_chunk_bytes: self.snapshot_chunk_bytes,
             waiting_writes: self.waiting_writes as usize,
+            scrub_page_bytes: self.scrub_page_bytes as usize,
+            scrub_pause: Duration::from_millis(self.scrub_pause),
         }
     }
 }
@@ -216,6 +227,9 @@ named! {
         RollBack = "roll-back",
         DamageSnapshot = "damage-snapshot",
         LoseSnapshot = "lose-snapshot",
+        LoseRow = "lose-row",
+        CorruptDisk = "corrupt-disk",
+        Diverge = "diverge",
         Add = "add",
         Remove = "remove",
         Replace = "replace",
@@ -243,6 +257,7 @@ impl Action {
             Self::Add | Self::RaiseLevel | Self::Compact => (0, None, false),
             Self::Idle => (0, None, true),
             Self::Clone | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
+            Self::LoseRow | Self::CorruptDisk | Self::Diverge => (1, None, false),
             Self::Remove | Self::Replace | Self::Recover => (1, None, false),
             Self::Kill | Self::PowerCut | Self::Stop | Self::Freeze | Self::PauseVm | Self::Move => (1, None, true),
             Self::HangDisk | Self::FailDisk => (1, None, true),

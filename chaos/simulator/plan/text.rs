@@ -33,6 +33,9 @@ impl Settings {
         if !(1..=7).contains(&masters) {
             return Err("masters must be between 1 and 7".into());
         }
+        if ![1, state::level::LEVEL.into()].contains(&settings.level) {
+            return Err(format!("level must be 1 or {}", state::level::LEVEL));
+        }
         if [
             socket_bytes,
             snapshot_every,
@@ -40,6 +43,7 @@ impl Settings {
             snapshot_chunk_bytes,
             settings.waiting_writes,
             settings.log_bytes,
+            settings.scrub_pause,
         ]
         .contains(&0)
         {

@@ -3,6 +3,7 @@
 //! The bytes do not contain `metadata.resourceVersion`, which only the replicated state machine knows. It is inserted
 //! when an object is sent, so that GET and LIST copy bytes and parse nothing.
 
+mod cached_hash;
 mod parts;
 
 use std::fmt::Write as _;
@@ -13,6 +14,7 @@ use serde_json::Value;
 
 pub use parts::Parts;
 
+use self::cached_hash::CachedHash;
 use crate::{Error, Kind};
 
 /// Initial size of the buffer in which an object is serialized: enough for most pods.
@@ -130,9 +132,16 @@ pub struct Object {
     bytes: Bytes,
     /// Offset after `"metadata":{`, where the resource version is inserted; 0 of a sealed object.
     splice: u32,
+    #[serde(skip)]
+    hash: CachedHash,
 }
 
 impl Object {
+    /// The hash for the digest of the state. Only the first call computes it, so all must pass the same function.
+    pub fn cached_hash(&self, hash: impl FnOnce(&Self) -> u64) -> u64 {
+        self.hash.get_or(|| hash(self))
+    }
+
     /// Makes an object of a canonical value (sorted keys, no nulls, `metadata` present).
     ///
     /// `metadata.resourceVersion` is not stored. A custom resource gets the storage version of its definition.
@@ -189,7 +198,7 @@ impl Object {
         out.push(b'}');
         let splice = u32::try_from(splice).map_err(|_| Error::Malformed("over 4 GiB".into()))?;
         // A copy, because the spare capacity of the buffer would stay in memory as long as the object.
-        Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice })
+        Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice, hash: CachedHash::default() })
     }
 
     /// The stored bytes: canonical JSON without a resource version, unless the object [is sealed](Self::is_sealed).
@@ -215,7 +224,7 @@ impl Object {
     /// The same object with its content sealed.
     pub fn under_seal(&self, number: u32, text: &[u8]) -> Self {
         let bytes = [&number.to_be_bytes()[..], text].concat().into();
-        Self { meta: self.meta.clone(), bytes, splice: 0 }
+        Self { meta: self.meta.clone(), bytes, splice: 0, hash: CachedHash::default() }
     }
 
     /// The content to be sealed, of an object that is not sealed.
@@ -233,7 +242,12 @@ impl Object {
         if splice == 0 || usize::try_from(splice).is_ok_and(|splice| splice >= length) {
             return Err(Error::Malformed("the decrypted content is not an object".into()));
         }
-        Ok(Self { meta: self.meta.clone(), bytes: Bytes::from(content).slice(size_of::<u32>()..), splice })
+        Ok(Self {
+            meta: self.meta.clone(),
+            bytes: Bytes::from(content).slice(size_of::<u32>()..),
+            splice,
+            hash: CachedHash::default(),
+        })
     }
 
     /// Appends the object as JSON with `metadata.resourceVersion`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::metrics::Exposition;
 use base::{Ending, Shutdown, Stopping, TaskGroup};
-use database::{Closed, Owner, Storage};
+use database::{Closed, Corruption, Owner, Storage};
 use futures::future::BoxFuture;
 use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
@@ -18,6 +18,9 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::counters::Counters;
+use crate::integrity::comparison::Comparison;
+use crate::integrity::scrub::Scrub;
+use crate::integrity::{Checkpoints, Damage, Findings, LastKnown, Stage};
 use crate::leadership::leader_contact::LeaderContact;
 use crate::leadership::{Leadership, Tenure, connectivity, election, tenure, transfer};
 use crate::network::followers::Followers;
@@ -36,12 +39,14 @@ use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
-use crate::rollback::{Halt, Handles, Monitor, interrupted_install};
+use crate::rollback::{Halt, Handles, Mark, Monitor, interrupted_install};
 use crate::types::{LogId, Metrics, Payload, Raft};
 use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
+/// Interval between checks whether a refill has ended.
+const REFILL_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Consensus of one master. Dropping it stops everything at once, as a crash would.
 pub struct Consensus {
@@ -49,10 +54,12 @@ pub struct Consensus {
     scope: Shutdown,
     tasks: Mutex<Option<TaskGroup>>,
     closed: Closed,
+    corruption: Corruption,
 }
 
 /// State that all tasks share.
 pub struct Inner {
+    pub cluster: String,
     pub id: u64,
     pub incarnation: u128,
     pub timers: Timers,
@@ -62,6 +69,8 @@ pub struct Inner {
     pub followers: Arc<Followers>,
     pub durability: Arc<Durability>,
     pub monitor: Arc<Monitor>,
+    pub checkpoints: Arc<Checkpoints>,
+    pub findings: Arc<Findings>,
     /// Since its start this master has tried to reach every member.
     pub members_tried: AtomicBool,
     pub applied: watch::Receiver<u64>,
@@ -104,27 +113,31 @@ impl Consensus {
     /// replica is this master's copy of the state.
     ///
     /// # Errors
-    /// [`Error::Timers`]; [`Error::Storage`], [`Error::State`] and [`Error::Record`] when the data on disk is damaged;
-    /// [`Error::Stopped`] when openraft does not start; [`Error::Cloned`] when this master runs elsewhere.
+    /// [`Error::Timers`]; [`Error::Storage`], [`Error::State`], [`Error::Record`] and [`Error::Damaged`] when the data
+    /// on disk is damaged; [`Error::Stopped`] when openraft does not start; [`Error::Cloned`] when this master runs
+    /// elsewhere.
     pub fn start(
         options: Options,
         storage: Storage,
         liveness: Arc<Liveness>,
     ) -> BoxFuture<'static, Result<Started, Error>> {
         Box::pin(async move {
-            let closed = storage.closed();
+            let (closed, corruption) = (storage.closed(), storage.corruption());
             let started = Self::start_with(options, storage, liveness).await;
             // After an error the process ends soon: it would be aborted in the middle of RocksDB's own clean-up.
             if started.is_err() {
                 released(closed).await;
             }
-            started
+            started.map_err(|error| match corruption.found() {
+                Some(reason) if error.damage().is_none() => Error::Damaged(reason.to_owned()),
+                _ => error,
+            })
         })
     }
 
     async fn start_with(options: Options, storage: Storage, liveness: Arc<Liveness>) -> Result<Started, Error> {
         options.timers.check()?;
-        let (scope, closed) = (Shutdown::new(), storage.closed());
+        let (scope, closed, corruption) = (Shutdown::new(), storage.closed(), storage.corruption());
         let (counters, durability) = (Arc::new(Counters::default()), Arc::new(Durability::default()));
         let writer_context = WriterContext {
             storage: storage.clone(),
@@ -147,7 +160,16 @@ impl Consensus {
         .await;
         let (machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
-        let time_ms = machine.time_ms();
+        let (time_ms, checkpoints, findings) = (machine.time_ms(), machine.checkpoints(), Arc::<Findings>::default());
+        let scrub = Scrub {
+            id: options.id,
+            storage: storage.clone(),
+            writer: writer.clone(),
+            state: machine.state(),
+            limits: options.limits,
+            findings: Arc::clone(&findings),
+            counters: Arc::clone(&counters),
+        };
         let loaded_index = *applied.borrow();
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
         let log = LogStore::new(
@@ -198,6 +220,7 @@ impl Consensus {
         let (forwarder, forward_queue) = Forwarder::new();
         let contact_grace = options.timers.grace();
         let inner = Arc::new(Inner {
+            cluster: options.cluster.clone(),
             id: options.id,
             incarnation: options.incarnation,
             timers: options.timers,
@@ -207,6 +230,8 @@ impl Consensus {
             followers,
             durability,
             monitor,
+            checkpoints,
+            findings,
             members_tried: AtomicBool::default(),
             applied,
             replica: Arc::clone(&replica),
@@ -272,8 +297,10 @@ impl Consensus {
             "snapshots",
             snapshots.run(inner.raft.clone(), log, inner.applied.clone(), loaded_index, catching_up),
         );
+        tasks.spawn_critical("comparison", inner.comparison().run());
+        tasks.spawn_critical("scrub", scrub.run());
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), fatal));
-        Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed }), replica))
+        Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed, corruption }), replica))
     }
 
     /// Founds the cluster with this master as its only voter. Does nothing when the log is not empty.
@@ -315,14 +342,15 @@ impl Consensus {
         }
     }
 
-    /// Waits until this master must stop with its data unchanged: [`Error::Diverged`], [`Error::Forked`] or
-    /// [`Error::Cloned`].
+    /// Waits until this master must stop with its data unchanged: [`Error::Diverged`], [`Error::Forked`],
+    /// [`Error::Cloned`] or [`Error::Damaged`].
     pub async fn halted(&self) -> Error {
         let mut halted = self.inner.monitor.halted();
         let halt = halted.wait_for(Option::is_some).await.ok().and_then(|halt| (*halt).clone());
         match halt {
             Some(Halt::Clone(refusal)) => Error::Cloned(refusal),
             Some(Halt::Forked) => Error::Forked,
+            Some(Halt::Damaged(reason)) => Error::Damaged(reason),
             Some(Halt::Diverged) => {
                 let others = self.status().members.into_iter().filter(|member| member.id != self.inner.id);
                 let mut names: Vec<String> = others.map(|member| member.name).collect();
@@ -331,6 +359,29 @@ impl Consensus {
             }
             // Consensus has ended.
             None => std::future::pending().await,
+        }
+    }
+
+    /// [`Error::Damaged`] if the database has reported damage: then that is the cause of a fatal error.
+    pub fn corruption(&self) -> Option<Error> {
+        self.corruption.found().map(|reason| Error::Damaged(reason.to_owned()))
+    }
+
+    /// What this master would need for its repair; `None` while it is being repaired.
+    pub fn last_known(&self) -> Option<LastKnown> {
+        (!self.is_refilling()).then(|| self.inner.last_known())
+    }
+
+    /// Whether this master lacks a part of the state after a repair. It must not serve then.
+    pub fn is_refilling(&self) -> bool {
+        self.inner.monitor.refill_target().is_some()
+    }
+
+    /// Waits until the leader has refilled this master.
+    pub async fn refilled(&self) {
+        let target = self.inner.monitor.refill_target().unwrap_or(0);
+        while self.is_refilling() || *self.inner.applied.borrow() < target {
+            tokio::time::sleep(REFILL_CHECK_EVERY).await;
         }
     }
 
@@ -354,6 +405,11 @@ impl Consensus {
         F: Future<Output = Result<(), Error>>,
     {
         membership::remove_member(&self.inner, id, record, deadline).await
+    }
+
+    /// Changes [`Limits::append_entries`], up to its default. The simulator restores it before it checks liveness.
+    pub fn set_append_entries(&self, entries: u64) {
+        self.inner.monitor.handles().iter().for_each(|handles| handles.log.set_append_entries(entries));
     }
 
     /// Reports whether the disk of this master is nearly full; other masters learn it from the answers to their pings.
@@ -490,6 +546,44 @@ impl Inner {
         });
     }
 
+    /// The damage of a master, also of this one.
+    pub fn damage(&self, id: u64) -> Option<Damage> {
+        if id == self.id && self.monitor.refill_target().is_some() {
+            return Some(Damage { reason: "its damaged data was set aside".into(), stage: Stage::Refilling });
+        }
+        self.findings.damage(id)
+    }
+
+    /// Whether another master may count on this one for its repair.
+    pub fn is_sound(&self) -> bool {
+        let is_halted = self.monitor.halted().borrow().is_some();
+        !is_halted && self.damage(self.id).is_none() && !self.monitor.condition(self.id).rolled_back
+    }
+
+    pub fn last_known(&self) -> LastKnown {
+        let seen = self.raft.metrics().borrow().clone();
+        LastKnown {
+            cluster: self.cluster.clone(),
+            level: self.replica.shared().level(),
+            members: seen.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect(),
+            progress: Mark { term: seen.vote.leader_id().get_term(), committed: seen.last_applied },
+            span: self.monitor.span(),
+        }
+    }
+
+    fn comparison(&self) -> Comparison {
+        Comparison {
+            id: self.id,
+            raft: self.raft.clone(),
+            peers: Arc::clone(&self.peers),
+            replica: Arc::clone(&self.replica),
+            checkpoints: Arc::clone(&self.checkpoints),
+            findings: Arc::clone(&self.findings),
+            monitor: Arc::clone(&self.monitor),
+            counters: Arc::clone(&self.counters),
+        }
+    }
+
     /// The connection to a member.
     pub fn peer(&self, id: u64) -> Option<Arc<Peer>> {
         let metrics = self.raft.metrics();
@@ -592,7 +686,8 @@ fn raft_config(options: &Options) -> Result<Config, Error> {
         election_timeout_min: lease.saturating_sub(1),
         // For this long a follower votes for no other candidate.
         election_timeout_max: lease,
-        max_payload_entries: options.limits.append_entries,
+        // `LogStore` applies a lower limit.
+        max_payload_entries: options.limits.append_entries.max(Limits::default().append_entries),
         // See `snapshot_policy`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

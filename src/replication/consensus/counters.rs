@@ -47,6 +47,10 @@ pub struct Counters {
     pub snapshots_installed: AtomicU64,
     /// Attempts to send a follower entries that it had acknowledged and lost.
     pub refills: AtomicU64,
+    /// Comparisons in which a quorum had the digest of this master.
+    pub comparisons: AtomicU64,
+    /// Passes of the scrub.
+    pub scrubs: AtomicU64,
     /// Requests for the read index.
     pub read_questions: AtomicU64,
 }
@@ -93,6 +97,12 @@ impl Counters {
             ("barque_raft_snapshots_built", "Snapshots built", read(&self.snapshots_built)),
             ("barque_raft_snapshots_installed", "Snapshots installed", read(&self.snapshots_installed)),
             ("barque_raft_refills", "Attempts to send a follower entries that it has lost", read(&self.refills)),
+            (
+                "barque_state_comparisons",
+                "Comparisons in which a quorum had this master's digest",
+                read(&self.comparisons),
+            ),
+            ("barque_state_scrubs", "Passes of the scrub over this master's database", read(&self.scrubs)),
             ("barque_raft_read_questions", "Read index requests", read(&self.read_questions)),
         ];
         for (name, help, value) in counters {

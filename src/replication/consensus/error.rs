@@ -20,6 +20,12 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// The data of this master does not match its digest, its memory or the other masters.
+    #[error(
+        "the data of this master is damaged ({0}): if the other masters are running, empty its data directory and join \
+         it again; otherwise restore a backup, or run `barque master rebuild` to go on with what is left"
+    )]
+    Damaged(String),
     /// Settings that contradict each other.
     #[error("invalid timers: {0}")]
     Timers(String),
@@ -52,6 +58,18 @@ pub enum Error {
          master here, stop it first"
     )]
     Cloned(String),
+}
+
+impl Error {
+    /// What is damaged, if that is the cause. Data that may be from a newer release does not count.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Storage(error) => error.damage(),
+            Self::State(state::Error::Damaged { what, reason }) => Some(format!("{what} is corrupted: {reason}")),
+            Self::Damaged(reason) => Some(reason.clone()),
+            _ => None,
+        }
+    }
 }
 
 fn lost_flags(names: &[String]) -> String {

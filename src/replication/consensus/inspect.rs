@@ -76,6 +76,11 @@ pub fn applied(bytes: &[u8]) -> Result<Option<LogId>, Error> {
     Ok(codec::decode::<Applied>("the applied state", bytes)?.last.map(LogId::from))
 }
 
+/// The record of the last applied entry without its digest, as releases before 0.4.0 write it.
+pub fn without_digest(bytes: &[u8]) -> Result<Vec<u8>, Error> {
+    codec::encode("the applied state", &codec::decode::<Applied>("the applied state", bytes)?)
+}
+
 /// Loads the state from its rows, as a master does at its start; with the last entry that is applied to it.
 pub fn state(storage: &Storage) -> Result<(Option<LogId>, State), Error> {
     state_machine::load(storage, None).map(|(applied, state)| (applied.last.map(LogId::from), state))

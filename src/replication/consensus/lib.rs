@@ -12,6 +12,7 @@
 //! - `replacement`: dead masters whose place another one of their name takes.
 //! - `removal`: masters that leave for good, and are refused from then on.
 //! - `rollback`: masters whose disk went back in time.
+//! - `integrity`: masters whose data is damaged, and their repair.
 //! - `search`: masters that have moved, all at once.
 //! - `recovery`: goes on with a cluster from the state of one master.
 //! - `backup`: the file of a backup.
@@ -31,6 +32,7 @@ mod consensus;
 mod counters;
 mod error;
 pub mod inspect;
+mod integrity;
 mod leadership;
 mod levels;
 mod membership;
@@ -54,6 +56,7 @@ mod tests;
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::Consensus;
 pub use error::Error;
+pub use integrity::{Applicant, Clearance, Damage, Denial, LastKnown, Stage};
 pub use leadership::Leadership;
 pub use network::tls::{TlsDialer, TlsListener, answers};
 pub use network::transport;

@@ -79,6 +79,10 @@ pub struct Limits {
     pub snapshot_chunk_bytes: u64,
     /// Most transactions of one class of origins that wait on the leader; further ones are rejected at once.
     pub waiting_writes: usize,
+    /// Bytes that the scrub reads at once.
+    pub scrub_page_bytes: usize,
+    /// Time before each pass of the scrub.
+    pub scrub_pause: Duration,
 }
 
 impl Default for Limits {
@@ -91,6 +95,8 @@ impl Default for Limits {
             append_entries: 1_024,
             snapshot_chunk_bytes: 1 << 20,
             waiting_writes: 8_192,
+            scrub_page_bytes: 512 << 10,
+            scrub_pause: Duration::from_secs(10),
         }
     }
 }

@@ -1,4 +1,11 @@
-//! Whether enough masters answer for a quorum, in words for clients, logs and the status. Pure.
+//! Whether masters are a quorum; and that too few answer, in words for clients, logs and the status. Pure.
+
+use std::collections::BTreeSet;
+
+/// Whether these masters are a majority of the voters, in a joint configuration of each of its halves.
+pub fn is_quorum(configs: &[BTreeSet<u64>], masters: &BTreeSet<u64>) -> bool {
+    !configs.is_empty() && configs.iter().all(|config| 2 * config.intersection(masters).count() > config.len())
+}
 
 /// Why there is no leader; `missing` says that there is no quorum.
 pub fn why_no_leader(missing: Option<String>) -> String {
@@ -32,6 +39,15 @@ pub fn missing_after_rollback(answering: usize, abstaining: usize, voters: usize
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn joint_configuration_needs_a_majority_of_both_voter_sets() {
+        let configs = [BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
+        assert!(!is_quorum(&configs, &BTreeSet::from([1, 2])));
+        assert!(!is_quorum(&configs, &BTreeSet::from([1, 2, 3])));
+        assert!(is_quorum(&configs, &BTreeSet::from([1, 3, 4])));
+        assert!(is_quorum(&configs[..1], &BTreeSet::from([1, 2])));
+    }
 
     #[test]
     fn lost_quorum_is_distinguished_from_an_election() {

@@ -15,6 +15,7 @@ use state::{Change, Command, Origin, RequestId, State, Transaction};
 
 use crate::raft_storage::state_machine::{self, Applied};
 use crate::raft_storage::writer::table_of;
+use crate::rollback::emptied;
 use crate::types::{Entry, LogId, Membership, Vote};
 use crate::{Error, Member, codec};
 
@@ -48,8 +49,16 @@ impl Remains {
     /// Reads what a master has, with every entry of its log.
     ///
     /// # Errors
-    /// [`Error::Storage`], [`Error::State`] and [`Error::Record`] when it is damaged, or of a newer release.
+    /// [`Error::Storage`], [`Error::State`] and [`Error::Record`] when it is damaged, or of a newer release;
+    /// [`Error::Refused`] in the middle of a repair.
     pub fn read(storage: &Storage) -> Result<Self, Error> {
+        if emptied::is_incomplete(storage)? {
+            return Err(Error::Refused(
+                "this master was being repaired, and has only a part of the state: rebuild from another master, or \
+                 restore a backup"
+                    .into(),
+            ));
+        }
         let (mut applied, mut state) = state_machine::load(storage, None)?;
         let vote: Option<Vote> = storage.vote()?.map(|bytes| codec::decode("the vote", &bytes)).transpose()?;
         let (mut next, mut unapplied) = (applied.last.map_or(0, |last| last.index + 1), 0);

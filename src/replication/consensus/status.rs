@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 use serde::Serialize;
 
 use crate::consensus::Inner;
+use crate::integrity::Damage;
 use crate::leadership::Leadership;
 
 /// Role of a master in Raft.
@@ -54,6 +55,12 @@ pub struct MemberStatus {
     /// Peer address of a clone of it that was refused in the last ten minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_clone: Option<String>,
+    /// The damage that it has found in its own data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<Damage>,
+    /// In the last comparison its state differed from that of this master.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub state_differs: bool,
 }
 
 /// This master's view of the cluster.
@@ -85,6 +92,9 @@ pub struct Status {
     /// This master has lost entries or a vote, and does not vote until it has caught up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
+    /// Index of the entry at which a quorum had the digest of this master, if it did in the last comparison.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agreed_at: Option<u64>,
     /// Whether there is a leader with a quorum, as far as this master can tell.
     pub quorum: bool,
     /// Ids of the other members that last reported a nearly full disk.
@@ -122,6 +132,7 @@ pub fn status(inner: &Inner) -> Status {
     let membership = seen.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let last_log = seen.last_log_index.unwrap_or(0);
+    let round = inner.findings.round();
     let members = membership
         .nodes()
         .map(|(id, member)| {
@@ -150,6 +161,8 @@ pub fn status(inner: &Inner) -> Status {
                 rolled_back: condition.rolled_back,
                 diverged: condition.diverged,
                 refused_clone: condition.refused_clone,
+                damage: inner.damage(*id),
+                state_differs: round.differing.contains(id),
             }
         })
         .collect();
@@ -166,6 +179,7 @@ pub fn status(inner: &Inner) -> Status {
         changing: membership.get_joint_config().len() > 1,
         outdated_address: inner.outdated_address.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         rolled_back: inner.monitor.condition(inner.id).rolled_back,
+        agreed_at: round.verdict.filter(|(_, agrees)| *agrees).map(|(index, _)| index),
         quorum: leader.is_some(),
         members_with_disk_pressure: membership
             .nodes()

@@ -11,6 +11,9 @@ use state::{Command, Committed, Refusal};
 
 use crate::raft_storage::snapshot_file::SnapshotFile;
 
+/// No master has this id.
+pub const NO_MASTER: u64 = 0;
+
 /// A master as a member of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

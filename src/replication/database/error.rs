@@ -39,7 +39,7 @@ pub enum Error {
         /// The master that tried to use it.
         wanted: Owner,
     },
-    /// Durable data is missing or changed. Never repaired silently: a vote or an acknowledged write may be among it.
+    /// Durable data is missing or changed. Never ignored: a vote or an acknowledged write may be among it.
     #[error(
         "{place} is corrupted ({reason}): restore it; or, if the other masters are running, empty this master's whole \
          data directory, including master.json and its keys, and join it again; if no master starts, rebuild from the \
@@ -62,6 +62,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// For [`Error::Damaged`]: the file and what was found, without the remedy.
+    pub fn damage(&self) -> Option<String> {
+        let Self::Damaged { place, reason } = self else { return None };
+        Some(format!("{} is corrupted: {reason}", place.display()))
+    }
+
     /// Classifies an error of RocksDB, which names the file in its text where it knows one.
     pub(crate) fn from_rocks(dir: &std::path::Path, doing: &str, error: &rocksdb::Error) -> Self {
         let (text, place) = (error.to_string(), dir.to_owned());

@@ -9,6 +9,7 @@
 mod batch;
 mod claim;
 mod closed;
+mod corruption;
 pub mod engine;
 mod error;
 pub mod files;
@@ -18,6 +19,7 @@ mod paced;
 mod raft_log;
 mod rocks;
 mod rows;
+mod scrub;
 pub mod snapshot;
 mod storage;
 
@@ -26,9 +28,12 @@ mod tests;
 
 pub use batch::{Batch, Durability, Table};
 pub use closed::Closed;
+pub use corruption::Corruption;
 pub use error::Error;
 pub use folder::FORMAT;
 pub use owner::Owner;
 pub use paced::PacedFile;
 pub use rocks::copy::copy;
+pub use rocks::replace::{complete as complete_replacement, replace};
+pub use scrub::Page;
 pub use storage::{CompactionSpace, Storage};

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use crate::batch::{Batch, Durability, Operation};
 use crate::closed::{Closed, ClosedOnDrop};
+use crate::corruption::{Corruption, Observed};
 use crate::engine::{APPLIED_KEY, Change, Engine, Family, PROGRESS_KEY, PURGED_KEY, VOTE_KEY};
 use crate::error::Error;
 use crate::files::{Files, LocalFiles};
@@ -21,7 +22,7 @@ pub struct Storage {
 }
 
 pub(crate) struct Inner {
-    pub engine: Arc<dyn Engine>,
+    engine: Observed,
     pub dir: PathBuf,
     /// Prefix of the rows' keys; replacing the whole state writes under the next generation and then switches to it.
     pub generation: AtomicU32,
@@ -102,7 +103,7 @@ impl Storage {
         syncs_batches: bool,
     ) -> Result<Self, Error> {
         let inner = Inner {
-            engine,
+            engine: Observed(engine, Corruption::default()),
             dir: dir.to_owned(),
             generation: AtomicU32::new(0),
             snapshots: Snapshots::open(files, &dir.join(SNAPSHOT_FOLDER))?,
@@ -122,6 +123,11 @@ impl Storage {
     /// For waiting until the data folder is released.
     pub fn closed(&self) -> Closed {
         self.inner.closed.0.clone()
+    }
+
+    /// For asking whether a read or write has met damage.
+    pub fn corruption(&self) -> Corruption {
+        self.inner.engine.1.clone()
     }
 
     /// The snapshot files, beside the database.
@@ -170,7 +176,7 @@ impl Storage {
     }
 
     pub(crate) fn engine(&self) -> &dyn Engine {
-        &*self.inner.engine
+        &self.inner.engine
     }
 }
 

@@ -15,9 +15,10 @@ use imbl::OrdMap;
 use objects::{Key, Resource, Sealer};
 use serde::{Deserialize, Serialize};
 
+use crate::digest::Sum;
 use crate::event::{Event, EventKind};
 use crate::journal::Note;
-use crate::rows::ObjectRow;
+use crate::rows::{self, ObjectRow};
 use crate::state::Objects;
 use crate::{Error, Revision, Row, Stored, Table, Write, command, level};
 
@@ -58,12 +59,21 @@ impl HistoryRow {
             deleted: event.kind == EventKind::Deleted,
             previous: event.previous.as_deref().map(ObjectRow::of),
         };
-        let sealed = row.previous.as_ref().is_some_and(|previous| previous.object.is_sealed());
-        let value = match note {
-            Some(note) => command::encode(command::format_of_level(level::JOURNAL), Self::WHAT, &(row, note))?,
-            None => command::encode(command::format(sealed), Self::WHAT, &row)?,
-        };
-        Ok(Row { table: Table::History, key: row_key(event.revision()), value })
+        Ok(Row { table: Table::History, key: row_key(event.revision()), value: row.value(note)? })
+    }
+
+    fn value(self, note: Option<Note>) -> Result<Vec<u8>, Error> {
+        let sealed = self.previous.as_ref().is_some_and(|previous| previous.object.is_sealed());
+        match note {
+            Some(note) => command::encode(command::format_of_level(level::JOURNAL), Self::WHAT, &(self, note)),
+            None => command::encode(command::format(sealed), Self::WHAT, &self),
+        }
+    }
+
+    /// What the row of an event holds, for the digest. What the event wrote may have been rewritten since.
+    fn content(event: &Event) -> impl Serialize {
+        let previous = event.previous.as_deref().map(ObjectRow::content);
+        (event.revision(), event.at_ms, event.key(), event.kind == EventKind::Deleted, previous)
     }
 
     fn decode(value: &[u8]) -> Result<(Self, Option<Note>), Error> {
@@ -75,6 +85,12 @@ impl HistoryRow {
     }
 }
 
+/// The value of a row without the journal's note; `None` unless it has one.
+pub(crate) fn without_note(value: &[u8]) -> Option<Vec<u8>> {
+    let (row, note) = HistoryRow::decode(value).ok()?;
+    note.and_then(|_| row.value(None).ok())
+}
+
 /// The journal's notes with their events, the newest first.
 type Notes = Vec<(Arc<Event>, Note)>;
 
@@ -84,6 +100,7 @@ pub(crate) struct History {
     by_resource: OrdMap<Resource, OrdMap<Revision, Arc<Event>>>,
     order: OrdMap<Revision, Resource>,
     weight: u64,
+    pub sum: Sum,
     /// The newest compacted revision.
     pub compacted: Revision,
 }
@@ -98,6 +115,7 @@ impl History {
 
     fn insert(&mut self, event: Arc<Event>) {
         self.weight += event.weight();
+        self.sum.add(&HistoryRow::content(&event));
         let resource = event.key().resource.clone();
         self.order.insert(event.revision(), resource.clone());
         self.by_resource.entry(resource).or_default().insert(event.revision(), event);
@@ -121,6 +139,7 @@ impl History {
                 && let Some(event) = events.remove(&revision)
             {
                 self.weight -= event.weight();
+                self.sum.subtract(&HistoryRow::content(&event));
             }
             writes.push(Write::Delete { table: Table::History, key: row_key(revision) });
         }
@@ -153,12 +172,13 @@ impl History {
         due
     }
 
-    /// The rows that keep this history; `note` gives the journal's note on a revision.
-    pub fn rows<'a>(
+    /// The rows of this history after a key; `note` gives the journal's note on a revision.
+    pub fn rows<'a, N: Fn(Revision) -> Option<Note>>(
         &'a self,
-        note: impl Fn(Revision) -> Option<Note> + 'a,
-    ) -> impl Iterator<Item = Result<Row, Error>> + 'a {
-        self.order.iter().filter_map(move |(revision, resource)| {
+        after: &[u8],
+        note: N,
+    ) -> impl Iterator<Item = Result<Row, Error>> + use<'a, N> {
+        self.order.range(Revision(rows::numbers_after(after).start)..).filter_map(move |(revision, resource)| {
             Some(HistoryRow::encode(self.by_resource.get(resource)?.get(revision)?, note(*revision)))
         })
     }

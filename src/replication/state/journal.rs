@@ -21,6 +21,7 @@ pub(crate) use self::entry::Note;
 pub use self::entry::{Entry, Verb};
 pub(crate) use self::rows::is_row;
 use crate::command::Origin;
+use crate::digest::Sum;
 use crate::error::Error;
 use crate::event::{Event, EventKind};
 use crate::rows::{Table, Write};
@@ -70,6 +71,7 @@ pub struct Journal {
     /// The entries that have the content of a Secret.
     secrets: OrdSet<Revision>,
     bytes: u64,
+    sum: Sum,
     /// The newest entry that was dropped for its age, or for the size of the whole journal.
     trimmed: Revision,
     /// The newest revision that the history has compacted.
@@ -96,6 +98,11 @@ impl Journal {
     /// A copy for readers.
     pub(crate) fn reader_copy(&self) -> Self {
         Self { by_key: Arc::default(), ..self.clone() }
+    }
+
+    /// Its part of the state's digest.
+    pub(crate) fn content(&self) -> (Sum, Revision) {
+        (self.sum, self.trimmed)
     }
 
     /// The newest entry that [`Journal::trim`] has dropped.
@@ -198,6 +205,7 @@ impl Journal {
     fn insert(&mut self, entry: Entry, writes: &mut Vec<Write>) {
         let (revision, bytes) = (entry.revision, entry.bytes());
         self.bytes += bytes;
+        self.sum.add(&entry.content());
         if entry.has_secret() {
             self.secrets.insert(revision);
         }
@@ -242,6 +250,7 @@ impl Journal {
 
     fn subtract(&mut self, entry: &Entry) {
         self.bytes -= entry.bytes();
+        self.sum.subtract(&entry.content());
         if entry.has_secret() {
             self.secrets.remove(&entry.revision);
         }

@@ -8,12 +8,13 @@
 
 /// The newest level that this release knows. Each one is described here, with the first release that has it.
 ///
-/// A level that has been released never changes: a new command, format or rule needs the next one, level 3. A release
+/// A level that has been released never changes: a new command, format or rule needs the next one. A release
 /// that adds none keeps the level of the one before it.
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-pub const LEVEL: u32 = 2;
+/// 3. Release 0.4.0: [`DIGESTS`].
+pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
 pub const NETWORK_POLICIES: u32 = 2;
@@ -26,6 +27,10 @@ pub const POD_ENCRYPTION: u32 = 2;
 
 /// The level from which the journal is kept. Older masters can read neither its rows nor the origin of an edit.
 pub const JOURNAL: u32 = 2;
+
+/// The level from which masters store and compare the digests of their states, and repair themselves. Older masters have
+/// no digest.
+pub const DIGESTS: u32 = 3;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

@@ -1,9 +1,10 @@
 //! The replicated state machine: all objects of a cluster, their history, and how a committed command changes them.
 //!
 //! Deterministic and synchronous. Time, uids and random numbers arrive inside the command, so that every master that
-//! applies the same log holds the same state, byte for byte ([`State::chain`] proves it).
+//! applies the same log holds the same state, byte for byte. [`State::digest`] shows whether it does.
 
 pub mod command;
+mod digest;
 pub mod error;
 mod event;
 pub mod history;
@@ -13,12 +14,15 @@ pub mod level;
 mod lookup;
 mod requests;
 pub mod rows;
+pub mod scrub;
 mod sizes;
 mod state;
 pub mod stored;
 mod view_cache;
 mod visits;
 
+#[cfg(test)]
+mod digest_tests;
 #[cfg(test)]
 mod index_tests;
 #[cfg(test)]

@@ -8,7 +8,8 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::command::FORMAT;
-use crate::{Committed, Error, Refusal, RequestId, Row, Table, Write, command};
+use crate::digest::Sum;
+use crate::{Committed, Error, Refusal, RequestId, Row, Table, Write, command, rows};
 
 /// Most answers kept: ten seconds at the highest rate that is aimed at, longer than any retry lasts.
 const ANSWERS_MAX: usize = 65_536;
@@ -29,6 +30,7 @@ struct Answered {
 pub(crate) struct Requests {
     by_sequence: OrdMap<u64, Answered>,
     sequences: OrdMap<RequestId, u64>,
+    pub sum: Sum,
 }
 
 impl Requests {
@@ -49,14 +51,14 @@ impl Requests {
         let answered = Answered { id, at_ms, answer: answer.clone() };
         let value = command::encode(FORMAT, "a request row", &answered)?;
         let mut writes = vec![Write::Put(Row { table: Table::Requests, key: row_key(sequence), value })];
-        self.by_sequence.insert(sequence, answered);
-        self.sequences.insert(id, sequence);
+        self.insert(sequence, answered);
         while let Some((oldest, answered)) = self.by_sequence.get_min() {
             let (oldest, id) = (*oldest, answered.id);
             let old = answered.at_ms.saturating_add(AGE_MS_MAX) < at_ms;
             if oldest == sequence || !(old || self.by_sequence.len() > ANSWERS_MAX) {
                 break;
             }
+            self.sum.subtract(&(oldest, answered));
             self.by_sequence.remove(&oldest);
             self.sequences.remove(&id);
             writes.push(Write::Delete { table: Table::Requests, key: row_key(oldest) });
@@ -64,8 +66,15 @@ impl Requests {
         Ok(writes)
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = Result<Row, Error>> + '_ {
-        self.by_sequence.iter().map(|(sequence, answered)| {
+    fn insert(&mut self, sequence: u64, answered: Answered) {
+        self.sum.add(&(sequence, &answered));
+        self.sequences.insert(answered.id, sequence);
+        self.by_sequence.insert(sequence, answered);
+    }
+
+    /// The rows after this key.
+    pub fn rows(&self, after: &[u8]) -> impl Iterator<Item = Result<Row, Error>> + use<'_> {
+        self.by_sequence.range(rows::numbers_after(after)).map(|(sequence, answered)| {
             command::encode(FORMAT, "a request row", answered).map(|value| Row {
                 table: Table::Requests,
                 key: row_key(*sequence),
@@ -82,9 +91,7 @@ impl Requests {
                 .try_into()
                 .map(u64::from_be_bytes)
                 .map_err(|_| Error::Damaged { what: "a request row", reason: "its key is short".into() })?;
-            let answered: Answered = command::decode("a request row", &value)?;
-            requests.sequences.insert(answered.id, sequence);
-            requests.by_sequence.insert(sequence, answered);
+            requests.insert(sequence, command::decode("a request row", &value)?);
         }
         Ok(requests)
     }

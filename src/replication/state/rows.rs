@@ -4,7 +4,7 @@ use objects::{Key, Object};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use crate::{Error, Revision, Stored, command};
+use crate::{Error, Revision, Stored, command, digest};
 
 /// Which part of the state a row belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,6 +88,11 @@ impl ObjectRow {
         command::encode(command::format_of_object(&self.key, &self.object), "an object row", self)
     }
 
+    /// The same fields, for the digest.
+    pub fn content(stored: &Stored) -> (&Key, Revision, Revision, u64) {
+        (&stored.key, stored.created, stored.revision, digest::of_object(&stored.object))
+    }
+
     pub fn into_stored(self) -> Stored {
         Stored::new(self.key, self.object, self.created, self.revision)
     }
@@ -101,6 +106,17 @@ pub(crate) fn object_key(key: &Key) -> Vec<u8> {
         bytes.push(0);
     }
     bytes
+}
+
+/// The object that a row key names.
+pub(crate) fn key_of_object(row_key: &[u8]) -> Option<Key> {
+    let mut parts = std::str::from_utf8(row_key).ok()?.split('\0');
+    Some(Key::new(parts.next()?, parts.next()?, parts.next()?))
+}
+
+/// The numbers whose row keys, eight bytes in big-endian order, follow `after`. That is such a key, or empty.
+pub(crate) fn numbers_after(after: &[u8]) -> std::ops::RangeFrom<u64> {
+    after.try_into().map_or(0, |bytes| u64::from_be_bytes(bytes).saturating_add(1))..
 }
 
 #[cfg(test)]

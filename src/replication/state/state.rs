@@ -1,9 +1,11 @@
 //! State of the cluster, and the application of committed commands to it.
 //!
 //! The state includes a hash chain over all changes, which each master reports at `/barque/v1/status`. Different chains
-//! at the same revision mean that masters have diverged. The chain covers each object's bytes: hashing only a checksum
-//! would be a weaker check, and the full hash costs about 4%.
+//! at the same revision mean that masters have applied different changes. The chain covers each object's bytes: hashing
+//! only a checksum would be a weaker check, and the full hash costs about 4%. It does not show what a master has lost
+//! since; [`State::digest`] does.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -13,6 +15,7 @@ use ring::digest;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{self, Change, Command, Committed, Origin, Precondition, Refusal, Token, Transaction};
+use crate::digest::Sum;
 use crate::event::{Event, EventKind};
 use crate::history::{History, HistoryLimits};
 use crate::index::Index;
@@ -43,6 +46,7 @@ pub(crate) type Objects = OrdMap<Arc<Key>, Arc<Stored>>;
 #[derive(Clone, Default)]
 pub struct State {
     objects: Objects,
+    objects_sum: Sum,
     index: Index,
     visits: Visits,
     sizes: Sizes,
@@ -91,6 +95,7 @@ impl State {
     pub fn reader_copy(&self) -> Self {
         let Self {
             objects,
+            objects_sum,
             index,
             visits,
             sizes,
@@ -105,6 +110,7 @@ impl State {
         } = self;
         Self {
             objects: objects.clone(),
+            objects_sum: *objects_sum,
             index: index.clone(),
             visits: visits.clone(),
             sizes: sizes.clone(),
@@ -117,6 +123,11 @@ impl State {
             level: *level,
             sealer: sealer.clone(),
         }
+    }
+
+    /// A [reader's copy](Self::reader_copy) that has all rows, and so the same digest.
+    pub fn complete_copy(&self) -> Self {
+        Self { requests: self.requests.clone(), ..self.reader_copy() }
     }
 
     /// Seals and opens objects; `None` where nothing is sealed.
@@ -142,6 +153,13 @@ impl State {
     /// Hash chain over all changes, in order. Masters at the same revision must have the same.
     pub fn chain(&self) -> [u8; 32] {
         self.chain
+    }
+
+    /// A hash of all contents: objects, history, journal and the answers to recent requests. Masters that have applied
+    /// the same entry must have the same. It takes constant time, and has no meaning for a reader's copy.
+    pub fn digest(&self) -> u64 {
+        let machine = (self.revision, self.history.compacted, self.tenure, self.chain);
+        crate::digest::hash(&(machine, self.objects_sum, self.history.sum, self.journal.content(), self.requests.sum))
     }
 
     /// The level of the cluster: commands, formats and rules of later ones have not begun (see [`level`](crate::level)).
@@ -397,6 +415,7 @@ impl State {
             (Change::Put { object, .. }, _) => {
                 let created = previous.as_ref().map_or(revision, |previous| previous.created);
                 let stored = Stored::new(Key::clone(key), Arc::clone(object), created, revision);
+                previous.iter().for_each(|previous| self.objects_sum.subtract(&ObjectRow::content(previous)));
                 (
                     if previous.is_some() { EventKind::Updated } else { EventKind::Created },
                     self.store(key, stored, applied)?,
@@ -404,10 +423,12 @@ impl State {
             }
             (Change::Rewrite { object, .. }, Some(previous)) => {
                 let stored = Stored::new(Key::clone(key), Arc::clone(object), previous.created, previous.revision);
+                self.objects_sum.subtract(&ObjectRow::content(previous));
                 return Ok(self.store(key, stored, applied)?.revision);
             }
             (Change::Delete { .. }, Some(previous)) => {
                 applied.writes.push(Write::Delete { table: Table::Objects, key: rows::object_key(key) });
+                self.objects_sum.subtract(&ObjectRow::content(previous));
                 self.remove(key);
                 (EventKind::Deleted, Arc::new(previous.at(revision)))
             }
@@ -456,6 +477,7 @@ impl State {
         let value = ObjectRow::of(&stored).encode()?;
         applied.writes.push(Write::Put(Row { table: Table::Objects, key: rows::object_key(&stored.key), value }));
         self.learn(&stored)?;
+        self.objects_sum.add(&ObjectRow::content(&stored));
         self.insert(key, &stored);
         Ok(stored)
     }
@@ -507,14 +529,25 @@ impl State {
 
     /// All rows of the state, for a snapshot.
     pub fn rows(&self) -> impl Iterator<Item = Result<Row, Error>> + '_ {
-        let objects = self.objects.iter().map(|(key, stored)| {
-            ObjectRow::of(stored).encode().map(|value| Row { table: Table::Objects, key: rows::object_key(key), value })
-        });
-        objects
-            .chain(self.history.rows(|revision| self.journal.note(revision)))
-            .chain(self.journal.rows())
-            .chain(self.requests.rows())
-            .chain(std::iter::once_with(|| self.machine_row()))
+        Table::ALL.into_iter().flat_map(|table| self.rows_after(table, &[]))
+    }
+
+    /// The rows of a table in the order of their keys, after the key of a row or from the beginning.
+    pub(crate) fn rows_after(&self, table: Table, after: &[u8]) -> Box<dyn Iterator<Item = Result<Row, Error>> + '_> {
+        match table {
+            Table::Objects => {
+                let start = rows::key_of_object(after).map_or(Bound::Unbounded, Bound::Excluded);
+                Box::new(self.objects.range::<_, Key>((start, Bound::Unbounded)).map(move |(key, stored)| {
+                    ObjectRow::of(stored).encode().map(|value| Row { table, key: rows::object_key(key), value })
+                }))
+            }
+            Table::History if journal::is_row(after) => Box::new(self.journal.rows(after)),
+            Table::History => Box::new(
+                self.history.rows(after, |revision| self.journal.note(revision)).chain(self.journal.rows(after)),
+            ),
+            Table::Requests => Box::new(self.requests.rows(after)),
+            Table::Machine => Box::new((after < MACHINE_KEY).then(|| self.machine_row()).into_iter()),
+        }
     }
 
     /// Rebuilds a state from its rows, in any order; `sealer` opens its sealed objects.
@@ -534,6 +567,7 @@ impl State {
                     stored.key = Key::clone(&key);
                     let stored = stored.with_sealer(state.sealer.as_ref());
                     state.learn(&stored)?;
+                    state.objects_sum.add(&ObjectRow::content(&stored));
                     state.insert(&key, &Arc::new(stored));
                 }
                 Table::History if journal::is_row(&row.key) => entries.push(row),

@@ -18,19 +18,19 @@ fn object(name: &str, data: &str) -> Arc<Object> {
     Arc::new(Object::new(kind, &value).expect("object"))
 }
 
-fn key(name: &str) -> Key {
+pub(crate) fn key(name: &str) -> Key {
     Key::new("configmaps", "d", name)
 }
 
-fn put(name: &str, data: &str) -> Change {
+pub(crate) fn put(name: &str, data: &str) -> Change {
     Change::Put { key: key(name), object: object(name, data) }
 }
 
-fn delete(name: &str) -> Change {
+pub(crate) fn delete(name: &str) -> Change {
     Change::Delete { key: key(name) }
 }
 
-fn transaction(id: u128, preconditions: Vec<Precondition>, changes: Vec<Change>) -> Transaction {
+pub(crate) fn transaction(id: u128, preconditions: Vec<Precondition>, changes: Vec<Change>) -> Transaction {
     Transaction {
         id: RequestId(id),
         origin: Origin::Client("t".into()),
@@ -40,14 +40,14 @@ fn transaction(id: u128, preconditions: Vec<Precondition>, changes: Vec<Change>)
     }
 }
 
-fn apply(state: &mut State, index: u64, transactions: Vec<Transaction>) -> Applied {
+pub(crate) fn apply(state: &mut State, index: u64, transactions: Vec<Transaction>) -> Applied {
     let command = Command::Transact(transactions);
     let command = Command::decode(&command.encode().expect("encodes")).expect("decodes");
     state.apply(index, &command).expect("applies")
 }
 
 /// A state of some changes: creates a, b; updates a twice; deletes b.
-fn lived() -> State {
+pub(crate) fn lived() -> State {
     let mut state = State::default();
     apply(&mut state, 1, vec![transaction(1, vec![], vec![put("a", "1"), put("b", "1")])]);
     apply(
@@ -59,7 +59,7 @@ fn lived() -> State {
     state
 }
 
-fn reloaded(state: &State) -> State {
+pub(crate) fn reloaded(state: &State) -> State {
     State::load(state.rows().map(|row| row.expect("row")), state.sealer().cloned()).expect("loads")
 }
 
@@ -80,7 +80,7 @@ fn shown(state: &State) -> String {
                 .collect()
         })
         .unwrap_or_default();
-    format!("{} {} {:?} {objects:?} {events:#?}", state.revision(), state.compacted(), state.chain())
+    format!("{} {} {:?} {} {objects:?} {events:#?}", state.revision(), state.compacted(), state.chain(), state.digest())
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn tracked_size_equals_a_recount() {
 #[test]
 fn corruption_is_distinguished_from_a_newer_format() {
     assert!(matches!(Command::decode(&[]), Err(Error::Damaged { .. })));
-    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 3, .. })));
+    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 4, .. })));
     assert!(matches!(Command::decode(&[1, 0, 255]), Err(Error::Damaged { .. })));
     // A text that says it is longer than any memory.
     let endless = [1, 0, 1, 1, 0, 253, 255, 255, 50, 204, 0, 1, 253, 3, 9, 254, 204];

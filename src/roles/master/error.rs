@@ -91,6 +91,14 @@ pub enum Error {
     /// The replicated log failed while the master ran; the process must end.
     #[error("the replicated log has failed: {0}")]
     Log(String),
+    /// Its data is damaged, and the others cannot refill it.
+    #[error("{error}. It was not repaired automatically, because {why}")]
+    NotRepaired {
+        /// The damage.
+        error: Box<Error>,
+        /// Why not.
+        why: &'static str,
+    },
     /// The others have removed this master.
     #[error(
         "this master was removed from the cluster: disable its service and empty {0}. To add it back, join it again"
@@ -106,6 +114,15 @@ impl Error {
     pub(crate) fn file(action: &'static str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::File { action, path, source }
+    }
+
+    /// What is damaged in the master's data, if that is the cause.
+    pub(crate) fn damage(&self) -> Option<String> {
+        match self {
+            Self::Storage(error) => error.damage(),
+            Self::Consensus(error) => error.damage(),
+            _ => None,
+        }
     }
 
     /// Whether the master must stay stopped until an operator has acted.

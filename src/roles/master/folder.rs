@@ -92,7 +92,7 @@ fn has_keys(dir: &Path) -> Result<bool, Error> {
 }
 
 /// Whether a data folder has any part of a database.
-fn has_data(folder: &Path) -> Result<bool, Error> {
+pub fn has_data(folder: &Path) -> Result<bool, Error> {
     match fs::read_dir(folder) {
         Ok(mut entries) => {
             Ok(entries.any(|entry| !entry.is_ok_and(|entry| !Storage::owns(&entry.file_name().to_string_lossy()))))

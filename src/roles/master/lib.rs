@@ -25,6 +25,7 @@ mod quorum;
 mod rebuild;
 mod record;
 mod removal;
+mod repair;
 mod restore;
 mod state_size;
 mod survivors;
@@ -43,7 +44,7 @@ use identity::Authority;
 use identity::epoch::founded_as;
 use store::{Liveness, Proposer, Store};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 pub use api_address::check_new_api_address;
@@ -159,215 +160,261 @@ pub fn run_with(
     stopping: Stopping,
 ) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
-        let api_listener = bind("API", options.api.listen).await?;
-        let peers_listener = bind("peers", options.peers.listen).await?;
-        if !options.dir.join(record::FILE).exists() {
-            folder::check_unused(&options.dir)?;
+        let mut up = Some(up);
+        while let Err(error) = Box::pin(serve(&options, overrides, &mut up, &stopping)).await {
+            Box::pin(repair::run(&options, error, &stopping)).await?;
+            if stopping.is_stopping() {
+                break;
+            }
         }
-        // Before a cluster is founded or joined: a master that cannot write its audit log must not start.
-        let log = audit::Log::open(options.audit.clone())?;
-        let (mut record, authority) = match record::load(&options.dir)? {
-            Some(known) => known,
-            None => bootstrap::found_or_join(&options, None).await?,
-        };
-        if record.removed {
-            return Err(Error::Removed(options.dir.clone()));
-        }
-        let authority = Arc::new(authority);
-        let certificates = certificates::Certificates::issue(&authority, &record, &options)?;
-
-        let (fatal, mut failed) = tokio::sync::mpsc::channel::<String>(1);
-        record::complete_replacement(&options.dir, &mut record)?;
-        let data = options.dir.join(record::DATA);
-        if record.begun {
-            Storage::must_exist(&data)?;
-        }
-        let seal = Arc::new(authority.signing_seal()?);
-        let data_keys = Arc::new(authority.data_keys()?);
-        let authorities = authorities::Authorities::new(
-            &options.dir,
-            Arc::clone(&authority),
-            certificates.clone(),
-            Arc::clone(&seal),
-            Arc::clone(&data_keys),
-        )?;
-        let hearing = Arc::clone(&authorities);
-        let storage = (overrides.open)(&data)?;
-        let compaction = storage.compaction_space();
-        record::remove_leftover(&options.dir);
-        let liveness = Arc::new(Liveness::default());
-        let member = Member {
-            name: options.name.clone(),
-            peer: options.peers.advertise.clone(),
-            api: format!("https://{}", options.api.advertise),
-        };
-        let (consensus, replica) = Consensus::start(
-            consensus::Options {
-                cluster: record.cluster.clone(),
-                id: record.id,
-                member,
-                other_masters: options.other_masters.clone(),
-                listener: Box::new(TlsListener::new(peers_listener, certificates.peer_server.clone())),
-                dialer: Arc::new(TlsDialer(certificates.peer_client.clone())),
-                timers: options.timers.clone(),
-                limits: Limits { snapshot_every: options.snapshot_every, ..Limits::default() },
-                incarnation: base::random::u128(),
-                sealer: Some(data_keys.clone()),
-                announced: Arc::new(move |message| hearing.hear(message)),
-                fatal: Arc::new(move |reason: String| {
-                    // A full channel already holds a reason to end.
-                    let _ = fatal.try_send(reason);
-                }),
-            },
-            storage,
-            Arc::clone(&liveness),
-        )
-        .await?;
-        if let Err(error) = begin(&options.dir, &mut record, &consensus).await {
-            // Its threads use the data folder, and the process is about to end.
-            consensus.shutdown().await;
-            return Err(error);
-        }
-        let store = Store::new(replica, (overrides.proposer)(consensus.clone())).limited_to(options.state_bytes_max);
-        let observed = Arc::new(controllers::ControllerStatus::default());
-        let disk = disk::Disk::of(&data);
-        let backups = backups::Backups::new(
-            &options.dir,
-            &options.name,
-            options.backups.clone(),
-            Arc::clone(&consensus),
-            Arc::clone(&disk),
-            (&record, Arc::clone(&authority)),
-        );
-        let monitor = health::Monitor::new(
-            &options.dir,
-            &options.name,
-            options.backups.clone(),
-            store.clone(),
-            Arc::clone(&authority),
-            certificates.clone(),
-        );
-        let holder = api_address::Holder::new(
-            &record.cluster,
-            options.api.listen,
-            store.clone(),
-            certificates.clone(),
-            Arc::clone(&authority),
-        );
-        let serving = cluster::Serving::new(
-            Arc::clone(&consensus),
-            store.clone(),
-            Arc::clone(&authorities),
-            Arc::clone(&observed),
-            &certificates,
-            Arc::clone(&holder),
-            (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&monitor)),
-        );
-
-        // The API server stops after scheduler and controllers: while leadership is transferred, requests in flight still
-        // reach a leader.
-        let leading = stopping.child();
-        let api = base::Shutdown::new();
-        let service_ranges = vec![options.network.services];
-        let api_options = apiserver::Options { audit: Some(log), service_ranges, ..apiserver::Options::default() };
-        let cluster = Arc::clone(&serving) as Arc<dyn apiserver::Cluster>;
-        let registry = apiserver::new_registry(&api_options, store.clone(), Arc::clone(&cluster));
-        let tenure = base::task::spawn(
-            "tenure",
-            tenure::run(tenure::Dependencies {
-                leadership: consensus.leadership(),
-                store: store.clone(),
-                consensus: Arc::clone(&consensus),
-                liveness,
-                node_grace: options.node_grace,
-                network: options.network,
-                observed,
-                published: authorities.published(),
-                registry: Arc::clone(&registry),
-                seal,
-                data_keys,
-                authority: Arc::clone(&authority),
-                stopping: leading.stopping(),
-            }),
-        );
-        let renewal = base::task::spawn(
-            "certificates",
-            certificates.clone().keep_fresh(Arc::clone(&authority), stopping.clone()),
-        );
-        let naming = base::task::spawn(
-            "service-address",
-            certificates.clone().follow_network(Arc::clone(&authority), store.clone(), stopping.clone()),
-        );
-        let following = base::task::spawn("authorities", authorities.follow(store.clone(), stopping.clone()));
-        let comparison =
-            base::task::spawn("network", network::compare(options.network, store.clone(), stopping.clone()));
-        let saving = base::task::spawn("backups", backups.keep(record.id, stopping.clone()));
-        let losses = base::task::spawn("quorum", quorum::watch(Arc::clone(&consensus), stopping.clone()));
-        let monitoring = base::task::spawn("health", monitor.run(Arc::clone(&consensus), stopping.clone()));
-        let state_size = base::task::spawn("state-size", state_size::watch(store.clone(), stopping.clone()));
-        let room = base::task::spawn(
-            "disk",
-            disk::watch(disk, compaction, Arc::clone(&consensus), store.clone(), stopping.clone()),
-        );
-        // It stops last: open connections need its rules while they drain.
-        let address = base::Shutdown::new();
-        let holding =
-            base::task::spawn("api-address", Arc::clone(&holder).run(consensus.leadership(), address.stopping()));
-        let served = base::task::spawn(
-            "api",
-            apiserver::serve(
-                api_options,
-                api_listener,
-                certificates.api_server.clone(),
-                registry,
-                cluster,
-                api.stopping(),
-            ),
-        );
-        let mut served = std::pin::pin!(served.join());
-        let (id, cluster) = (record.id, &record.cluster);
-        info!(master = %options.name, id, api = %options.api.advertise, %cluster, "master is ready");
-        // The receiver may have been dropped.
-        let _ = up.send(record);
-
-        let outcome = tokio::select! {
-            () = stopping.stopped() => Ok(()),
-            reason = failed.recv() => Err(Error::Log(reason.unwrap_or_else(|| "the Raft log stopped".into()))),
-            ending = &mut served => Err(Error::Api(format!("{ending:?}"))),
-            error = consensus.halted() => Err(error.into()),
-            // Its clients wait for answers that it can no longer give; others can.
-            () = consensus.removed() => record::remove(&options.dir).and(Err(Error::Removed(options.dir.clone()))),
-        };
-        serving.drain();
-        leading.trigger();
-        tenure.join().await;
-        if outcome.is_ok()
-            && let Err(error) = consensus.transfer_leadership(tokio::time::Instant::now() + TRANSFER_DEADLINE).await
-        {
-            warn!(%error, "failed to transfer leadership; the other masters will hold an election");
-        }
-        if outcome.is_ok() {
-            holder.hand_over().await;
-        }
-        api.trigger();
-        let drain = if outcome.is_ok() { DRAIN_DEADLINE } else { DRAIN_DEADLINE_FAILED };
-        if tokio::time::timeout(drain, served).await.is_err() {
-            warn!("timed out draining requests, aborting them");
-        }
-        address.trigger();
-        holding.join().await;
-        renewal.abort_and_join().await;
-        naming.abort_and_join().await;
-        following.abort_and_join().await;
-        comparison.abort_and_join().await;
-        losses.abort_and_join().await;
-        saving.abort_and_join().await;
-        monitoring.abort_and_join().await;
-        state_size.abort_and_join().await;
-        room.abort_and_join().await;
-        consensus.shutdown().await;
-        outcome
+        Ok(())
     })
+}
+
+/// Starts the master, and runs it until it is `stopping` or fails.
+async fn serve(
+    options: &Options,
+    overrides: Overrides,
+    up: &mut Option<oneshot::Sender<Record>>,
+    stopping: &Stopping,
+) -> Result<(), Error> {
+    let mut api_listener = bind("API", options.api.listen).await?;
+    let peers_listener = bind("peers", options.peers.listen).await?;
+    if !options.dir.join(record::FILE).exists() {
+        folder::check_unused(&options.dir)?;
+    }
+    // Before a cluster is founded or joined: a master that cannot write its audit log must not start.
+    let log = audit::Log::open(options.audit.clone())?;
+    let (mut record, authority) = match record::load(&options.dir)? {
+        Some(known) => known,
+        None => bootstrap::found_or_join(options, None).await?,
+    };
+    if record.removed {
+        return Err(Error::Removed(options.dir.clone()));
+    }
+    let authority = Arc::new(authority);
+    let certificates = certificates::Certificates::issue(&authority, &record, options)?;
+
+    let (fatal, mut failed) = mpsc::channel::<String>(1);
+    record::complete_replacement(&options.dir, &mut record)?;
+    let data = options.dir.join(record::DATA);
+    database::complete_replacement(&data)?;
+    if record.begun {
+        Storage::must_exist(&data)?;
+    }
+    let seal = Arc::new(authority.signing_seal()?);
+    let data_keys = Arc::new(authority.data_keys()?);
+    let authorities = authorities::Authorities::new(
+        &options.dir,
+        Arc::clone(&authority),
+        certificates.clone(),
+        Arc::clone(&seal),
+        Arc::clone(&data_keys),
+    )?;
+    let hearing = Arc::clone(&authorities);
+    let storage = (overrides.open)(&data)?;
+    let compaction = storage.compaction_space();
+    record::remove_leftover(&options.dir);
+    let liveness = Arc::new(Liveness::default());
+    let member = Member {
+        name: options.name.clone(),
+        peer: options.peers.advertise.clone(),
+        api: format!("https://{}", options.api.advertise),
+    };
+    let (consensus, replica) = Consensus::start(
+        consensus::Options {
+            cluster: record.cluster.clone(),
+            id: record.id,
+            member,
+            other_masters: options.other_masters.clone(),
+            listener: Box::new(TlsListener::new(peers_listener, certificates.peer_server.clone())),
+            dialer: Arc::new(TlsDialer(certificates.peer_client.clone())),
+            timers: options.timers.clone(),
+            limits: Limits { snapshot_every: options.snapshot_every, ..Limits::default() },
+            incarnation: base::random::u128(),
+            sealer: Some(data_keys.clone()),
+            announced: Arc::new(move |message| hearing.hear(message)),
+            fatal: Arc::new(move |reason: String| {
+                // A full channel already holds a reason to end.
+                let _ = fatal.try_send(reason);
+            }),
+        },
+        storage,
+        Arc::clone(&liveness),
+    )
+    .await?;
+    if let Err(error) = begin(&options.dir, &mut record, &consensus).await {
+        // Its threads use the data folder, and the process is about to end.
+        consensus.shutdown().await;
+        return Err(error);
+    }
+    let was_repaired = consensus.is_refilling();
+    if was_repaired {
+        // Clients are refused, and turn to other masters. The process has started, however long the refill takes.
+        drop(api_listener);
+        drop(up.take().map(|up| up.send(record.clone())));
+        let refilled = tokio::select! {
+            () = consensus.refilled() => bind("API", options.api.listen).await.map(Some),
+            () = stopping.stopped() => Ok(None),
+            outcome = ended(&options.dir, &consensus, &mut failed) => outcome.map(|()| None),
+        };
+        let Ok(Some(listener)) = refilled else {
+            consensus.shutdown().await;
+            return refilled.map(drop);
+        };
+        api_listener = listener;
+    }
+    let store = Store::new(replica, (overrides.proposer)(consensus.clone())).limited_to(options.state_bytes_max);
+    let observed = Arc::new(controllers::ControllerStatus::default());
+    let disk = disk::Disk::of(&data);
+    let backups = backups::Backups::new(
+        &options.dir,
+        &options.name,
+        options.backups.clone(),
+        Arc::clone(&consensus),
+        Arc::clone(&disk),
+        (&record, Arc::clone(&authority)),
+    );
+    let monitor = health::Monitor::new(
+        &options.dir,
+        &options.name,
+        options.backups.clone(),
+        store.clone(),
+        Arc::clone(&authority),
+        certificates.clone(),
+    );
+    let holder = api_address::Holder::new(
+        &record.cluster,
+        options.api.listen,
+        store.clone(),
+        certificates.clone(),
+        Arc::clone(&authority),
+    );
+    let serving = cluster::Serving::new(
+        Arc::clone(&consensus),
+        store.clone(),
+        Arc::clone(&authorities),
+        Arc::clone(&observed),
+        &certificates,
+        Arc::clone(&holder),
+        (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&monitor)),
+    );
+
+    // The API server stops after scheduler and controllers: while leadership is transferred, requests in flight still
+    // reach a leader.
+    let leading = stopping.child();
+    let api = base::Shutdown::new();
+    let service_ranges = vec![options.network.services];
+    let api_options = apiserver::Options { audit: Some(log), service_ranges, ..apiserver::Options::default() };
+    let cluster = Arc::clone(&serving) as Arc<dyn apiserver::Cluster>;
+    let registry = apiserver::new_registry(&api_options, store.clone(), Arc::clone(&cluster));
+    let tenure = base::task::spawn(
+        "tenure",
+        tenure::run(tenure::Dependencies {
+            leadership: consensus.leadership(),
+            store: store.clone(),
+            consensus: Arc::clone(&consensus),
+            liveness,
+            node_grace: options.node_grace,
+            network: options.network,
+            observed,
+            published: authorities.published(),
+            registry: Arc::clone(&registry),
+            seal,
+            data_keys,
+            authority: Arc::clone(&authority),
+            stopping: leading.stopping(),
+        }),
+    );
+    let renewal =
+        base::task::spawn("certificates", certificates.clone().keep_fresh(Arc::clone(&authority), stopping.clone()));
+    let naming = base::task::spawn(
+        "service-address",
+        certificates.clone().follow_network(Arc::clone(&authority), store.clone(), stopping.clone()),
+    );
+    let following = base::task::spawn("authorities", authorities.follow(store.clone(), stopping.clone()));
+    let comparison = base::task::spawn("network", network::compare(options.network, store.clone(), stopping.clone()));
+    let saving = base::task::spawn("backups", backups.keep(record.id, stopping.clone()));
+    let losses = base::task::spawn("quorum", quorum::watch(Arc::clone(&consensus), stopping.clone()));
+    let monitoring = base::task::spawn("health", monitor.run(Arc::clone(&consensus), stopping.clone()));
+    let state_size = base::task::spawn("state-size", state_size::watch(store.clone(), stopping.clone()));
+    let room = base::task::spawn(
+        "disk",
+        disk::watch(disk, compaction, Arc::clone(&consensus), store.clone(), stopping.clone()),
+    );
+    let dir: Arc<Path> = options.dir.as_path().into();
+    let storing = base::task::spawn("repair-file", repair::keep_stored(Arc::clone(&dir), Arc::clone(&consensus)));
+    let last_repair = repair::RepairFile::load(&dir).recent(base::clock::now()).pop().filter(|_| was_repaired);
+    let reporting = last_repair
+        .map(|last| base::task::spawn("repair-event", repair::report(store.clone(), options.name.clone(), last)));
+    // It stops last: open connections need its rules while they drain.
+    let address = base::Shutdown::new();
+    let holding = base::task::spawn("api-address", Arc::clone(&holder).run(consensus.leadership(), address.stopping()));
+    let served = base::task::spawn(
+        "api",
+        apiserver::serve(api_options, api_listener, certificates.api_server.clone(), registry, cluster, api.stopping()),
+    );
+    let mut served = std::pin::pin!(served.join());
+    let (id, cluster) = (record.id, &record.cluster);
+    info!(master = %options.name, id, api = %options.api.advertise, %cluster, "master is ready");
+    // The receiver may have been dropped.
+    drop(up.take().map(|up| up.send(record)));
+
+    let outcome = tokio::select! {
+        () = stopping.stopped() => Ok(()),
+        ending = &mut served => Err(Error::Api(format!("{ending:?}"))),
+        outcome = ended(&options.dir, &consensus, &mut failed) => outcome,
+    };
+    serving.drain();
+    leading.trigger();
+    tenure.join().await;
+    if outcome.is_ok()
+        && let Err(error) = consensus.transfer_leadership(tokio::time::Instant::now() + TRANSFER_DEADLINE).await
+    {
+        warn!(%error, "failed to transfer leadership; the other masters will hold an election");
+    }
+    if outcome.is_ok() {
+        holder.hand_over().await;
+    }
+    api.trigger();
+    let drain = if outcome.is_ok() { DRAIN_DEADLINE } else { DRAIN_DEADLINE_FAILED };
+    if tokio::time::timeout(drain, served).await.is_err() {
+        warn!("timed out draining requests, aborting them");
+    }
+    address.trigger();
+    holding.join().await;
+    renewal.abort_and_join().await;
+    naming.abort_and_join().await;
+    following.abort_and_join().await;
+    comparison.abort_and_join().await;
+    losses.abort_and_join().await;
+    saving.abort_and_join().await;
+    monitoring.abort_and_join().await;
+    state_size.abort_and_join().await;
+    room.abort_and_join().await;
+    storing.abort_and_join().await;
+    if let Some(reporting) = reporting {
+        reporting.abort_and_join().await;
+    }
+    let has_own_history = outcome.as_ref().err().is_none_or(|error| error.damage().is_some());
+    if let Some(last_known) = consensus.last_known().filter(|_| has_own_history) {
+        repair::store(&dir, last_known).await;
+    }
+    consensus.shutdown().await;
+    outcome
+}
+
+/// Waits until consensus cannot go on, and returns why. `failed` receives its fatal errors.
+async fn ended(dir: &Path, consensus: &Consensus, failed: &mut mpsc::Receiver<String>) -> Result<(), Error> {
+    tokio::select! {
+        reason = failed.recv() => Err(match consensus.corruption() {
+            Some(damage) => damage.into(),
+            None => Error::Log(reason.unwrap_or_else(|| "the Raft log stopped".into())),
+        }),
+        error = consensus.halted() => Err(error.into()),
+        // Its clients wait for answers that it can no longer give; others can.
+        () = consensus.removed() => record::remove(dir).and(Err(Error::Removed(dir.to_owned()))),
+    }
 }
 
 /// Records that the log has begun; the log of a new cluster begins with its first membership.

@@ -8,7 +8,7 @@ use harness::Cluster;
 use serde_json::{Value, json};
 use testkit::until;
 
-use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, chain, level, run};
+use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, assert_intact, chain, level, run};
 use crate::deployed::BARQUE;
 
 /// Recreated by the cluster itself as time goes by: no promise rests on those that were there.
@@ -60,6 +60,7 @@ fn assert_folder_opens(release: Release) -> Cluster {
     let cluster = open_folder(release);
     assert_has_objects(release, &cluster.kubeconfig());
     cluster.kubectl(&["rollout", "status", "deployment", "--namespace=shop", "--timeout=60s"]).expect("its pods run");
+    assert_intact(&cluster, "barque_state_scrubs_total");
     cluster
 }
 

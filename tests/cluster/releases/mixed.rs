@@ -11,7 +11,7 @@ use state::level::LEVEL;
 use testkit::{PATIENCE, until};
 
 use super::rolling::{Load, assert_cannot_return, follow, follower, replace, upgrade};
-use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, chain, level, run};
+use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, assert_intact, chain, level, run};
 use crate::deployed::BARQUE;
 
 /// The program of an earlier release; `None` without `BARQUE_RELEASED`.
@@ -108,6 +108,7 @@ fn release_0_1_0_cluster_is_upgraded_under_load_and_can_go_back() {
     let finished = upgrade(Path::new(BARQUE), &cluster, "finish").expect("a level that all know");
     assert!(finished["before"] == 1 && finished["level"] == LEVEL, "{finished}");
     load.chain(&cluster);
+    assert_intact(&cluster, "barque_state_comparisons_total");
     let cluster = assert_cannot_return(cluster, &old, Path::new(BARQUE));
     load.end(&cluster);
     chain(&cluster);
@@ -221,11 +222,8 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     assert_eq!(follow(new, &cluster).len(), 3, "two masters and an agent differ in their release alone");
     undelete_settings(new, &cluster, "one");
 
-    // Both releases know the same level, so there is nothing to finish, and an attempt leaves the way back open.
     let plan = until("a plan", || upgrade(new, &cluster, "check"));
-    assert_eq!(plan["next"]["step"], "done", "{plan}");
-    let finished = until("an answer", || upgrade(new, &cluster, "finish"));
-    assert!(finished["before"] == RELEASE_0_3_0.level && finished["level"] == RELEASE_0_3_0.level, "{finished}");
+    assert_eq!(plan["next"]["step"], "finish", "{plan}");
 
     // An old master and an old agent join under a new leader. Then the others go back, on what they have written.
     let cluster = cluster.with_program(&old);
@@ -236,6 +234,14 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     undelete_settings(&old, &cluster, "two");
     assert_masters_agree(&cluster, &load);
     assert_eq!(level(&cluster.kubeconfig()), RELEASE_0_3_0.level);
+
+    // Forward again. At the next level the masters compare states that both releases have written.
+    let cluster = cluster.with_program(new);
+    follow(new, &cluster);
+    let finished = until("the end of the upgrade", || upgrade(new, &cluster, "finish"));
+    assert!(finished["before"] == RELEASE_0_3_0.level && finished["level"] == LEVEL, "{finished}");
+    assert_intact(&cluster, "barque_state_comparisons_total");
+    let cluster = assert_cannot_return(cluster, &old, new);
     load.end(&cluster);
 }
 

@@ -81,6 +81,20 @@ fn chain(cluster: &Cluster) -> String {
     agreed[0]["chain"].as_str().expect("a chain").to_owned()
 }
 
+/// Asserts that no master finds damage or a difference, once each has counted a comparison or a scrub in this metric.
+fn assert_intact(cluster: &Cluster, counter: &str) {
+    for master in cluster.masters().expect("masters") {
+        until(&format!("{counter} of {}", master.name), || {
+            let metrics = cluster.kubectl(&["--context", &master.name, "get", "--raw", "/metrics"]).ok()?;
+            let value = |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            for gauge in ["barque_raft_members_damaged", "barque_raft_members_differing", "barque_recent_repairs"] {
+                assert_eq!(value(gauge), Some("0"), "{gauge} of {}", master.name);
+            }
+            value(counter).filter(|count| *count != "0").map(drop)
+        });
+    }
+}
+
 /// The level of a cluster.
 fn level(kubeconfig: &Path) -> Value {
     let status = until("the status", || crate::deployed::kubectl(kubeconfig, "get --raw /barque/v1/status"));

@@ -15,6 +15,9 @@ tests:
   - {series: 'barque_raft_rolled_back{job="barque"}', values: 0x120}
   - {series: 'barque_raft_members_diverged{job="barque"}', values: 0x120}
   - {series: 'barque_raft_members_cloned{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_members_damaged{job="barque"}', values: 0x120}
+  - {series: 'barque_raft_members_differing{job="barque"}', values: 0x120}
+  - {series: 'barque_recent_repairs{job="barque"}', values: 0x120}
   - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 900x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
@@ -55,6 +58,9 @@ tests:
   - {series: 'barque_raft_rolled_back{job="barque"}', values: 1x120}
   - {series: 'barque_raft_members_diverged{job="barque"}', values: 1x120}
   - {series: 'barque_raft_members_cloned{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_members_damaged{job="barque"}', values: 1x120}
+  - {series: 'barque_raft_members_differing{job="barque"}', values: 1x120}
+  - {series: 'barque_recent_repairs{job="barque"}', values: 1x120}
   - {series: 'barque_cluster_epoch{job="barque"}', values: 1x120}
   - {series: 'barque_disk_free_bytes{job="barque"}', values: 150x120}
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
@@ -89,6 +95,9 @@ tests:
     - {labels: '{alertname="BarqueMasterLags"}', value: 1}
     - {labels: '{alertname="BarqueMasterRolledBack"}', value: 1}
     - {labels: '{alertname="BarqueMasterDiverged"}', value: 1}
+    - {labels: '{alertname="BarqueMasterDamaged"}', value: 1}
+    - {labels: '{alertname="BarqueStatesDiffer"}', value: 1}
+    - {labels: '{alertname="BarqueMasterRepaired"}', value: 1}
     - {labels: '{alertname="BarqueCloneRefused"}', value: 1}
     - {labels: '{alertname="BarqueLearner"}', value: 1}
     - {labels: '{alertname="BarqueSplitCluster"}', value: 1}

@@ -2,7 +2,7 @@
 
 use client::Address;
 use jiff::Timestamp;
-use master::health::{Facts, MemberFacts, Validity};
+use master::health::{Damage, Facts, MemberFacts, Validity};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -123,6 +123,13 @@ impl Observation {
         self.cluster.quorum
             && master.facts.as_ref().is_ok_and(|facts| !facts.quorum)
             && master.member.as_ref().is_some_and(|member| !member.is_connected())
+    }
+
+    /// The damage of a master, as it reports it, or else as it has last told another one.
+    pub fn damage(&self, id: u64) -> Option<&Damage> {
+        let own = self.answering().find(|(_, facts)| facts.id == id);
+        let views = self.answering().filter(|(_, facts)| own.is_none() || facts.id == id);
+        views.flat_map(|(_, facts)| &facts.members).filter(|member| member.id == id).find_map(|it| it.damage.as_ref())
     }
 
     /// The leader.

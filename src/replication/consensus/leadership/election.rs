@@ -25,10 +25,9 @@ use crate::consensus::Inner;
 use crate::counters::count;
 use crate::network::peer::Peer;
 use crate::network::{PreVote, Request, Response};
-use crate::types::{LogId, Metrics, Vote};
+use crate::quorum::is_quorum;
+use crate::types::{LogId, Metrics, NO_MASTER, Vote};
 
-/// No master has this id.
-const NO_MASTER: u64 = 0;
 /// Rounds of elections that a master leaves to others when it abstains.
 const ABSTAINED_ELECTIONS: u32 = 5;
 
@@ -74,11 +73,6 @@ pub struct Voter {
 pub fn grants_pre_vote(voter: Voter, lease: Duration, from: u64, ask: PreVote) -> bool {
     let rival = voter.asking && (ask.last_log_id, from) < (voter.last_log_id, voter.id);
     !voter.leads && !rival && voter.silence >= lease && ask.term > voter.term && ask.last_log_id >= voter.last_log_id
-}
-
-/// Whether the granted votes are a quorum, in a joint configuration of each of its halves. Pure.
-fn is_quorum(configs: &[BTreeSet<u64>], granted: &BTreeSet<u64>) -> bool {
-    configs.iter().all(|config| 2 * config.intersection(granted).count() > config.len())
 }
 
 /// Runs the election timer for as long as openraft runs.
@@ -323,15 +317,6 @@ mod tests {
         let asking = Voter { asking: true, ..voter };
         assert!(!would(asking, 1) && would(asking, 3), "of two candidates, one holds the election");
         assert!(would(Voter { last_log_id: id(4, 9), ..asking }, 1), "the one with the longer log");
-    }
-
-    #[test]
-    fn joint_configuration_needs_a_majority_of_both_voter_sets() {
-        let configs = [BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
-        assert!(!is_quorum(&configs, &BTreeSet::from([1, 2])));
-        assert!(!is_quorum(&configs, &BTreeSet::from([1, 2, 3])));
-        assert!(is_quorum(&configs, &BTreeSet::from([1, 3, 4])));
-        assert!(is_quorum(&configs[..1], &BTreeSet::from([1, 2])));
     }
 
     #[tokio::test]

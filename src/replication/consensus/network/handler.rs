@@ -8,6 +8,8 @@ use openraft::raft::AppendEntriesResponse;
 use tokio::time::Instant;
 
 use crate::consensus::Inner;
+use crate::integrity::comparison::SAMPLES_MAX;
+use crate::integrity::message::{Assessment, Digests, RepairRequest};
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};
@@ -29,6 +31,10 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             let own = inner.monitor.report(from, with_samples).await;
             own.map_or_else(|| Response::Unavailable("this master is stopping".into()), Response::Report)
         }
+        Request::Repair(request) => match assess(&inner, from, request) {
+            Some(assessment) => Response::Assessment(Box::new(assessment)),
+            None => Response::Unavailable("this master is stopping".into()),
+        },
         _ if inner.monitor.is_cut_off(from) => {
             Response::Unavailable("the logs of the two masters have diverged".into())
         }
@@ -101,6 +107,11 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::ReadIndex => read_index(&inner).await.map_or_else(Response::Unavailable, Response::ReadIndex),
         Request::ConnectedVoters => Response::ConnectedVoters(connectivity::connected_voters(&inner)),
+        Request::Digests(entries) => Response::Digests(Digests {
+            digests: entries.into_iter().take(SAMPLES_MAX).map(|entry| inner.checkpoints.digest_at(entry)).collect(),
+            damage: inner.damage(inner.id),
+            is_sound: inner.is_sound(),
+        }),
         Request::Propose(transactions, wait_ms) => {
             let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
             proposer::propose_for_peer(&inner, transactions, deadline).await
@@ -133,6 +144,26 @@ async fn read_index(inner: &Inner) -> Result<LogId, String> {
     // The read index must be on disk here, like all that is applied.
     let is_applied = inner.applied_at_least(at.index, Instant::now() + inner.timers.election_max).await;
     if is_applied { Ok(at) } else { Err("the leader timed out applying the read index".into()) }
+}
+
+/// What this master knows that decides the repair of master `from`; `None` once it stops.
+fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Assessment> {
+    inner.findings.record_damage(from, Some(request.damage));
+    let (seen, contradicts) = inner.monitor.assess(from, request.applied, request.span)?;
+    // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
+    let leads = |own: Mark| inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.term);
+    let own = inner.last_known();
+    let is_current = own.progress.committed.is_some_and(|entry| entry.leader_id.term == own.progress.term);
+    Some(Assessment {
+        progress: own.progress,
+        leads: leads(own.progress) && is_current,
+        is_sound: inner.is_sound(),
+        contradicts,
+        seen,
+        agreeing: inner.findings.round().agreeing,
+        voters: inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone(),
+        members: own.members,
+    })
 }
 
 fn usage(inner: &Inner, request: store::UsageRequest) -> Response {

@@ -13,6 +13,7 @@ use store::{NodeHeartbeat, UsageRequest, UsageResponse};
 
 use super::frame::Frame;
 use crate::Member;
+use crate::integrity::message::{Assessment, Digests, RepairRequest};
 use crate::rollback::Report;
 use crate::types::{Answer, LogId, TypeConfig};
 
@@ -52,17 +53,20 @@ pub struct Features {
     pub usage: bool,
     /// It knows [`Request::ConnectedVoters`].
     pub connectivity: bool,
+    /// It knows [`Request::Digests`] and [`Request::Repair`].
+    pub integrity: bool,
 }
 
 impl Features {
     /// Those of this release.
-    pub const ALL: Self = Self { usage: true, connectivity: true };
+    pub const ALL: Self = Self { usage: true, connectivity: true, integrity: true };
 
     /// Those in the response to a hello.
     pub fn read(welcome: &Frame) -> Self {
         Self {
             usage: welcome.message::<(Response, About, Process, bool)>().is_ok_and(|(.., known)| known),
             connectivity: welcome.message::<(Response, About, Process, bool, bool)>().is_ok_and(|(.., known)| known),
+            integrity: welcome.message::<(Response, About, Process, [bool; 2], bool)>().is_ok_and(|(.., known)| known),
         }
     }
 }
@@ -109,6 +113,10 @@ pub enum Request {
     Usage(UsageRequest),
     /// From the leader, if the receiver's [`Features`] allow it: asks with which voters it is connected.
     ConnectedVoters,
+    /// From level 3 on: asks for the digests of the receiver's state after these entries.
+    Digests(Vec<LogId>),
+    /// From level 3 on, from a damaged master: asks whether it may give up its data.
+    Repair(RepairRequest),
 }
 
 /// A response. The order of the variants must stay, as in [`Request`].
@@ -141,6 +149,10 @@ pub enum Response {
     Usage(UsageResponse),
     /// Response to [`Request::ConnectedVoters`].
     ConnectedVoters(BTreeSet<u64>),
+    /// Response to [`Request::Digests`].
+    Digests(Digests),
+    /// Response to [`Request::Repair`].
+    Assessment(Box<Assessment>),
 }
 
 /// Outcome of a proposed transaction.
@@ -229,6 +241,7 @@ mod tests {
             Request::AddMember(2, Member::default()),
             Request::Announcement(vec![1, 2, 3]),
             Request::Report(Box::default()),
+            Request::Digests(vec![at(7), at(5)]),
             Request::Usage(UsageRequest::Pods(vec![("d".into(), "a".into())])),
         ]
     }
@@ -248,6 +261,8 @@ mod tests {
                 ProposeOutcome::Unknown("the connection broke".into()),
             ]),
             Response::Refused("no".into()),
+            Response::Digests(Digests { digests: vec![None, Some(u64::MAX)], ..Digests::default() }),
+            Response::Assessment(Box::new(Assessment { voters: vec![[1, 2].into()], ..Assessment::default() })),
             Response::ConnectedVoters(BTreeSet::from([1, 3])),
             Response::Usage(UsageResponse { nodes: vec![None], pods: vec![Some(store::usage::PodUsage::default())] }),
         ]
@@ -272,7 +287,7 @@ mod tests {
             Features::read(&frame::read(&mut &bytes.unwrap()[..]).await.unwrap().expect("a frame"))
         };
         assert_eq!(features(frame::encode(Kind::Hello, 0, &welcome)).await, Features::default());
-        let released = Features { usage: true, connectivity: false };
+        let released = Features { usage: true, ..Features::default() };
         assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, true))).await, released);
         assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, Features::ALL))).await, Features::ALL);
     }

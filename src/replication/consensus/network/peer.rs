@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
-use super::frame::{self, Kind};
+use super::frame::{self, Frame, Kind};
 use super::link::{CallError, Link, PendingResponse};
 use super::message::{About, Features, Hello, Process, Request, Response};
 use super::pipeline::DISTANT;
@@ -391,11 +391,8 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
 
 /// Connects; returns the connection, and what the other side says of itself.
 async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream, Remote)> {
-    let mut stream = caller.dialer.connect(id, address).await?;
     let hello = Hello { cluster: caller.cluster.clone(), from: caller.id, to: id };
-    stream.write_all(&frame::encode(Kind::Hello, 0, &(hello, &caller.process))?).await?;
-    stream.flush().await?;
-    let answer = frame::read(&mut stream).await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+    let (stream, answer) = say_hello(&*caller.dialer, address, hello, &caller.process).await?;
     match answer.message::<Response>()? {
         Response::Done => {
             // An older release says nothing of itself, and knows the first level only.
@@ -414,6 +411,20 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
         }
         other => Err(frame::invalid(format!("unexpected response to a hello: {other:?}"))),
     }
+}
+
+/// Opens a connection; returns it with the response to the hello.
+pub async fn say_hello(
+    dialer: &dyn Dialer,
+    address: &str,
+    hello: Hello,
+    process: &Process,
+) -> io::Result<(Stream, Frame)> {
+    let mut stream = dialer.connect(hello.to, address).await?;
+    stream.write_all(&frame::encode(Kind::Hello, 0, &(hello, process))?).await?;
+    stream.flush().await?;
+    let answer = frame::read(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok((stream, answer))
 }
 
 /// Sends requests and receives responses until the connection breaks.

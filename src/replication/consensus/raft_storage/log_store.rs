@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use database::Storage;
@@ -26,6 +27,8 @@ const ENTRY_OVERHEAD: usize = 200;
 pub struct LogStore {
     id: u64,
     limits: Limits,
+    /// Begins as [`Limits::append_entries`].
+    append_entries: Arc<AtomicU64>,
     storage: Storage,
     writer: Writer,
     durability: Arc<Durability>,
@@ -93,6 +96,7 @@ impl LogStore {
         Self {
             id,
             limits,
+            append_entries: Arc::new(limits.append_entries.into()),
             storage,
             writer,
             durability,
@@ -106,6 +110,11 @@ impl LogStore {
     #[cfg(test)]
     pub fn storage(&self) -> Storage {
         self.storage.clone()
+    }
+
+    /// Changes [`Limits::append_entries`] for all readers.
+    pub fn set_append_entries(&self, entries: u64) {
+        self.append_entries.store(entries.max(1), Ordering::Relaxed);
     }
 
     /// The newest entries.
@@ -240,6 +249,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
+        let end = end.min(start.saturating_add(self.append_entries.load(Ordering::Relaxed)));
         let is_same = self.last_read.first().zip(self.last_read.last());
         if !is_same.is_some_and(|(first, last)| first.log_id.index == start && last.log_id.index < end) {
             self.last_read = self.read(start..end, self.limits.append_bytes).await?;

@@ -62,13 +62,9 @@ impl SnapshotFile {
     pub async fn verify(&self) -> Result<(), String> {
         let (snapshots, file, path) = (self.snapshots.clone(), Arc::clone(&self.file), self.path.clone());
         let verify = move || database::snapshot::check(&file, &path).inspect_err(|_| drop(snapshots.remove(&path)));
-        match base::spawn_blocking(verify).await.map_err(|error| error.to_string())? {
-            // Without the remedy for other damaged files.
-            Err(database::Error::Damaged { place, reason }) => {
-                Err(format!("{} is corrupted: {reason}", place.display()))
-            }
-            checked => checked.map_err(|error| error.to_string()),
-        }
+        let checked = base::spawn_blocking(verify).await.map_err(|error| error.to_string())?;
+        // Without the remedy for other damaged files.
+        checked.map_err(|error| error.damage().unwrap_or_else(|| error.to_string()))
     }
 
     /// Polls the call that is under way; `begin` gives its work if there is none.

@@ -11,10 +11,11 @@ use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snaps
 use serde::{Deserialize, Serialize};
 use state::State;
 use store::Replica;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tracing::{info, warn};
 
 use crate::counters::{Counters, count};
+use crate::integrity::Checkpoints;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::{blocking, weight};
 use crate::raft_storage::snapshot::{Builder, Meta, last_index, read_meta, read_rows};
@@ -24,6 +25,9 @@ use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
 use crate::{Error, codec};
 
+/// Name of [`Applied`] in errors.
+const APPLIED: &str = "the applied state";
+
 /// The state, and where its changes are written and published.
 pub struct StateMachine {
     storage: Storage,
@@ -31,7 +35,9 @@ pub struct StateMachine {
     durability: Arc<Durability>,
     counters: Arc<Counters>,
     replica: Arc<Replica>,
-    state: State,
+    /// Shared with the scrub. Locked from a change until its rows are queued, so that no row is ahead of it.
+    state: Arc<Mutex<State>>,
+    checkpoints: Arc<Checkpoints>,
     applied: Applied,
     /// Index of the last applied entry; published after the state.
     index: watch::Sender<u64>,
@@ -51,6 +57,16 @@ pub struct Applied {
     pub membership: Membership,
 }
 
+impl Applied {
+    /// Its record, which ends with the digest of the state from [`state::level::DIGESTS`] on.
+    fn encode(&self, state: &State) -> Result<Vec<u8>, Error> {
+        if state.level() < state::level::DIGESTS {
+            return codec::encode(APPLIED, self);
+        }
+        codec::encode(APPLIED, &(self, state.digest()))
+    }
+}
+
 impl StateMachine {
     /// Loads the state from `storage`, and publishes it in a replica.
     pub fn load(
@@ -62,6 +78,9 @@ impl StateMachine {
         sealer: Option<Arc<dyn Sealer>>,
     ) -> Result<(Self, Arc<Replica>, watch::Receiver<u64>), Error> {
         let (applied, state) = load(&storage, sealer)?;
+        check_digest(&storage, &state)?;
+        let checkpoints = Arc::new(Checkpoints::default());
+        applied.last.iter().for_each(|last| checkpoints.record(*last, state.digest()));
         let replica = Replica::new(state.reader_copy());
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
@@ -73,7 +92,8 @@ impl StateMachine {
             durability,
             counters,
             replica,
-            state,
+            state: Arc::new(Mutex::new(state)),
+            checkpoints,
             applied,
             index,
             time_ms,
@@ -88,16 +108,19 @@ impl StateMachine {
         Arc::clone(&self.time_ms)
     }
 
+    /// The state itself, for the scrub.
+    pub fn state(&self) -> Arc<Mutex<State>> {
+        Arc::clone(&self.state)
+    }
+
+    /// The digests after the last entries, kept up to date.
+    pub fn checkpoints(&self) -> Arc<Checkpoints> {
+        Arc::clone(&self.checkpoints)
+    }
+
     #[cfg(test)]
     pub fn durability(&self) -> Arc<Durability> {
         Arc::clone(&self.durability)
-    }
-
-    async fn write_rows(&self, writes: Vec<state::Write>) -> Result<(), DiskError> {
-        let applied =
-            codec::encode("the applied state", &self.applied).map_err(|error| disk_error(ErrorVerb::Write, &error))?;
-        // The write is not awaited: the entries are on disk, so after a crash before it they are applied again.
-        self.writer.send(Job::Rows { writes, applied }).await
     }
 }
 
@@ -117,7 +140,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let Some(last) = entries.last().map(|entry| entry.log_id) else { return Ok(Vec::new()) };
         self.durability.settled(last.index).await?;
         let (mut answers, mut events, mut writes) = (Vec::with_capacity(entries.len()), Vec::new(), Vec::new());
-        let mut changed = false;
+        let (mut state, mut changed) = (self.state.lock().await, false);
         for entry in &entries {
             let index = entry.log_id.index;
             match &entry.payload {
@@ -127,7 +150,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     answers.push(Answers::default());
                 }
                 EntryPayload::Normal(payload) => {
-                    let step = payload.command().and_then(|command| self.state.apply(index, command));
+                    let step = payload.command().and_then(|command| state.apply(index, command));
                     let step = step.map_err(|error| disk_error(ErrorVerb::Write, &error))?;
                     changed = true;
                     events.extend(step.events);
@@ -135,19 +158,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     answers.push(Answers(step.answers));
                 }
             }
+            self.checkpoints.record(entry.log_id, state.digest());
         }
         self.applied.last = Some(last);
-        self.write_rows(writes).await?;
+        let applied = self.applied.encode(&state).map_err(|error| disk_error(ErrorVerb::Write, &error))?;
+        // The write is not awaited: the entries are on disk, so after a crash before it they are applied again.
+        self.writer.send(Job::Rows { writes, applied }).await?;
         if changed {
-            self.replica.publish(self.state.reader_copy(), &events);
-            self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
+            self.replica.publish(state.reader_copy(), &events);
+            self.time_ms.store(state.time_ms(), Ordering::SeqCst);
         }
         self.index.send_replace(last.index);
-        self.snapshots.record(
-            entries.len() as u64,
-            entries.iter().map(weight).sum::<usize>() as u64,
-            self.state.bytes(),
-        );
+        self.snapshots.record(entries.len() as u64, entries.iter().map(weight).sum::<usize>() as u64, state.bytes());
         Ok(answers)
     }
 
@@ -157,7 +179,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             storage: self.storage.clone(),
             counters: Arc::clone(&self.counters),
             newest: Arc::clone(&self.newest_snapshot),
-            state: self.state.clone(),
+            state: self.state.lock().await.clone(),
             last_applied: self.applied.last,
             membership: self.applied.membership.clone(),
         }
@@ -170,11 +192,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<SnapshotFile>) -> Result<(), DiskError> {
+        let mut state = self.state.lock().await;
         // No rows of the old state may be written after the new ones.
         self.writer.complete(Job::Barrier).await?;
         let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
-        let (storage, record, sealer) = (self.storage.clone(), applied.clone(), self.state.sealer().cloned());
-        let state = blocking(move || {
+        let (storage, record, sealer) = (self.storage.clone(), applied.clone(), state.sealer().cloned());
+        *state = blocking(move || {
             install(&storage, &snapshot, &record, sealer).map_err(|error| disk_error(ErrorVerb::Write, &error))
         })
         .await
@@ -182,10 +205,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         .inspect_err(|error| self.durability.fail(&error.to_string()))?;
         count(&self.counters.snapshots_installed);
         info!(index = last_index(meta), revision = %state.revision(), "installed a snapshot from the leader");
-        (self.state, self.applied) = (state, applied);
+        self.applied = applied;
+        meta.last_log_id.iter().for_each(|last| self.checkpoints.record(*last, state.digest()));
         self.snapshots.reset();
-        self.replica.replace(self.state.reader_copy());
-        self.time_ms.store(self.state.time_ms(), Ordering::SeqCst);
+        self.replica.replace(state.reader_copy());
+        self.time_ms.store(state.time_ms(), Ordering::SeqCst);
         self.newest_snapshot.fetch_max(last_index(meta), Ordering::SeqCst);
         self.index.send_replace(last_index(meta));
         Ok(())
@@ -213,7 +237,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 /// Reads up to which entry the state on disk is applied.
 pub fn load_applied(storage: &Storage) -> Result<Applied, Error> {
-    Ok(storage.applied()?.map(|bytes| codec::decode("the applied state", &bytes)).transpose()?.unwrap_or_default())
+    Ok(storage.applied()?.map(|bytes| codec::decode(APPLIED, &bytes)).transpose()?.unwrap_or_default())
 }
 
 /// Reads the state on disk, and up to which entry it is applied.
@@ -223,6 +247,16 @@ pub fn load(storage: &Storage, sealer: Option<Arc<dyn Sealer>>) -> Result<(Appli
         Ok(state::Row { table: table_from(table), key, value })
     });
     Ok((load_applied(storage)?, load_rows(rows, sealer)?))
+}
+
+/// Fails if the state that was loaded is not the one that was written. A rebuild does not check this, so that it can go on
+/// with what is left.
+fn check_digest(storage: &Storage, state: &State) -> Result<(), Error> {
+    let stored = storage.applied()?.and_then(|bytes| codec::decode::<(Applied, u64)>(APPLIED, &bytes).ok());
+    if stored.is_some_and(|(_, digest)| digest != state.digest()) {
+        return Err(Error::Damaged(format!("the rows in {} do not match their digest", storage.dir().display())));
+    }
+    Ok(())
 }
 
 /// Builds a state from rows. A read error names the file, and is the cause of whatever the state then lacks.
@@ -262,7 +296,7 @@ fn install(
     sealer: Option<Arc<dyn Sealer>>,
 ) -> Result<State, Error> {
     let state = load_rows(read_rows(file)?, sealer)?;
-    let record = codec::encode("the applied state", applied)?;
+    let record = applied.encode(&state)?;
     storage.install(read_rows(file)?.map(|row| row.map(|row| (table_of(row.table), row.key, row.value))), &record)?;
     storage.snapshots().commit(file.path())?;
     Ok(state)

@@ -7,7 +7,7 @@ use database::{Batch, Durability, Owner, Storage};
 use tracing::warn;
 
 use super::ledger::Ledger;
-use super::monitor::{RECORD, load_record};
+use super::record;
 use super::report::Mark;
 use crate::raft_storage::state_machine::load_applied;
 use crate::types::{LogId, Vote};
@@ -31,10 +31,10 @@ pub fn repair(storage: &Storage, owner: &Owner) -> Result<(), Error> {
     }
     let vote: Option<Vote> = storage.vote()?.map(|bytes| codec::decode("the vote", &bytes)).transpose()?;
     let term = vote.map_or(0, |vote| vote.leader_id().get_term());
-    let mut ledger = Ledger::new(owner.id, &owner.cluster, load_record(storage)?);
+    let mut ledger = Ledger::new(owner.id, &owner.cluster, record::load(storage)?);
     ledger.record_rollback(Mark { term, committed: purged }, term);
     batch.reset_log(applied.map(|id| codec::encode(PURGED, &id)).transpose()?);
-    batch.progress(codec::encode(RECORD, &ledger.record)?);
+    batch.progress(record::encode(&ledger.record)?);
     storage.write(&batch, Durability::Synced)?;
     let [purged, applied] = [purged, applied].map(|id| id.map(|id| id.index));
     warn!(

@@ -28,6 +28,16 @@ pub struct Record {
     spans: Vec<Span>,
     /// While this master is rolled back: how far it had come.
     pub lost: Option<Mark>,
+    /// While it is rolled back: its damaged data was set aside, and a quorum has come as far as `lost`.
+    #[serde(skip)]
+    pub was_emptied: bool,
+}
+
+impl Record {
+    /// Ends a rollback.
+    pub fn end_rollback(&mut self) {
+        (self.lost, self.was_emptied) = (None, false);
+    }
 }
 
 /// The last report of another master.
@@ -97,6 +107,17 @@ impl Ledger {
         self.clones.retain(|_, (_, at)| now < *at + CLONE_SHOWN);
     }
 
+    /// How far master `id` was seen to come.
+    pub fn seen(&self, id: u64) -> Mark {
+        self.record.marks.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Whether the history of a master that has applied this entry, of this tenure, contradicts that of this master.
+    pub fn contradicts(&self, own: &Position, applied: Option<LogId>, span: Option<Span>) -> bool {
+        own.progress.committed.zip(applied).is_some_and(|(own, other)| exclude_each_other(own, other))
+            || span.is_some_and(|other| self.record.spans.iter().any(|own| own.contradicts(other)))
+    }
+
     /// The report for master `to`, without samples.
     pub fn report(&self, to: u64, position: Position) -> Report {
         let own = self.condition(self.id);
@@ -105,7 +126,7 @@ impl Ledger {
             position,
             rolled_back: own.rolled_back,
             refused_clone: own.refused_clone,
-            seen: self.record.marks.get(&to).copied().unwrap_or_default(),
+            seen: self.seen(to),
             contradicts: contradicted.map(|heard| heard.report.position.incarnation),
             samples: None,
         }
@@ -115,11 +136,9 @@ impl Ledger {
     pub fn receive(&mut self, from: u64, report: Report, samples_differ: bool, own: &Position, now: Instant) {
         let other = &report.position;
         let before = self.heard.get(&from).filter(|heard| heard.report.position.incarnation == other.incarnation);
-        let applied = own.progress.committed.zip(other.progress.committed);
         let contradicted = samples_differ
             || before.is_some_and(|heard| heard.contradicted)
-            || applied.is_some_and(|(own, other)| exclude_each_other(own, other))
-            || other.span.is_some_and(|other| self.record.spans.iter().any(|own| own.contradicts(other)));
+            || self.contradicts(own, other.progress.committed, other.span);
         let diverged = contradicted || report.contradicts == Some(own.incarnation);
         if !diverged {
             self.record_progress(from, other.progress);
@@ -153,7 +172,11 @@ impl Ledger {
 
     /// Ends a rollback if this master [has caught up](Self::has_caught_up); returns whether it did.
     pub fn end_rollback(&mut self, term: u64, committed: LogId) -> bool {
-        self.has_caught_up(term, committed) && self.record.lost.take().is_some()
+        let has_caught_up = self.has_caught_up(term, committed);
+        if has_caught_up {
+            self.record.end_rollback();
+        }
+        has_caught_up
     }
 
     /// Whether this master may act as a candidate or a leader in `term`.
@@ -170,10 +193,12 @@ impl Ledger {
         if voters().any(|other| other.progress.committed > last) {
             return false;
         }
-        if self.record.lost.is_none() {
-            return true;
-        }
+        let Some(lost) = self.record.lost else { return true };
         let newest = voters().fold(own, |newest, other| if other.last > newest.last { other } else { newest });
+        // An earlier part of the log has fewer voters, at first only the founder.
+        if self.record.was_emptied && newest.last < lost.committed {
+            return false;
+        }
         let answers = |voter: &u64| *voter == self.id || agreeing().any(|(id, _)| id == *voter);
         self.may_lead(term) && last >= newest.last && newest.voters.iter().all(answers)
     }
@@ -273,6 +298,16 @@ mod tests {
         assert!(!supports(&all, 5, 25), "it has voted in this term");
         let five = position(at(3, 25), &[1, 2, 3, 4, 5]);
         assert!(!supports(&[(2, &second), (3, &five)], 6, 25), "voters were added since");
+    }
+
+    #[test]
+    fn emptied_founder_that_has_only_the_first_entries_does_not_elect_itself() {
+        let (now, own) = (Instant::now(), position(at(1, 2), &[1]));
+        let mut known = ledger(&own, &[], now);
+        known.record_rollback(Mark { term: 5, committed: Some(at(5, 20)) }, 5);
+        known.record.was_emptied = true;
+        assert!(!known.supports(6, own.last, &own, now));
+        assert!(known.end_rollback(5, at(5, 20)) && !known.record.was_emptied);
     }
 
     #[test]

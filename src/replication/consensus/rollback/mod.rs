@@ -17,10 +17,12 @@
 //! process of that master responds there, the newcomer exits. None of this is in the log, and releases before 0.3.0 are
 //! sent no reports.
 
+pub mod emptied;
 pub mod interrupted_install;
 mod ledger;
 mod monitor;
+mod record;
 mod report;
 
 pub use monitor::{Halt, Handles, Monitor};
-pub use report::{Mark, Report};
+pub use report::{Mark, Report, Span};

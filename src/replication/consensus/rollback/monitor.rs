@@ -13,18 +13,17 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::ledger::{Condition, Ledger, Record};
+use super::record;
 use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
 use crate::raft_storage::log_store::LogStore;
 use crate::raft_storage::writer::{Job, Writer};
 use crate::types::{LogId, Raft, Vote};
-use crate::{Error, Options, codec};
+use crate::{Error, Options};
 
 /// Interval in which the record is stored if it has changed.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
-/// Name of the record in errors.
-pub(super) const RECORD: &str = "the record of the other masters' progress";
 
-/// Why this master must stop, and must not be restarted without an operator.
+/// Why this master must stop. Unless it is damaged, it must not be restarted without an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Halt {
     /// The others go on without entries that it has committed.
@@ -33,6 +32,8 @@ pub enum Halt {
     Forked,
     /// Another process runs under its id; with the text of the refusal.
     Clone(String),
+    /// Its data is damaged; with what it has found.
+    Damaged(String),
 }
 
 /// Handles that keep openraft and the data folder open. [`Monitor::run`] owns them, so that they end with the tasks.
@@ -65,8 +66,8 @@ impl Monitor {
         replica: Arc<Replica>,
         applied: watch::Receiver<u64>,
     ) -> Result<Arc<Self>, Error> {
-        let ledger = Ledger::new(options.id, &options.cluster, load_record(storage)?);
-        if ledger.record.lost.is_some() {
+        let ledger = Ledger::new(options.id, &options.cluster, record::load(storage)?);
+        if ledger.record.lost.is_some() && !ledger.record.was_emptied {
             warn!("this master was rolled back before its restart, and does not vote until it has caught up");
         }
         Ok(Arc::new(Self {
@@ -185,7 +186,7 @@ impl Monitor {
             ledger if ledger.has_caught_up(term, committed) => ledger.record.clone(),
             _ => return,
         };
-        record.lost = None;
+        record.end_rollback();
         queue(&handles, &mut saved, record).await;
         if handles.writer.complete(Job::Barrier).await.is_ok() && self.ledger().end_rollback(term, committed) {
             info!("this master has caught up after its rollback, and votes again");
@@ -246,6 +247,28 @@ impl Monitor {
         self.ledger().record.lost.map(|lost| lost.term)
     }
 
+    /// While this master is refilled after a repair: the index that it must reach.
+    pub fn refill_target(&self) -> Option<u64> {
+        let ledger = self.ledger();
+        ledger.record.lost.filter(|_| ledger.record.was_emptied).map(|lost| lost.committed.map_or(0, |id| id.index))
+    }
+
+    /// How far master `id` was seen to come, and whether its history contradicts that of this master. It has applied
+    /// the entry `applied`, of the tenure `span`.
+    pub fn assess(&self, id: u64, applied: Option<LogId>, span: Option<Span>) -> Option<(Mark, bool)> {
+        let own = self.position(&*self.handles()?);
+        let ledger = self.ledger();
+        Some((ledger.seen(id), ledger.has_diverged(id) || ledger.contradicts(&own, applied, span)))
+    }
+
+    /// The applied entries of the latest tenure.
+    pub fn span(&self) -> Option<Span> {
+        // In this order the state is at least as new as the index.
+        let index = *self.applied.borrow();
+        let tenure = self.replica.shared().tenure().filter(|tenure| tenure.token.0 <= index)?;
+        Some(Span { first: tenure.token.0, last: index, incarnation: tenure.incarnation })
+    }
+
     /// Whether no entries or votes may be exchanged with master `id`.
     pub fn is_cut_off(&self, id: u64) -> bool {
         let halted = self.halt.borrow().is_some();
@@ -277,10 +300,7 @@ impl Monitor {
 
     /// The present position of this master; records its tenure on the way.
     fn position(&self, handles: &Handles) -> Position {
-        // In this order the state is at least as new as the index.
-        let index = *self.applied.borrow();
-        let tenure = self.replica.current().tenure().filter(|tenure| tenure.token.0 <= index);
-        let span = tenure.map(|tenure| Span { first: tenure.token.0, last: index, incarnation: tenure.incarnation });
+        let span = self.span();
         if let Some(span) = span {
             self.ledger().record_span(span);
         }
@@ -317,16 +337,11 @@ async fn queue(handles: &Handles, saved: &mut Record, record: Record) {
     if record == *saved {
         return;
     }
-    let Ok(bytes) = codec::encode(RECORD, &record) else { return };
+    let Ok(bytes) = record::encode(&record) else { return };
     // A writer that has failed ends the process itself.
     if handles.writer.send(Job::Progress { record: bytes, synced: record.lost != saved.lost }).await.is_ok() {
         *saved = record;
     }
-}
-
-/// The stored record.
-pub(super) fn load_record(storage: &Storage) -> Result<Option<Record>, Error> {
-    storage.progress()?.map(|bytes| codec::decode(RECORD, &bytes)).transpose()
 }
 
 /// The checksum of the command at this index, if the log has one.

@@ -15,6 +15,7 @@ pub mod lock;
 mod manifest;
 mod mark;
 mod repair;
+pub mod replace;
 mod replay;
 mod torn;
 mod verify;
@@ -29,7 +30,7 @@ use std::sync::{Mutex, PoisonError};
 use rocksdb::properties::{BACKGROUND_ERRORS, CURRENT_SUPER_VERSION_NUMBER, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode,
-    LogLevel, Options, WriteBatch, WriteOptions,
+    LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use self::lock::FolderLock;
@@ -40,7 +41,7 @@ use crate::folder::DATABASE_FOLDER;
 
 /// Bytes of a change in RocksDB's encoding beside its data: tag, column family and lengths.
 const CHANGE_OVERHEAD: usize = 24;
-/// Shared by all column families. The state is in memory, so the disk is read at the start and for lagging peers only.
+/// Shared by all column families. The state is in memory, so it holds little more than the indexes of table files.
 const BLOCK_CACHE_BYTES: usize = 4 << 20;
 /// Memtables of all column families together, before the oldest is flushed.
 const WRITE_BUFFERS_BYTES: usize = 64 << 20;
@@ -54,7 +55,7 @@ const TABLE_FILE_BYTES: u64 = 16 << 20;
 /// Input that RocksDB tries not to exceed in one compaction.
 const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Level-0 files of objects or history that start a compaction; RocksDB's default is 4. Each such compaction rewrites
-/// the whole next level, and rows are read only at the start, so fewer compactions cost no reads.
+/// the whole next level, and no request reads rows, so fewer compactions delay none.
 const ROW_FILES_PER_COMPACTION: i32 = 16;
 /// Size of level 0 of objects or history that starts a compaction, and the largest target size of the next level. Both
 /// levels and one more flush fit into [`COMPACTION_BYTES_MAX`].
@@ -122,9 +123,14 @@ impl Rocks {
 
     fn iterate(&self, family: Family, mode: IteratorMode<'_>) -> Scan<'_> {
         let doing = if family == Family::Log { "reading the log" } else { "reading rows" };
+        // The scrub must see the files, not a copy of their blocks.
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
         match self.family(family) {
             Ok(handle) => Box::new(
-                self.db.iterator_cf(handle, mode).map(move |item| item.map_err(|error| self.failed(doing, &error))),
+                self.db
+                    .iterator_cf_opt(handle, options, mode)
+                    .map(move |item| item.map_err(|error| self.failed(doing, &error))),
             ),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }

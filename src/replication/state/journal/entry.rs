@@ -5,6 +5,7 @@ use std::sync::Arc;
 use objects::{Key, Object, sealing};
 use serde::{Deserialize, Serialize};
 
+use crate::digest;
 use crate::event::{Event, EventKind};
 use crate::stored::{Revision, Stored};
 
@@ -92,6 +93,14 @@ impl Entry {
             before: event.previous.as_ref().map(|stored| Arc::clone(&stored.object)),
             after: (verb == Verb::Changed).then(|| Arc::clone(&event.current.object)),
         }
+    }
+
+    /// All its fields, for the digest.
+    pub(super) fn content(&self) -> impl Serialize {
+        let Self { revision, at_ms, wall_ms, key, uid, verb, user, manager, is_cascade, is_first, before, after } =
+            self;
+        let objects = [before, after].map(|object| object.as_deref().map(digest::of_object));
+        (revision, at_ms, wall_ms, key, uid, verb, user, manager, is_cascade, is_first, objects)
     }
 
     pub(super) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{Entry, Journal, Note};
 use crate::event::Event;
-use crate::rows::{Row, Table};
+use crate::rows::{Row, Table, numbers_after};
 use crate::{Error, Revision, command, level};
 
 /// The key of the row with [`Journal::trimmed`], and the first byte of an entry's key. The rows share the table of the
@@ -74,10 +74,14 @@ impl Journal {
         (self.trimmed > known).then(|| row(vec![PREFIX], &self.trimmed))
     }
 
-    /// All rows, for a snapshot.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = Result<Row, Error>> + '_ {
-        let entries = self.entries().filter(|entry| self.has_row(entry)).map(|entry| of_entry(entry));
-        entries.chain(self.trimmed_row(Revision::default()))
+    /// The rows after a key of the history's table, in order.
+    pub(crate) fn rows(&self, after: &[u8]) -> impl Iterator<Item = Result<Row, Error>> + use<'_> {
+        let (trimmed, revision) = match after {
+            [PREFIX, revision @ ..] if is_row(after) => (None, revision),
+            _ => (self.trimmed_row(Revision::default()), &[][..]),
+        };
+        let entries = self.entries.range(Revision(numbers_after(revision).start)..).map(|(_, entry)| entry);
+        trimmed.into_iter().chain(entries.filter(|entry| self.has_row(entry)).map(|entry| of_entry(entry)))
     }
 
     /// Rebuilds the journal from its rows, and from the notes of the history, the oldest first.

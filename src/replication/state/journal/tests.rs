@@ -6,6 +6,7 @@ use objects::{Object, kind};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::digest_tests::differences;
 use crate::{Change, Command, RequestId, Row, State, Transaction, command, level};
 
 /// Far ahead of the log's time, as after an outage.
@@ -92,6 +93,8 @@ impl World {
 
     /// The entries as `verb name user`.
     fn lines(&self) -> Vec<String> {
+        assert_eq!(State::load(self.disk_rows(), None).unwrap().digest(), self.state.digest());
+        assert_eq!(differences(&self.state, self.disk_rows(), 3), [""; 0]);
         let copy = self.state.reader_copy();
         let snapshot = State::load(copy.rows().map(Result::unwrap), None).unwrap();
         for loaded in [State::load(self.disk_rows(), None).unwrap(), snapshot, copy] {
@@ -179,7 +182,7 @@ fn journal_of_a_reader_copy_still_expires_and_records_entries() {
     let mut world = World::at_level(2);
     world.write(editor("ann"), vec![put("configmaps", "a", json!({}))]);
     world.write(editor("ann"), vec![put("configmaps", "a", json!({"annotations": {"a": "x".repeat(1000)}}))]);
-    world.state = world.state.reader_copy();
+    world.state = world.state.complete_copy();
     world.now_ms += AGE_MAX_MS + 1;
     world.write(editor("bob"), vec![delete("configmaps", "a")]);
     assert_eq!(world.lines(), ["Deleted a bob"]);
@@ -223,6 +226,10 @@ fn restarts_and_snapshot_installs_do_not_change_the_journal_of_a_random_log() {
                 steady.entries().eq(restarted.entries()) && steady.bytes == restarted.bytes,
                 "seed {seed}, step {step}"
             );
+            assert_eq!(worlds[0].state.digest(), worlds[1].state.digest(), "seed {seed}, step {step}");
+            for world in &worlds {
+                assert_eq!(differences(&world.state, world.disk_rows(), 7), [""; 0], "seed {seed}, step {step}");
+            }
             let rows = steady.entries().filter(|entry| steady.has_row(entry)).count();
             assert_eq!([worlds[0].entry_rows(), worlds[1].entry_rows()], [rows; 2], "seed {seed}, step {step}");
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use consensus::Damage;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +111,10 @@ pub struct MemberFacts {
     pub diverged: bool,
     /// Peer address of a clone of it that was refused lately.
     pub refused_clone: Option<String>,
+    /// The damage that it has found in its own data.
+    pub damage: Option<Damage>,
+    /// Whether its state differs from that of the reporting master.
+    pub state_differs: bool,
 }
 
 impl MemberFacts {
@@ -200,6 +205,17 @@ pub struct Health {
     pub former_masters: Vec<String>,
     /// The last elections that it has seen since it started, the oldest first.
     pub elections: Vec<Election>,
+    /// Its repairs of the last day, the oldest first.
+    pub repairs: Vec<Repair>,
+}
+
+/// A replacement of a master's damaged data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repair {
+    /// When the data was set aside.
+    pub at: Timestamp,
+    /// The damage.
+    pub reason: String,
 }
 
 /// The start of a leader's term.

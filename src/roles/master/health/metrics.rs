@@ -65,6 +65,14 @@ impl Gauges {
         self.one("raft_members_diverged", "Members whose log has diverged from this master's", count(|it| it.diverged));
         let cloned = count(|member| member.refused_clone.is_some());
         self.one("raft_members_cloned", "Members of which a clone was refused in the last ten minutes", cloned);
+        let (damaged, differing) = (count(|it| it.damage.is_some()), count(|it| it.state_differs));
+        self.one(
+            "raft_members_damaged",
+            "Members that have found their data damaged and are not repaired yet",
+            damaged,
+        );
+        self.one("raft_members_differing", "Members whose state differs from this master's", differing);
+        self.one("recent_repairs", "Repairs of this master in the last 24 hours", health.repairs.len() as u64);
         let by_member = |value: &dyn Fn(&MemberFacts) -> Option<u64>| -> Vec<(Labels, u64)> {
             let labels = |member: &MemberFacts| vec![("member", member.name.clone()), ("id", member.id.to_string())];
             facts.members.iter().filter_map(|member| Some((labels(member), value(member)?))).collect()

@@ -8,7 +8,10 @@ mod monitor;
 mod node_clocks;
 mod saved_keys;
 
-pub use facts::{ApiAddressFacts, BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, SizeFacts, Validity};
+pub use consensus::{Damage, Stage};
+pub use facts::{
+    ApiAddressFacts, BackupFacts, DiskFacts, Facts, Health, MemberFacts, NodeFacts, Repair, SizeFacts, Validity,
+};
 pub(crate) use former_masters::FormerMasters;
 pub(crate) use metrics::exposition;
 pub(crate) use monitor::Monitor;

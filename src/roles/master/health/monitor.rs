@@ -19,6 +19,7 @@ use super::node_clocks::NodeClocks;
 use super::saved_keys;
 use crate::backups;
 use crate::certificates::Certificates;
+use crate::repair::RepairFile;
 
 /// Interval between samples of the members' lag, and between checks for saved keys.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -36,6 +37,8 @@ pub struct Monitor {
     authority: Arc<Authority>,
     certificates: Certificates,
     former_masters: FormerMasters,
+    /// As it was at the start: a repair ends this monitor.
+    repairs: RepairFile,
     lag: Mutex<LagTracker>,
     node_clocks: Mutex<NodeClocks>,
     elections: Mutex<VecDeque<Election>>,
@@ -54,6 +57,7 @@ impl Monitor {
         let (former_masters, lag, node_clocks) = (FormerMasters::load(dir), Mutex::default(), Mutex::default());
         let (dir, name, elections) = (dir.to_owned(), name.to_owned(), Mutex::default());
         Arc::new(Self {
+            repairs: RepairFile::load(&dir),
             dir,
             name,
             backups,
@@ -80,6 +84,7 @@ impl Monitor {
             node_clock_offsets: self.node_clocks().offsets(),
             former_masters: self.former_masters.urls(base::clock::now()),
             elections: self.elections().iter().cloned().collect(),
+            repairs: self.repairs.recent(base::clock::now()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Findings about single masters: why one is unreachable, what else answers at its address, its vote, its lag, its address.
 
 use client::Address;
+use master::health::Stage;
 
 use crate::admin::status::finding::Finding;
 use crate::admin::status::finding::Severity::{Critical, Warning};
@@ -75,6 +76,10 @@ fn unreachable(seen: &Observation, master: &ObservedMaster, reason: &str) -> Opt
     seen.answering().next()?;
     let name = &master.name;
     let (id, is_connected) = master.member.as_ref().map_or((None, false), |it| (Some(it.id), it.is_connected()));
+    // It runs, and opens its API port once it is refilled.
+    if id.and_then(|id| seen.damage(id)).is_some_and(|damage| damage.stage == Stage::Refilling) && is_connected {
+        return None;
+    }
     let had_full_disk =
         seen.answering().any(|(_, facts)| id.is_some_and(|id| facts.members_with_disk_pressure.contains(&id)));
     let disk = if had_full_disk { " It last reported a nearly full disk." } else { "" };

@@ -6,6 +6,7 @@
 mod api_address;
 mod backups;
 mod certificates;
+mod damage;
 mod level;
 mod masters;
 mod nodes;
@@ -28,6 +29,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         api_address::find,
         level::find,
         rollbacks::find,
+        damage::find,
         storage::find,
         certificates::find,
         backups::find,

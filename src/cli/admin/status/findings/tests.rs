@@ -138,6 +138,29 @@ fn rolled_back_diverged_and_cloned_masters_are_reported() {
 }
 
 #[test]
+fn damaged_differing_and_repaired_masters_are_reported() {
+    let damage = |stage: &str| json!({"reason": "000009.sst is corrupted", "stage": stage});
+    check(&with(&[3], "members.2.damage", damage("serving")), &["master-damaged"], &["m3", "barque backup create"]);
+    check(&with(&[1], "members.2.damage", damage("waiting")), &[], &[]);
+    let stopped = |stage: &str| {
+        observed(|views| {
+            set(views, &[2], "members.2.damage", &damage(stage));
+            fail(views, 3, REFUSED);
+        })
+    };
+    let codes = ["master-damaged", "no-fault-tolerance", "master-unreachable"];
+    check(&stopped("waiting"), &codes, &["000009.sst", "barque master rebuild"]);
+    check(&stopped("postponed"), &codes, &["barque master remove m3"]);
+    check(&with(&[1], "members.1.state_differs", json!(true)), &["states-differ"], &["m1 and m2", "master rebuild"]);
+    let repairs = json!([{"at": "2026-01-01T00:00:00.5Z", "reason": "a row is missing"}]);
+    check(
+        &with(&[2], "health.repairs", repairs),
+        &["master-repaired"],
+        &["m2 was repaired at 2026-01-01T00:00:00Z: a row"],
+    );
+}
+
+#[test]
 fn master_that_cannot_hold_the_floating_api_address_is_reported() {
     let facts = |problem: Value| json!({"address": "192.0.2.100:6443", "holds": false, "problem": problem});
     check(&with(ALL, "api_address", facts(Value::Null)), &[], &[]);

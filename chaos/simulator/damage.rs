@@ -1,0 +1,153 @@
+//! Damaged disks, and what Barque promises about them.
+//!
+//! One master at a time is damaged, at level 3 and while the others are a quorum. It must find its damage unless that is
+//! overwritten first, and be repaired without an operator. No other master may take itself for damaged. After the
+//! repair the promises of `rollback` hold.
+
+use consensus::{Clearance, inspect};
+use database::Table;
+use database::engine::{APPLIED_KEY, Family};
+use rand::Rng;
+
+use crate::disk::{self, Image};
+use crate::invariants::state::scratch_disk;
+use crate::outcome::{Checked, Ending, Path, ensure, violation};
+use crate::plan::{Action, Moment};
+use crate::shared::now;
+use crate::trace;
+use crate::world::World;
+
+/// Interval in which masters store what they need for a repair, unless the members have changed.
+const STORE_EVERY: u64 = 3_000;
+
+/// A master that was damaged, until it is refilled.
+pub struct Damaged {
+    pub master: u64,
+    by: Action,
+    /// Its data was replaced.
+    is_emptied: bool,
+    /// It has won an election since.
+    has_led: bool,
+}
+
+impl World {
+    pub fn is_damaged(&self, master: u64) -> bool {
+        self.damaged.as_ref().is_some_and(|damaged| damaged.master == master)
+    }
+
+    /// Whether a master may start with a state that differs from that of the others.
+    pub fn may_differ(&self, master: u64) -> bool {
+        self.damaged.as_ref().is_some_and(|it| it.master == master && it.by == Action::Diverge && !it.is_emptied)
+    }
+
+    /// Damages the disk of a machine, if it can be repaired. Returns whether it did.
+    pub fn damage(&mut self, number: usize, by: Action) -> Checked<bool> {
+        let (machine, mut others) = (&self.machines[number], self.usable());
+        let master = machine.id;
+        others.remove(&master);
+        let compares = machine.status().is_some_and(|status| status.agreed_at.is_some() && !status.rolled_back);
+        let is_alone = self.damaged.is_none() && self.rollback.is_none() && self.is_quorum(&others);
+        if !compares || !is_alone || machine.has_ever_moved {
+            return Ok(false);
+        }
+        self.store_last_known();
+        if by == Action::Diverge {
+            self.end_process(number, false)?;
+        }
+        let table = Table::ALL[self.random.random_range(0..Table::ALL.len())];
+        let (position, hits_log) = (self.random.random::<u32>() as usize, self.random.random_bool(0.5));
+        let mut disk = self.machines[number].disk().lock();
+        let Some(bare) = applied_without_digest(disk.synced()) else { return Ok(false) };
+        let row = |image: &Image, table, position: usize| {
+            let keys = image.keys.get(&Family::Rows(table)).filter(|keys| keys.len() > 1)?;
+            keys.keys().nth(position % keys.len()).map(|key| (Family::Rows(table), key.clone()))
+        };
+        // The answer to the oldest request is lost without any effect on clients.
+        let lost = if by == Action::Diverge {
+            row(disk.durable(), Table::Requests, 0)
+        } else {
+            row(disk.durable(), table, position)
+        };
+        match (by, lost) {
+            (Action::CorruptDisk, _) => {
+                disk.alter(|image| image.corrupted = Some(if hits_log { Family::Log } else { Family::Rows(table) }));
+            }
+            (_, None) => return Ok(false),
+            (_, Some((family, key))) => disk.alter(|image| {
+                image.keys.entry(family).or_default().remove(&key);
+                if by == Action::Diverge {
+                    image.keys.entry(Family::Meta).or_default().insert(APPLIED_KEY.into(), bare.clone().into());
+                }
+            }),
+        }
+        drop(disk);
+        self.damaged = Some(Damaged { master, by, is_emptied: false, has_led: false });
+        Ok(true)
+    }
+
+    /// Replaces the data of a master that has got its clearance, and whose process has ended.
+    pub fn repair(&mut self, number: usize, clearance: &Clearance) -> Checked {
+        let master = self.machines[number].id;
+        let (applied, others) = (self.logs.disk(master).applied, self.usable());
+        let is_kept = others.into_iter().any(|other| self.logs.disk(other).last() >= applied);
+        ensure!(is_kept, "repair-loses-entries", "no other master has {applied:?}, which m{master} gives up");
+        let empty = scratch_disk(&Image::default());
+        let prepared = disk::open(&empty).map_err(Into::into).and_then(|storage| clearance.prepare(&storage));
+        prepared.map_err(|error| violation("simulator", error))?;
+        let image = empty.lock().visible().clone();
+        trace::note(Some(number), format_args!("sets its damaged data aside"));
+        self.damaged.iter_mut().for_each(|damaged| damaged.is_emptied = true);
+        self.put_back(number, &image, true)
+    }
+
+    /// Notes the end of a repair.
+    pub fn watch_damage(&mut self) {
+        self.store_last_known();
+        let Some(damaged) = &self.damaged else { return };
+        let is_refilled = damaged.is_emptied && self.rollback.is_none();
+        let is_retired = self.machines[damaged.master as usize - 1].is_retired;
+        if is_refilled || is_retired {
+            self.reached.extend((!is_retired).then_some(Path::Repair));
+            self.damaged = None;
+            self.copies.iter_mut().for_each(|copies| copies.clear());
+        }
+    }
+
+    /// Ends a run in which a state that differs is copied to another master: no comparison precedes a snapshot.
+    pub fn check_contagion(&mut self, moment: Moment, master: u64) -> Checked {
+        let Some(damaged) = self.damaged.as_mut().filter(|it| it.by == Action::Diverge && !it.is_emptied) else {
+            return Ok(());
+        };
+        damaged.has_led |= self.logs.leaders.values().next_back() == Some(&damaged.master);
+        if moment == Moment::BeforeInstall && damaged.has_led && master != damaged.master {
+            return Err(Ending::Excused("a leader whose state differs may have sent a snapshot".into()));
+        }
+        Ok(())
+    }
+
+    /// The master whose damage is neither repaired nor overwritten.
+    pub fn unrepaired(&self) -> Option<u64> {
+        let damaged = self.damaged.as_ref()?;
+        let machine = &self.machines[damaged.master as usize - 1];
+        let reports_none = machine.status().is_some_and(|own| own.members.iter().all(|it| it.damage.is_none()));
+        let is_overwritten = damaged.by != Action::CorruptDisk
+            && reports_none
+            && self.reference.check_stored(machine.id, machine.disk().lock().durable()).is_ok();
+        (damaged.is_emptied || !is_overwritten).then_some(damaged.master)
+    }
+
+    fn store_last_known(&mut self) {
+        for machine in &mut self.machines {
+            let Some(Some(current)) = machine.with_master(|master| master.consensus.last_known()) else { continue };
+            if now().is_multiple_of(STORE_EVERY) || !current.has_same_masters(&machine.last_known) {
+                machine.last_known = current;
+            }
+        }
+    }
+}
+
+/// The record of the last applied entry without its digest; `None` unless it has one.
+fn applied_without_digest(image: &Image) -> Option<Vec<u8>> {
+    let record = image.keys.get(&Family::Meta)?.get(APPLIED_KEY)?;
+    inspect::without_digest(record).ok().filter(|bare| bare != record)
+}

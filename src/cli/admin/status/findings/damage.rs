@@ -1,0 +1,86 @@
+//! Findings about masters whose data is damaged, differs from that of others, or was repaired.
+
+use master::health::{Damage, MemberFacts, Stage};
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::{Critical, Warning};
+use crate::admin::status::observation::Observation;
+
+/// The damaged and the repaired masters, and states that differ.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let damaged = seen.cluster.members.iter().filter_map(|member| Some(damaged(seen, member, seen.damage(member.id)?)));
+    let mut found: Vec<Finding> = damaged.collect();
+    found.extend(differing(seen));
+    for (master, facts) in seen.answering() {
+        let repairs = facts.health.as_ref().map_or(&[][..], |health| &health.repairs);
+        let Some(last) = repairs.last() else { continue };
+        let times = if repairs.len() > 1 { format!(" {} times in a day, last", repairs.len()) } else { String::new() };
+        found.push(Warning.finding(
+            "master-repaired",
+            format!("Master {} was repaired{times} at {:.0}: {}.", master.name, last.at, last.reason),
+            "Check its disk and memory (`journalctl -k`). The damaged files are in `data/damaged-*` of its data directory, \
+             and can be deleted.",
+        ));
+    }
+    found
+}
+
+fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &Damage) -> Finding {
+    let (name, start) = (&member.name, seen.start_command());
+    let (severity, effect, remedy) = match stage {
+        Stage::Refilling => {
+            return Warning.finding(
+                "master-repairing",
+                format!(
+                    "Master {name} has set its damaged data aside. It neither serves nor votes until it is refilled."
+                ),
+                format!(
+                    "That needs a leader. Restart no other master meanwhile, and start any that is down with {start}."
+                ),
+            );
+        }
+        Stage::Serving => (
+            Critical,
+            "It serves from memory, and may not start again.",
+            format!(
+                "Do not restart it. Run `barque backup create` now. It is repaired once a majority of the other masters \
+                 agree, at cluster level 3: start those that are down with {start}. A lone master needs `barque master restore`."
+            ),
+        ),
+        Stage::Waiting => (
+            Critical,
+            "It has stopped, with its data unchanged.",
+            format!(
+                "It is repaired once a majority of the other masters agree: start those that are down with {start}. If they \
+                 are lost, stop it and run `barque master rebuild` on an intact master."
+            ),
+        ),
+        Stage::Postponed => (
+            Critical,
+            "It has stopped, and waits because it was repaired three times within an hour.",
+            format!(
+                "Its disk or memory is failing: join another machine in its place, or run `barque master remove {name}`."
+            ),
+        ),
+    };
+    severity.finding("master-damaged", format!("The data of master {name} is damaged: {reason}. {effect}"), remedy)
+}
+
+/// A master that differs from a majority stops by itself, so a difference that lasts has none.
+fn differing(seen: &Observation) -> Option<Finding> {
+    let pairs = seen.answering().flat_map(|(master, facts)| facts.members.iter().map(move |member| (master, member)));
+    let (master, other) =
+        pairs.filter(|(_, member)| member.state_differs).find(|(_, it)| seen.damage(it.id).is_none())?;
+    Some(Critical.finding(
+        "states-differ",
+        format!(
+            "The states of masters {} and {} differ, although they have applied the same log.",
+            master.name, other.name
+        ),
+        format!(
+            "The wrong one is repaired once a majority agrees: start the masters that are down with {}. If all run and \
+             this stays, compare their objects, stop all, and run `barque master rebuild` on the one to keep.",
+            seen.start_command()
+        ),
+    ))
+}

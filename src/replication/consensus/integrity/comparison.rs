@@ -1,0 +1,150 @@
+//! Compares the digest of this master's state with those of the others.
+//!
+//! Masters are at different entries at any moment. So a master asks for the digests at the entries at which it stood in
+//! its last few rounds: whoever lags by some seconds knows one of them. Each master judges only itself.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Replica;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::checkpoints::{Checkpoint, Checkpoints};
+use super::findings::{Findings, Round};
+use super::message::Digests;
+use crate::counters::{Counters, count};
+use crate::network::{Peers, Request, Response};
+use crate::quorum::is_quorum;
+use crate::rollback::{Halt, Monitor};
+use crate::types::{LogId, Member, Raft};
+
+/// Interval between rounds, and the deadline of one.
+const COMPARE_EVERY: Duration = Duration::from_secs(1);
+/// Entries in one request.
+pub const SAMPLES_MAX: usize = 8;
+
+/// What the comparison needs.
+pub struct Comparison {
+    pub id: u64,
+    pub raft: Raft,
+    pub peers: Arc<Peers>,
+    pub replica: Arc<Replica>,
+    pub checkpoints: Arc<Checkpoints>,
+    pub findings: Arc<Findings>,
+    pub monitor: Arc<Monitor>,
+    pub counters: Arc<Counters>,
+}
+
+impl Comparison {
+    /// Compares until it is dropped, and halts this master when it must be repaired.
+    pub async fn run(self) {
+        let mut samples = VecDeque::new();
+        loop {
+            tokio::time::sleep(COMPARE_EVERY).await;
+            if self.replica.shared().level() < state::level::DIGESTS {
+                continue;
+            }
+            if let Some(newest) = self.checkpoints.newest().filter(|newest| samples.front() != Some(newest)) {
+                samples.push_front(newest);
+                samples.truncate(SAMPLES_MAX);
+            }
+            if let Some(reason) = self.round(samples.make_contiguous()).await {
+                self.monitor.halt(Halt::Damaged(reason));
+            }
+        }
+    }
+
+    /// Returns the reason if this master must halt.
+    async fn round(&self, samples: &[Checkpoint]) -> Option<String> {
+        let config = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let (members, voters) = (config.membership(), config.membership().get_joint_config());
+        // Before the others are asked: of two damaged masters, at least one then learns of the other.
+        let own_damage = self.findings.damage(self.id);
+        let entries: Vec<LogId> = samples.iter().map(|(entry, _)| *entry).collect();
+        let asked = members.nodes().filter(|(id, _)| **id != self.id).map(|(id, other)| self.ask(*id, other, &entries));
+        let answers: BTreeMap<u64, Digests> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let round = judge(self.id, voters, samples, &answers);
+        for peer in round.differing.difference(&self.findings.round().differing) {
+            warn!(peer, "a peer has applied the same log entries, but its state differs from the local state");
+        }
+        answers.iter().for_each(|(id, answer)| self.findings.record_damage(*id, answer.damage.clone()));
+        self.findings.record_round(round.clone(), |id| id == self.id || members.get_node(&id).is_some());
+        match round.verdict? {
+            (index, false) => return Some(format!("its state at log entry {index} differs from that of a majority")),
+            (_, true) => count(&self.counters.comparisons),
+        }
+        let sound = round.agreeing.into_iter().filter(|id| answers.get(id).is_some_and(|answer| answer.is_sound));
+        own_damage.filter(|_| is_quorum(voters, &sound.collect())).map(|damage| damage.reason)
+    }
+
+    async fn ask(&self, id: u64, member: &Member, entries: &[LogId]) -> Option<(u64, Digests)> {
+        let peer = self.peers.get(id, &member.peer);
+        if !peer.features()?.integrity || self.monitor.is_cut_off(id) {
+            return None;
+        }
+        match peer.call(&Request::Digests(entries.to_vec()), Instant::now() + COMPARE_EVERY).await {
+            Ok(Response::Digests(answer)) => Some((id, answer)),
+            _ => None,
+        }
+    }
+}
+
+/// Judges master `id` by the answers to its samples, of which the first is the newest. Pure.
+fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BTreeMap<u64, Digests>) -> Round {
+    let mut round = Round { agreeing: BTreeSet::from([id]), ..Round::default() };
+    for (position, (entry, own)) in samples.iter().enumerate() {
+        let mut holders = BTreeMap::from([(*own, BTreeSet::from([id]))]);
+        for (other, answer) in answers {
+            let Some(Some(digest)) = answer.digests.get(position) else { continue };
+            holders.entry(*digest).or_default().insert(*other);
+            if !round.agreeing.contains(other) && !round.differing.contains(other) {
+                let side = if digest == own { &mut round.agreeing } else { &mut round.differing };
+                side.insert(*other);
+            }
+        }
+        // A sole voter does not outvote its learner: either of the two may be the damaged one.
+        let majority = holders.iter().find(|(_, masters)| masters.len() > 1 && is_quorum(voters, masters));
+        round.verdict = round.verdict.or(majority.map(|(digest, _)| (entry.index, digest == own)));
+    }
+    round
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    /// Master 1 has the digests 20 and 10 at the entries 2 and 1; the others answer in the order of their ids, with 0
+    /// for none.
+    fn round(voters: &[u64], answers: &[[u64; 2]]) -> Round {
+        let samples = [2, 1].map(|index| (LogId::new(CommittedLeaderId::new(3, 1), index), 10 * index));
+        let answer = |digests: &[u64; 2]| Digests {
+            digests: digests.iter().map(|digest| Some(*digest).filter(|digest| *digest > 0)).collect(),
+            ..Digests::default()
+        };
+        judge(1, &[voters.iter().copied().collect()], &samples, &(2..).zip(answers.iter().map(answer)).collect())
+    }
+
+    #[test]
+    fn master_is_outvoted_only_by_a_quorum_with_one_digest_at_one_entry() {
+        let verdict = |voters: &[u64], answers: &[[u64; 2]]| round(voters, answers).verdict;
+        let three = [1, 2, 3];
+        assert_eq!(verdict(&three, &[[20, 10], [7, 7]]), Some((2, true)));
+        assert_eq!(verdict(&three, &[[7, 8], [7, 8]]), Some((2, false)));
+        assert_eq!(verdict(&three, &[[7, 8], [0, 8]]), Some((1, false)), "one lags");
+        assert_eq!(verdict(&three, &[[20, 8], [0, 8]]), Some((2, true)), "the difference has expired");
+        assert_eq!(verdict(&three, &[[7, 8]]), None, "one against one");
+        assert_eq!(verdict(&three, &[[7, 8], [5, 6]]), None, "all differ");
+        assert_eq!(verdict(&three, &[[7, 8], [0, 0], [7, 8]]), None, "a learner does not count");
+        assert_eq!(verdict(&[2], &[[7, 8]]), None, "a learner against the sole voter");
+    }
+
+    #[test]
+    fn each_peer_is_classified_by_the_newest_entry_that_it_knows() {
+        let round = round(&[1, 2, 3, 4, 5], &[[20, 8], [7, 10], [0, 10], [0, 0]]);
+        assert_eq!((round.agreeing, round.differing), ([1, 2, 4].into(), [3].into()));
+    }
+}

@@ -1,0 +1,72 @@
+//! What masters tell each other of their digests and their damage. bincode writes no names: the order of fields and
+//! variants must stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::rollback::{Mark, Span};
+use crate::types::{LogId, Member};
+
+/// The damage of a master.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    /// What it has found.
+    pub reason: String,
+    /// How far its repair has come.
+    pub stage: Stage,
+}
+
+/// The stages of a repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stage {
+    /// Its disk is damaged. It goes on from memory, because the others could not do without it.
+    Serving,
+    /// It has stopped, and waits for a quorum of the others that agree.
+    Waiting,
+    /// It has stopped, and waits because it was repaired too often lately.
+    Postponed,
+    /// Its data was set aside, and the leader refills it.
+    Refilling,
+}
+
+/// A master's digests at the entries that another one has named.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digests {
+    /// In the order of the request; `None` for an entry that it has not applied, or too long ago.
+    pub digests: Vec<Option<u64>>,
+    /// Its own damage.
+    pub damage: Option<Damage>,
+    /// It is neither damaged nor rolled back.
+    pub is_sound: bool,
+}
+
+/// The request of a damaged master for an [`Assessment`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairRequest {
+    pub damage: Damage,
+    /// The last entry that it is known to have applied, and the tenure of that entry.
+    pub applied: Option<LogId>,
+    pub span: Option<Span>,
+}
+
+/// What a master contributes to the decision whether a damaged one may give up its data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assessment {
+    /// Its term, and the last entry that it has applied.
+    pub progress: Mark,
+    /// It leads, and its tenure has begun.
+    pub leads: bool,
+    /// It is neither damaged nor rolled back.
+    pub is_sound: bool,
+    /// Its history contradicts that of the damaged master.
+    pub contradicts: bool,
+    /// How far it has seen the damaged master come.
+    pub seen: Mark,
+    /// The masters that had its digest in its last comparison, and itself.
+    pub agreeing: BTreeSet<u64>,
+    /// One set of voters, or the old and the new one during a change.
+    pub voters: Vec<BTreeSet<u64>>,
+    pub members: BTreeMap<u64, Member>,
+}

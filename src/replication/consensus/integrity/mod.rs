@@ -1,0 +1,29 @@
+//! Finds damaged masters, and decides when the others may refill one.
+//!
+//! A master finds its own damage in three ways:
+//!
+//! - At its start its files do not open, or its rows do not have the digest that was stored with them.
+//! - `comparison`: every second it asks the others for their digests at entries that it has applied.
+//! - `scrub`: it reads its database slowly, and compares the rows with the state in memory.
+//!
+//! A master whose state differs from that of a quorum halts at once. One whose disk alone is damaged has a good state in
+//! memory, perhaps the only one, so it halts only if the others can go on without it.
+//!
+//! A halted master asks the others (`applicant`) until they prove that they need nothing of its data (`clearance`). Its
+//! owner then replaces the data by a storage that [`Clearance::prepare`] has written, and starts it again. From there on
+//! it is a master that was rolled back (see `rollback`): the leader refills it, and it does not vote until it has caught
+//! up. It keeps its id, so no membership change is needed.
+
+mod applicant;
+mod checkpoints;
+mod clearance;
+pub mod comparison;
+mod findings;
+pub mod message;
+pub mod scrub;
+
+pub use applicant::{Applicant, Denial};
+pub use checkpoints::Checkpoints;
+pub use clearance::{Clearance, LastKnown};
+pub use findings::Findings;
+pub use message::{Damage, Stage};

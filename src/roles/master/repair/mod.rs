@@ -1,0 +1,86 @@
+//! The repair of a master that has found its data damaged: it waits for the clearance of the others, sets the data aside,
+//! and starts empty. `consensus` finds the damage, makes the decision and refills the master.
+
+mod file;
+mod report;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Stopping;
+use consensus::{Applicant, Consensus, Denial, LastKnown, TlsDialer};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+pub use self::file::RepairFile;
+pub use self::report::report;
+use crate::certificates::Certificates;
+use crate::{Error, Options, folder, record};
+
+/// Interval between checks whether the members have changed.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Interval in which the progress of this master is stored.
+const STORE_EVERY: Duration = Duration::from_secs(30);
+
+/// Replaces the data of a stopped master, if `error` says that it is damaged. Does nothing once it is `stopping`.
+///
+/// # Errors
+/// `error` if it has another cause or the master has no peers; else why it is not repaired.
+pub async fn run(options: &Options, error: Error, stopping: &Stopping) -> Result<(), Error> {
+    let (mut file, data) = (RepairFile::load(&options.dir), options.dir.join(record::DATA));
+    // A data directory that is gone or empty may be on a disk that is not mounted.
+    let is_repairable = |_: &String| file.last_known.has_peers() && folder::has_data(&data).unwrap_or(false);
+    let Some(reason) = error.damage().filter(is_repairable) else { return Err(error) };
+    let Some((record, authority)) = record::load(&options.dir)? else { return Err(error) };
+    error!(reason, "the data of this master is damaged: it serves nothing, and asks the other masters for a repair");
+    let applicant = Applicant {
+        dialer: Arc::new(TlsDialer(Certificates::issue(&authority, &record, options)?.peer_client)),
+        cluster: record.cluster,
+        id: record.id,
+        address: options.peers.advertise.clone(),
+        other_masters: options.other_masters.clone(),
+        last_known: file.last_known.clone(),
+    };
+    let not_before = Instant::now() + file.delay(base::clock::now());
+    let clearance = match stopping.unless(applicant.wait_for_clearance(&reason, not_before)).await {
+        None => return Ok(()),
+        Some(Ok(clearance)) => clearance,
+        Some(Err(Denial::Impossible(why))) => return Err(Error::NotRepaired { error: Box::new(error), why }),
+        Some(Err(Denial::Removed)) => {
+            return record::remove(&options.dir).and(Err(Error::Removed(options.dir.clone())));
+        }
+        Some(Err(Denial::Halted(error))) => return Err(error.into()),
+    };
+    // First, so that a repair which fails halfway counts against the limit.
+    file.record_repair(reason, base::clock::now());
+    file.save(&options.dir)?;
+    let aside = database::replace(&data, |empty| clearance.prepare(empty))?;
+    info!(kept = %aside.display(), "set the damaged data aside; the leader refills this master");
+    Ok(())
+}
+
+/// Keeps on disk what a repair needs, until it is dropped.
+pub async fn keep_stored(dir: Arc<Path>, consensus: Arc<Consensus>) {
+    let mut stored: Option<(LastKnown, Instant)> = None;
+    loop {
+        if let Some(current) = consensus.last_known()
+            && stored.as_ref().is_none_or(|(known, at)| {
+                !current.has_same_masters(known)
+                    || current.has_peers() && current != *known && at.elapsed() >= STORE_EVERY
+            })
+        {
+            store(&dir, current.clone()).await;
+            stored = Some((current, Instant::now()));
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Stores what a repair needs. A failure is only logged: the master works without it.
+pub async fn store(dir: &Arc<Path>, last_known: LastKnown) {
+    let dir = Arc::clone(dir);
+    if let Ok(Err(error)) = base::spawn_blocking(move || RepairFile::update(&dir, last_known)).await {
+        warn!(%error, "failed to store what this master needs to repair itself");
+    }
+}

@@ -1,0 +1,252 @@
+//! Masters whose files are damaged or whose state differs: they are repaired if the others can do that safely, and keep
+//! their data unchanged otherwise.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use database::{Batch, Durability, Storage, Table};
+use serde_json::Value;
+
+use crate::deployed::{BARQUE, Place, Running, barque, kubectl, settle, until};
+use crate::startup::copy_folder;
+
+const OBJECTS: usize = 20;
+
+/// Three voters with some ConfigMaps. The first has founded the cluster.
+struct Masters {
+    running: [Running; 3],
+    places: [Place; 3],
+    kubeconfig: PathBuf,
+    folder: tempfile::TempDir,
+}
+
+impl Masters {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (kubeconfig, token) = (folder.path().join("kubeconfig"), folder.path().join("token"));
+        let first = Place::for_failover(folder.path(), "a", "127.0.0.1", None);
+        let founder = first.start_ready();
+        first.kubeconfig(&kubeconfig, &[&first.api]);
+        let create = ["token", "create", "--role", "master", "--uses", "2", "--kubeconfig", text(&kubeconfig)];
+        std::fs::write(&token, barque(&create)).expect("a file");
+        let [second, third] =
+            ["b", "c"].map(|name| Place::for_failover(folder.path(), name, "127.0.0.1", Some((&first.api, &token))));
+        let running = [founder, second.start_ready(), third.start_ready()];
+        first.kubeconfig(&kubeconfig, &[&first.api, &second.api, &third.api]);
+        let masters = Self { running, places: [first, second, third], kubeconfig, folder };
+        masters.wait_until_sound();
+        create_objects(&masters.places[0], "kept");
+        settle(&masters.places.each_ref());
+        masters
+    }
+
+    /// Waits until all vote, and a quorum has the digest of each.
+    fn wait_until_sound(&self) {
+        for place in &self.places {
+            let caller = place.caller();
+            until("a master that agrees with three voters", || {
+                let status: Value = serde_json::from_str(&caller.get("/barque/v1/status")?.1).ok()?;
+                let is_sound = |member: &&Value| member["voter"] == true && member["damage"].is_null();
+                let sound = status["members"].as_array()?.iter().filter(is_sound).count();
+                (sound == 3 && status["agreed_at"].is_u64() && status["changing"] == false).then_some(())
+            });
+        }
+    }
+
+    /// Waits until the process of a master has repaired it, and returns the reason that it has reported.
+    fn assert_repaired(&mut self, number: usize) -> String {
+        let (place, running) = (&self.places[number], &mut self.running[number]);
+        until("the damaged data to be set aside", || {
+            assert!(running.ended().is_none(), "{}", running.log());
+            place.dir.join("data/damaged-1").exists()
+        });
+        place.ready(running);
+        assert_eq!(count_objects(place), OBJECTS);
+        self.wait_until_sound();
+        assert!(self.status().contains("was repaired at"), "{}", self.status());
+        until("the event", || {
+            let line =
+                "get events -n kube-system --field-selector reason=MasterRepaired -o jsonpath={.items[*].message}";
+            kubectl(&self.kubeconfig, line).ok().filter(|message| !message.is_empty())
+        })
+    }
+
+    fn status(&self) -> String {
+        let output = Command::new(BARQUE).args(["status", "--kubeconfig", text(&self.kubeconfig)]).output();
+        let printed = String::from_utf8(output.expect("it runs").stdout).expect("UTF-8");
+        printed.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Moves a master's rows into table files, and stops it.
+    fn stop_with_tables(&mut self, number: usize) {
+        self.running[number].stop();
+        drop(Storage::open(&self.places[number].dir.join("data")).expect("its data"));
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+fn create_objects(place: &Place, prefix: &str) {
+    let caller = place.caller();
+    for name in (0..OBJECTS).map(|number| format!("{prefix}-{number}")) {
+        until(&name, || matches!(caller.try_create(&name, 2_000), Some((201 | 409, _))));
+    }
+}
+
+fn count_objects(place: &Place) -> usize {
+    let caller = place.caller();
+    let (_, list) =
+        until("a list", || caller.get("/api/v1/namespaces/default/configmaps").filter(|(code, _)| *code == 200));
+    list.matches("\"name\":\"kept-").count()
+}
+
+/// The files of a master's database with their contents, but for RocksDB's own log.
+fn database_files(data: &Path) -> BTreeMap<String, Vec<u8>> {
+    let entries = std::fs::read_dir(data.join("db")).expect("a folder").map(|entry| entry.expect("an entry"));
+    let read = |entry: std::fs::DirEntry| {
+        (entry.file_name().into_string().expect("UTF-8"), std::fs::read(entry.path()).expect("a file"))
+    };
+    entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with("LOG")).map(read).collect()
+}
+
+/// Flips a bit in the first file whose name and content fit, at the returned offset, in place. Returns its name.
+fn flip_bit(place: &Place, offset: impl Fn(&str, &[u8]) -> Option<usize>) -> String {
+    use std::os::unix::fs::FileExt;
+    let files = database_files(&place.dir.join("data"));
+    let found = files.iter().find_map(|(name, bytes)| Some((name, bytes, offset(name, bytes)?)));
+    let (name, bytes, at) = found.expect("such a file");
+    let file = std::fs::File::options().write(true).open(place.dir.join("data/db").join(name)).expect("a file");
+    file.write_all_at(&[bytes[at] ^ 0x40], at as u64).expect("a write");
+    name.clone()
+}
+
+fn flip_bit_in_manifest(place: &Place) -> String {
+    flip_bit(place, |name, bytes| name.starts_with("MANIFEST-").then_some(bytes.len() / 2))
+}
+
+/// Deletes the row of the oldest request, without which the state still loads. Unless it `keeps_digest`, the master cannot
+/// notice that by itself.
+fn lose_row(place: &Place, keeps_digest: bool) {
+    let storage = Storage::open(&place.dir.join("data")).expect("its data");
+    let mut rows = storage.rows().map(|row| row.expect("a row"));
+    let (table, key, _) = rows.find(|(table, ..)| *table == Table::Requests).expect("a request");
+    let mut batch = Batch::new();
+    batch.delete(table, key);
+    if !keeps_digest {
+        let applied = storage.applied().expect("a read").expect("an applied entry");
+        batch.applied(consensus::inspect::without_digest(&applied).expect("a record"));
+    }
+    storage.write(&batch, Durability::Synced).expect("a write");
+}
+
+#[test]
+fn founder_with_a_corrupted_manifest_keeps_its_files_aside_and_is_refilled_and_votes_again() {
+    let mut masters = Masters::start();
+    masters.stop_with_tables(0);
+    let name = flip_bit_in_manifest(&masters.places[0]);
+    let data = masters.places[0].dir.join("data");
+    let damaged = database_files(&data);
+    masters.running[0] = masters.places[0].start();
+    let reported = masters.assert_repaired(0);
+    assert!(reported.starts_with("Master a was refilled") && reported.contains(&name), "{reported}");
+    assert!(database_files(&data.join("damaged-1")) == damaged, "the damaged files have changed");
+
+    masters.running[1].kill();
+    create_objects(&masters.places[0], "later");
+}
+
+#[test]
+fn master_whose_state_differs_from_the_majority_stops_and_is_repaired() {
+    let mut masters = Masters::start();
+    masters.running[2].stop();
+    lose_row(&masters.places[2], false);
+    masters.running[2] = masters.places[2].start();
+    let reported = masters.assert_repaired(2);
+    assert!(reported.contains("differs from that of a majority"), "{reported}");
+}
+
+#[test]
+fn scrub_finds_a_corrupted_table_file_and_the_master_serves_until_the_others_can_repair_it() {
+    let mut masters = Masters::start();
+    masters.stop_with_tables(2);
+    masters.running[2] = masters.places[2].start_ready();
+    masters.running[1].stop();
+    let is_object = |part: &[u8]| part == b"\"name\":\"kept-7\"";
+    let name = flip_bit(&masters.places[2], |name, bytes| {
+        let has_objects = name.ends_with(".sst") && bytes.windows(15).any(|part| part == b"configmaps\0defa");
+        bytes.windows(15).position(is_object).filter(|_| has_objects)
+    });
+    let status = until("the scrub", || Some(masters.status()).filter(|status| status.contains("master c is damaged")));
+    assert!(status.contains(&name) && status.contains("`barque backup create`"), "{status}");
+    create_objects(&masters.places[2], "meanwhile");
+
+    masters.running[1] = masters.places[1].start();
+    let reported = masters.assert_repaired(2);
+    assert!(reported.contains(&name), "{reported}");
+}
+
+#[test]
+fn damaged_master_keeps_its_data_and_is_reported_until_a_majority_of_the_others_runs() {
+    let mut masters = Masters::start();
+    masters.running[1].stop();
+    masters.stop_with_tables(2);
+    flip_bit_in_manifest(&masters.places[2]);
+    let data = masters.places[2].dir.join("data");
+    let damaged = database_files(&data);
+    masters.running[2] = masters.places[2].start();
+    let status = until("the report", || Some(masters.status()).filter(|status| status.contains("master c is damaged")));
+    assert!(status.contains("with its data unchanged") && status.contains("`barque master rebuild`"), "{status}");
+    until("a decision", || masters.running[2].log().contains("waits for its repair"));
+    assert!(database_files(&data) == damaged && !data.join("damaged-1").exists());
+
+    masters.running[1] = masters.places[1].start();
+    masters.assert_repaired(2);
+}
+
+#[test]
+fn damaged_master_with_writes_that_the_others_have_lost_exits_with_3_and_keeps_its_data() {
+    let mut masters = Masters::start();
+    let copies = ["a-before", "b-before"].map(|name| masters.folder.path().join(name));
+    masters.running.iter_mut().for_each(Running::kill);
+    masters.places.iter().zip(&copies).for_each(|(place, copy)| copy_folder(&place.dir, copy));
+    masters.running = masters.places.each_ref().map(Place::start);
+    create_objects(&masters.places[2], "lost");
+    masters.stop_with_tables(2);
+    for (number, copy) in copies.iter().enumerate() {
+        masters.running[number].kill();
+        std::fs::remove_dir_all(&masters.places[number].dir).expect("a folder");
+        copy_folder(copy, &masters.places[number].dir);
+    }
+    (masters.running[0], masters.running[1]) = (masters.places[0].start(), masters.places[1].start());
+    // So that their log is longer than the lost one.
+    ["other", "history", "instead"].iter().for_each(|prefix| create_objects(&masters.places[0], prefix));
+
+    flip_bit_in_manifest(&masters.places[2]);
+    let data = masters.places[2].dir.join("data");
+    let damaged = database_files(&data);
+    let mut running = masters.places[2].start();
+    assert_eq!(running.wait().code(), Some(3), "{}", running.log());
+    assert!(running.log().contains("have lost committed entries"), "{}", running.log());
+    assert!(database_files(&data) == damaged && !data.join("damaged-1").exists());
+}
+
+#[test]
+fn lone_master_that_has_lost_a_row_refuses_to_start_and_can_be_rebuilt() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::make(folder.path(), "m", "127.0.0.1", None);
+    let mut running = place.start_ready();
+    create_objects(&place, "kept");
+    running.stop();
+    lose_row(&place, true);
+    let mut running = place.start();
+    assert_eq!(running.wait().code(), Some(1), "{}", running.log());
+    let log = running.log();
+    assert!(log.contains("do not match their digest") && log.contains("`barque master rebuild`"), "{log}");
+
+    barque(&["master", "rebuild", "--config", place.arguments()[2]]);
+    let _running = place.start_ready();
+    assert_eq!(count_objects(&place), OBJECTS);
+}
