@@ -125,6 +125,20 @@ impl World {
         Ok(())
     }
 
+    /// Ends a run that is stuck because the leader's state is disputed, and the master that could decide needs a snapshot.
+    pub fn check_dispute(&mut self) -> Checked {
+        let (leader, masters) = (self.leader(), self.usable());
+        let differs =
+            |status: consensus::Status| status.agreed_at.is_none() && status.members.iter().any(|it| it.state_differs);
+        let is_disputed = self.damaged.as_ref().is_some_and(|it| self.may_differ(it.master))
+            && self.machines[leader].status().is_some_and(differs);
+        let purged = self.logs.disk(leader as u64 + 1).purged;
+        if is_disputed && masters.into_iter().any(|master| self.logs.disk(master).last() < purged) {
+            return Err(Ending::Excused("two states differ, and the third master needs a snapshot".into()));
+        }
+        Ok(())
+    }
+
     /// The master whose damage is neither repaired nor overwritten.
     pub fn unrepaired(&self) -> Option<u64> {
         let damaged = self.damaged.as_ref()?;

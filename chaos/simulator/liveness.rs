@@ -94,6 +94,9 @@ impl World {
             if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
                 return Ok(true);
             }
+            if is_late {
+                world.check_dispute()?;
+            }
             ensure!(!is_late, "quorum-does-not-serve", "of the healed masters {quorum:?}, {waiting:?} have not served");
             Ok(waiting.is_empty())
         })?;
@@ -171,6 +174,9 @@ impl World {
             behind.extend(world.unrepaired().filter(|id| members.contains(id)));
             Ok(behind.is_empty() && world.operator.pending().next().is_none())
         })?;
+        if !has_converged {
+            self.check_dispute()?;
+        }
         let pending: Vec<_> = self.operator.pending().collect();
         ensure!(
             has_converged,

@@ -175,7 +175,10 @@ impl Machine {
             Some(reason) => {
                 let (cluster, address, last_known) = (CLUSTER.into(), self.member().peer, self.last_known.clone());
                 let dialer = Arc::new(endpoint);
-                let applicant = Applicant { cluster, id: self.id, address, other_masters, dialer, last_known };
+                let mut applicant = Applicant { cluster, id: self.id, address, other_masters, dialer, last_known };
+                if let Ok(storage) = disk::open(self.disk()) {
+                    applicant.last_known.update_from(&storage);
+                }
                 ask_for_repair(applicant, reason, Arc::clone(&stop)).boxed()
             }
             None => {

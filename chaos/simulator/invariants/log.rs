@@ -38,7 +38,7 @@ pub struct Durable {
     pub vote: Vote,
     /// The last vote whose write has returned, so that the master may have told others.
     promised: Vote,
-    purged: Option<LogId>,
+    pub purged: Option<LogId>,
     pub applied: Option<LogId>,
     log: BTreeMap<u64, LogId>,
 }

@@ -200,6 +200,7 @@ impl Consensus {
             snapshot_chunk_bytes: options.limits.snapshot_chunk_bytes,
             append_deadline: options.timers.grace(),
             monitor: Arc::clone(&monitor),
+            findings: Arc::clone(&findings),
             followers: Arc::clone(&followers),
             stopping: scope.stopping(),
         };

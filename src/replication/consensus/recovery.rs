@@ -93,6 +93,11 @@ impl Remains {
         })
     }
 
+    /// Whether a master refuses to start from this storage because its rows do not match their digest.
+    pub fn has_wrong_digest(storage: &Storage) -> bool {
+        state_machine::load(storage, None).is_ok_and(|(_, state)| state_machine::check_digest(storage, &state).is_err())
+    }
+
     /// Makes `storage` that of the only master of the cluster, which goes on from here. Its revisions begin far above all that
     /// were ever given, and history ends there: whoever watches relists. `seen` is the highest one that anybody else knows of.
     ///

@@ -30,6 +30,11 @@ pub(crate) fn of_object(object: &Object) -> u64 {
     object.cached_hash(|object| hash_with_buffer(object, object.bytes().len() + ITEM_BYTES))
 }
 
+/// Whether an object in memory still has the hash that it had when it was stored.
+pub(crate) fn is_intact(object: &Object) -> bool {
+    of_object(object) == hash(object)
+}
+
 pub(crate) fn hash(item: &impl Serialize) -> u64 {
     hash_with_buffer(item, ITEM_BYTES)
 }

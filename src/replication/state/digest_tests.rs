@@ -89,3 +89,22 @@ fn row_of_a_deleted_object_is_found_on_disk() {
     let found = differences(&state, rows(&state).into_iter().chain([row]), 2);
     assert_eq!(found, ["the row of configmaps/d/d is on disk, but not in memory"]);
 }
+
+#[test]
+fn page_may_end_at_a_name_with_a_zero_byte() {
+    let mut state = varied();
+    apply(&mut state, 10, vec![transaction(10, vec![], ["a\0", "a\0b", "a\u{1}"].map(|name| put(name, "1")).into())]);
+    assert_eq!(differences(&state, rows(&state).into_iter(), 1), [""; 0]);
+}
+
+#[test]
+fn object_that_has_changed_since_it_was_hashed_is_blamed_on_memory() {
+    let (mut state, changed) = (varied(), put("e", "2"));
+    let mut on_disk = state.clone();
+    apply(&mut on_disk, 10, vec![transaction(10, vec![], vec![put("e", "1")])]);
+    let Change::Put { object, .. } = &changed else { panic!("{changed:?}") };
+    object.cached_hash(|_| crate::digest::of_object(&on_disk.get(&key("e")).unwrap().object));
+    state.apply(10, &Command::Transact(vec![transaction(10, vec![], vec![changed.clone()])])).unwrap();
+    let found = differences(&state, rows(&on_disk).into_iter(), 2);
+    assert!(matches!(&found[..], [one] if one.contains("d/e is corrupted in memory")), "{found:?}");
+}

@@ -98,7 +98,7 @@ impl ObjectRow {
     }
 }
 
-/// The row key of an object: its parts, each ended by a zero byte, which no part can hold.
+/// The row key of an object: its parts, each ended by a zero byte. Only a name can hold one, as in RBAC.
 pub(crate) fn object_key(key: &Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.resource.as_str().len() + key.namespace.len() + key.name.len() + 3);
     for part in [key.resource.as_str(), &key.namespace, &key.name] {
@@ -110,7 +110,7 @@ pub(crate) fn object_key(key: &Key) -> Vec<u8> {
 
 /// The object that a row key names.
 pub(crate) fn key_of_object(row_key: &[u8]) -> Option<Key> {
-    let mut parts = std::str::from_utf8(row_key).ok()?.split('\0');
+    let mut parts = std::str::from_utf8(row_key).ok()?.strip_suffix('\0')?.splitn(3, '\0');
     Some(Key::new(parts.next()?, parts.next()?, parts.next()?))
 }
 

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use crate::history::without_note;
+use crate::rows::key_of_object;
 use crate::{Error, Row, State, Table, digest};
 
 /// Most differences that one comparison returns.
@@ -29,6 +30,8 @@ pub struct Difference {
     /// Hashes of the values.
     on_disk: Option<u64>,
     in_memory: Option<u64>,
+    /// The object in memory has changed since it was stored.
+    is_memory_corrupted: bool,
 }
 
 impl std::fmt::Display for Difference {
@@ -44,6 +47,7 @@ impl std::fmt::Display for Difference {
             Table::Machine => out.write_str("the row of the revision")?,
         }
         out.write_str(match (self.on_disk, self.in_memory) {
+            _ if self.is_memory_corrupted => " is corrupted in memory, not on disk: a restart loads it again",
             (None, _) => " is missing on disk",
             (_, None) => " is on disk, but not in memory",
             _ => " differs between disk and memory",
@@ -80,7 +84,9 @@ impl State {
                 let on_disk = stored.map(|(_, value)| digest::hash(value));
                 let in_memory = own.as_ref().map(|row| digest::hash(&row.value));
                 let key = own.map(|row| row.key).or_else(|| stored.map(|(key, _)| key.clone())).unwrap_or_default();
-                found.push(Difference { table, key, on_disk, in_memory });
+                let object = key_of_object(&key).filter(|_| table == Table::Objects).and_then(|key| self.get(&key));
+                let is_memory_corrupted = object.is_some_and(|stored| !digest::is_intact(&stored.object));
+                found.push(Difference { table, key, on_disk, in_memory, is_memory_corrupted });
             }
         }
         Ok(found)

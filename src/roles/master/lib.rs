@@ -39,6 +39,7 @@ use std::time::Duration;
 use base::Stopping;
 use consensus::{Consensus, Limits, TlsDialer, TlsListener};
 use database::Storage;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use identity::Authority;
 use identity::epoch::founded_as;
@@ -62,7 +63,7 @@ pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::restore;
-pub use state::level::{NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
+pub use state::level::{DIGESTS as REPAIR_LEVEL, NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
 pub use store::STATE_BYTES_MAX;
 
 /// Longest transfer of leadership when a leader stops; beyond it an election is quicker.
@@ -141,7 +142,7 @@ impl Default for Overrides {
     }
 }
 
-/// Runs a master until `stopping`; `up` is sent its record once it is ready.
+/// Runs a master until `stopping`; `up` is sent its record once it is ready, or has begun a repair.
 ///
 /// # Errors
 /// [`Error`] when it cannot start, or when its log or its API server fails.
@@ -162,7 +163,7 @@ pub fn run_with(
     Box::pin(async move {
         let mut up = Some(up);
         while let Err(error) = Box::pin(serve(&options, overrides, &mut up, &stopping)).await {
-            Box::pin(repair::run(&options, error, &stopping)).await?;
+            Box::pin(repair::run(&options, error, &mut up, &stopping)).await?;
             if stopping.is_stopping() {
                 break;
             }
@@ -350,11 +351,11 @@ async fn serve(
     // It stops last: open connections need its rules while they drain.
     let address = base::Shutdown::new();
     let holding = base::task::spawn("api-address", Arc::clone(&holder).run(consensus.leadership(), address.stopping()));
-    let served = base::task::spawn(
-        "api",
-        apiserver::serve(api_options, api_listener, certificates.api_server.clone(), registry, cluster, api.stopping()),
-    );
-    let mut served = std::pin::pin!(served.join());
+    let (abort, tls) = (base::Shutdown::new(), certificates.api_server.clone());
+    let (aborted, server) =
+        (abort.stopping(), apiserver::serve(api_options, api_listener, tls, registry, cluster, api.stopping()));
+    let served = base::task::spawn("api", async move { aborted.unless(server).await.unwrap_or(Ok(())) });
+    let served = served.join().shared();
     let (id, cluster) = (record.id, &record.cluster);
     info!(master = %options.name, id, api = %options.api.advertise, %cluster, "master is ready");
     // The receiver may have been dropped.
@@ -362,7 +363,7 @@ async fn serve(
 
     let outcome = tokio::select! {
         () = stopping.stopped() => Ok(()),
-        ending = &mut served => Err(Error::Api(format!("{ending:?}"))),
+        ending = served.clone() => Err(Error::Api(format!("{ending:?}"))),
         outcome = ended(&options.dir, &consensus, &mut failed) => outcome,
     };
     serving.drain();
@@ -378,8 +379,10 @@ async fn serve(
     }
     api.trigger();
     let drain = if outcome.is_ok() { DRAIN_DEADLINE } else { DRAIN_DEADLINE_FAILED };
-    if tokio::time::timeout(drain, served).await.is_err() {
+    if tokio::time::timeout(drain, served.clone()).await.is_err() {
         warn!("timed out draining requests, aborting them");
+        abort.trigger();
+        served.await;
     }
     address.trigger();
     holding.join().await;
@@ -396,8 +399,7 @@ async fn serve(
     if let Some(reporting) = reporting {
         reporting.abort_and_join().await;
     }
-    let has_own_history = outcome.as_ref().err().is_none_or(|error| error.damage().is_some());
-    if let Some(last_known) = consensus.last_known().filter(|_| has_own_history) {
+    if let Some(last_known) = consensus.last_known() {
         repair::store(&dir, last_known).await;
     }
     consensus.shutdown().await;

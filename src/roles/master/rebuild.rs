@@ -73,8 +73,9 @@ pub fn rebuild<'a>(
         let is_record_lost = saved.is_none();
         let mut record = saved.map_or_else(|| record_of(new.storage(), dir), Ok)?;
         let known = remains.members.get(&record.id).cloned();
-        // The only master of a cluster is rebuilt for one reason: it cannot start without its record.
-        if !(is_record_lost && known.is_some() && remains.members.len() == 1 && request.lost.is_empty()) {
+        // The only master of a cluster is rebuilt only if it cannot start.
+        let is_alone = known.is_some() && remains.members.len() == 1 && request.lost.is_empty();
+        if !(is_alone && (is_record_lost || Remains::has_wrong_digest(new.storage()))) {
             check_lost(&remains.members, record.id, &request.lost)?;
         }
         progress("checking the other masters");

@@ -11,10 +11,11 @@ use database::{Owner, Storage};
 use serde::{Deserialize, Serialize};
 
 use super::message::Assessment;
-use crate::Error;
 use crate::quorum::is_quorum;
-use crate::rollback::{Mark, Span, emptied};
-use crate::types::Member;
+use crate::raft_storage::state_machine::load_applied;
+use crate::rollback::{Mark, Span, emptied, stored_span};
+use crate::types::{Member, Vote};
+use crate::{Error, codec};
 
 /// What a master needs for its repair. Its owner stores it outside the database, which may then be unreadable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +31,14 @@ impl LastKnown {
     /// Whether both have the same cluster, level and members. Those must be stored at once; the rest may lag.
     pub fn has_same_masters(&self, other: &Self) -> bool {
         (&self.cluster, self.level, &self.members) == (&other.cluster, other.level, &other.members)
+    }
+
+    /// Adds what the damaged storage still tells, which is newer after a crash. Blocks.
+    pub fn update_from(&mut self, storage: &Storage) {
+        let vote = storage.vote().ok().flatten().and_then(|bytes| codec::decode::<Vote>("the vote", &bytes).ok());
+        let committed = load_applied(storage).ok().and_then(|applied| applied.last);
+        self.progress = self.progress.merge(Mark { term: vote.map_or(0, |it| it.leader_id().get_term()), committed });
+        self.span = self.span.into_iter().chain(stored_span(storage, &self.cluster)).max_by_key(|span| span.last);
     }
 
     /// Whether there is another master, from which this one could be repaired.
@@ -82,14 +91,16 @@ pub fn decide(id: u64, address: &str, own: &LastKnown, answers: &BTreeMap<u64, A
         return Decision::Wait("too few other masters are reachable, undamaged and in agreement");
     }
     let known = answers.values().fold(own.progress, |known, answer| known.merge(answer.seen));
-    if !known.is_reached(leader.progress.term, leader.progress.committed) {
+    if known.committed > leader.progress.committed {
         return Decision::Wait("the leader has not come as far as this master");
     }
     // Without a log, it could not announce another one.
     if leader.members.get(&id).is_none_or(|member| member.peer != address) {
         return Decision::Wait("the leader does not know this master at its present address");
     }
-    Decision::Cleared(Clearance { owner: Owner { cluster: own.cluster.clone(), id }, target: leader.progress })
+    // It may have voted in a later term than the leader's, in an election that failed.
+    let target = leader.progress.merge(known);
+    Decision::Cleared(Clearance { owner: Owner { cluster: own.cluster.clone(), id }, target })
 }
 
 #[cfg(test)]
@@ -122,6 +133,8 @@ mod tests {
     #[test]
     fn clearance_needs_a_sound_quorum_that_agrees_and_has_all_that_the_master_had() {
         assert!(matches!(decided(|_, _| ()), Decision::Cleared(Clearance { target, .. }) if target == mark(5, 50)));
+        let has_voted = decided(|_, follower| follower.seen.term = 7);
+        assert!(matches!(has_voted, Decision::Cleared(Clearance { target, .. }) if target.term == 7));
         assert_eq!(decided(|leader, _| leader.contradicts = true), Decision::OtherHistory);
         let changes: [fn(&mut Assessment, &mut Assessment); 11] = [
             |leader, _| leader.leads = false,

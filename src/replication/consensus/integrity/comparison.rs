@@ -75,8 +75,7 @@ impl Comparison {
             (index, false) => return Some(format!("its state at log entry {index} differs from that of a majority")),
             (_, true) => count(&self.counters.comparisons),
         }
-        let sound = round.agreeing.into_iter().filter(|id| answers.get(id).is_some_and(|answer| answer.is_sound));
-        own_damage.filter(|_| is_quorum(voters, &sound.collect())).map(|damage| damage.reason)
+        own_damage.filter(|_| others_can_go_on(voters, &round, &answers)).map(|damage| damage.reason)
     }
 
     async fn ask(&self, id: u64, member: &Member, entries: &[LogId]) -> Option<(u64, Digests)> {
@@ -111,6 +110,13 @@ fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BT
     round
 }
 
+/// Whether one of the others reaches a quorum of sound masters that agree with this one, and so could repair it. Pure.
+fn others_can_go_on(voters: &[BTreeSet<u64>], round: &Round, answers: &BTreeMap<u64, Digests>) -> bool {
+    let is_sound = |id: &u64| round.agreeing.contains(id) && answers.get(id).is_some_and(|answer| answer.is_sound);
+    let mut sound = answers.iter().filter(|(id, _)| is_sound(id));
+    sound.any(|(_, answer)| is_quorum(voters, &answer.agreeing.iter().copied().filter(is_sound).collect()))
+}
+
 #[cfg(test)]
 mod tests {
     use openraft::CommittedLeaderId;
@@ -140,6 +146,22 @@ mod tests {
         assert_eq!(verdict(&three, &[[7, 8], [5, 6]]), None, "all differ");
         assert_eq!(verdict(&three, &[[7, 8], [0, 0], [7, 8]]), None, "a learner does not count");
         assert_eq!(verdict(&[2], &[[7, 8]]), None, "a learner against the sole voter");
+    }
+
+    #[test]
+    fn master_with_a_damaged_disk_halts_only_if_the_others_are_sound_and_reach_each_other() {
+        let halts = |others: [(bool, &[u64]); 2]| {
+            let answer = |(is_sound, agreeing): (bool, &[u64])| Digests {
+                is_sound,
+                agreeing: agreeing.iter().copied().collect(),
+                ..Digests::default()
+            };
+            let round = Round { agreeing: [1, 2, 3].into(), ..Round::default() };
+            others_can_go_on(&[[1, 2, 3].into()], &round, &(2..).zip(others.map(answer)).collect())
+        };
+        assert!(halts([(true, &[1, 2, 3]), (true, &[1, 2, 3])]));
+        assert!(!halts([(true, &[1, 2, 3]), (false, &[1, 2, 3])]));
+        assert!(!halts([(true, &[1, 2]), (true, &[1, 3])]));
     }
 
     #[test]

@@ -16,6 +16,13 @@ pub struct Round {
     pub verdict: Option<(u64, bool)>,
 }
 
+impl Round {
+    /// Whether as many masters contradict this one as agree with it.
+    pub fn is_disputed(&self) -> bool {
+        !self.differing.is_empty() && self.differing.len() >= self.agreeing.len()
+    }
+}
+
 /// The findings, shared by the tasks and connections of a master.
 #[derive(Default)]
 pub struct Findings(Mutex<State>);

@@ -29,6 +29,8 @@ pub enum Stage {
     Postponed,
     /// Its data was set aside, and the leader refills it.
     Refilling,
+    /// It has applied entries that the reporting master lacks, and so is not repaired.
+    Diverged,
 }
 
 /// A master's digests at the entries that another one has named.
@@ -40,6 +42,8 @@ pub struct Digests {
     pub damage: Option<Damage>,
     /// It is neither damaged nor rolled back.
     pub is_sound: bool,
+    /// The masters that had its digest in its last comparison, and itself.
+    pub agreeing: BTreeSet<u64>,
 }
 
 /// The request of a damaged master for an [`Assessment`].

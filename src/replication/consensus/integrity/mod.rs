@@ -11,8 +11,8 @@
 //!
 //! A halted master asks the others (`applicant`) until they prove that they need nothing of its data (`clearance`). Its
 //! owner then replaces the data by a storage that [`Clearance::prepare`] has written, and starts it again. From there on
-//! it is a master that was rolled back (see `rollback`): the leader refills it, and it does not vote until it has caught
-//! up. It keeps its id, so no membership change is needed.
+//! it is a master that was rolled back (see `rollback`): the leader refills it, and until it has caught up it votes
+//! only if all voters answer. It keeps its id, so no membership change is needed.
 
 mod applicant;
 mod checkpoints;

@@ -1,5 +1,5 @@
-//! Reads the database slowly and continuously, and compares its rows with the state in memory, whose digest the other
-//! masters confirm. Of the log and the vote only the checksums are verified.
+//! Reads the database slowly and continuously, and compares its rows with the state in memory. Of the
+//! log and the vote only the checksums are verified.
 //!
 //! Neither applying nor the log writer waits for the scrub, so a row may be written between the copy of the state and
 //! the read. A difference counts only if a second attempt finds it again: a row never returns to an earlier value.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::consensus::Inner;
 use crate::integrity::comparison::SAMPLES_MAX;
-use crate::integrity::message::{Assessment, Digests, RepairRequest};
+use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stage};
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};
@@ -111,6 +111,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             digests: entries.into_iter().take(SAMPLES_MAX).map(|entry| inner.checkpoints.digest_at(entry)).collect(),
             damage: inner.damage(inner.id),
             is_sound: inner.is_sound(),
+            agreeing: inner.findings.round().agreeing,
         }),
         Request::Propose(transactions, wait_ms) => {
             let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
@@ -148,8 +149,9 @@ async fn read_index(inner: &Inner) -> Result<LogId, String> {
 
 /// What this master knows that decides the repair of master `from`; `None` once it stops.
 fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Assessment> {
-    inner.findings.record_damage(from, Some(request.damage));
     let (seen, contradicts) = inner.monitor.assess(from, request.applied, request.span)?;
+    let stage = if contradicts { Stage::Diverged } else { request.damage.stage };
+    inner.findings.record_damage(from, Some(Damage { stage, ..request.damage }));
     // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
     let leads = |own: Mark| inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.term);
     let own = inner.last_known();

@@ -31,6 +31,7 @@ use super::refill::Refill;
 use super::snapshot_sender::SnapshotSender;
 use crate::Member;
 use crate::counters::{Counters, count};
+use crate::integrity::Findings;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::Appended;
 use crate::rollback::{Mark, Monitor};
@@ -57,6 +58,7 @@ pub struct Network {
     /// Deadline for the response to an append.
     pub append_deadline: Duration,
     pub monitor: Arc<Monitor>,
+    pub findings: Arc<Findings>,
     pub followers: Arc<Followers>,
     pub stopping: Stopping,
 }

@@ -90,6 +90,10 @@ impl SnapshotSender<'_> {
         let (request, mut attempts) = (Request::InstallSnapshot(chunk), 1);
         loop {
             self.network.check(self.target, self.vote)?;
+            // The follower would side with this master, and the two would outvote one that may be right.
+            if self.network.findings.round().is_disputed() {
+                return Err("the state of this master differs from that of another".into());
+            }
             timeout(RETRY_AFTER, self.peer.connected()).await.map_err(|_| "the follower is not connected")?;
             let answer = async { self.peer.send(&request, Instant::now() + CHUNK_DEADLINE).await?.response().await };
             match answer.await {

@@ -251,7 +251,7 @@ pub fn load(storage: &Storage, sealer: Option<Arc<dyn Sealer>>) -> Result<(Appli
 
 /// Fails if the state that was loaded is not the one that was written. A rebuild does not check this, so that it can go on
 /// with what is left.
-fn check_digest(storage: &Storage, state: &State) -> Result<(), Error> {
+pub fn check_digest(storage: &Storage, state: &State) -> Result<(), Error> {
     let stored = storage.applied()?.and_then(|bytes| codec::decode::<(Applied, u64)>(APPLIED, &bytes).ok());
     if stored.is_some_and(|(_, digest)| digest != state.digest()) {
         return Err(Error::Damaged(format!("the rows in {} do not match their digest", storage.dir().display())));

@@ -34,6 +34,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// The latest tenure that was applied here.
+    pub fn newest_span(&self) -> Option<Span> {
+        self.spans.last().copied()
+    }
+
     /// Ends a rollback.
     pub fn end_rollback(&mut self) {
         (self.lost, self.was_emptied) = (None, false);

@@ -25,4 +25,5 @@ mod record;
 mod report;
 
 pub use monitor::{Halt, Handles, Monitor};
+pub use record::stored_span;
 pub use report::{Mark, Report, Span};

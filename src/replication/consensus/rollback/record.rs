@@ -3,6 +3,7 @@
 use database::Storage;
 
 use super::ledger::Record;
+use super::report::Span;
 use crate::{Error, codec};
 
 const WHAT: &str = "the record of the other masters' progress";
@@ -18,4 +19,9 @@ pub fn load(storage: &Storage) -> Result<Option<Record>, Error> {
     let mut record: Record = codec::decode(WHAT, &bytes)?;
     record.was_emptied = codec::decode::<(Record, bool)>(WHAT, &bytes).is_ok_and(|(_, was_emptied)| was_emptied);
     Ok(Some(record))
+}
+
+/// The latest tenure in the stored record, if that is readable and of this cluster. Blocks.
+pub fn stored_span(storage: &Storage, cluster: &str) -> Option<Span> {
+    load(storage).ok()?.filter(|record| record.cluster == cluster)?.newest_span()
 }

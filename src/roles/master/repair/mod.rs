@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use base::Stopping;
 use consensus::{Applicant, Consensus, Denial, LastKnown, TlsDialer};
+use database::Storage;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 pub use self::file::RepairFile;
 pub use self::report::report;
 use crate::certificates::Certificates;
-use crate::{Error, Options, folder, record};
+use crate::{Error, Options, Record, folder, record};
 
 /// Interval between checks whether the members have changed.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -27,13 +29,23 @@ const STORE_EVERY: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// `error` if it has another cause or the master has no peers; else why it is not repaired.
-pub async fn run(options: &Options, error: Error, stopping: &Stopping) -> Result<(), Error> {
+pub async fn run(
+    options: &Options,
+    error: Error,
+    up: &mut Option<oneshot::Sender<Record>>,
+    stopping: &Stopping,
+) -> Result<(), Error> {
     let (mut file, data) = (RepairFile::load(&options.dir), options.dir.join(record::DATA));
     // A data directory that is gone or empty may be on a disk that is not mounted.
     let is_repairable = |_: &String| file.last_known.has_peers() && folder::has_data(&data).unwrap_or(false);
     let Some(reason) = error.damage().filter(is_repairable) else { return Err(error) };
     let Some((record, authority)) = record::load(&options.dir)? else { return Err(error) };
     error!(reason, "the data of this master is damaged: it serves nothing, and asks the other masters for a repair");
+    // The wait has no limit, and the machine's agent starts only after its master.
+    drop(up.take().map(|up| up.send(record.clone())));
+    if let Ok(storage) = Storage::must_exist(&data).and_then(|()| Storage::open(&data)) {
+        file.last_known.update_from(&storage);
+    }
     let applicant = Applicant {
         dialer: Arc::new(TlsDialer(Certificates::issue(&authority, &record, options)?.peer_client)),
         cluster: record.cluster,

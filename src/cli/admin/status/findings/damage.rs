@@ -31,9 +31,7 @@ fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &
         Stage::Refilling => {
             return Warning.finding(
                 "master-repairing",
-                format!(
-                    "Master {name} has set its damaged data aside. It neither serves nor votes until it is refilled."
-                ),
+                format!("Master {name} has set its damaged data aside. It does not serve until it is refilled."),
                 format!(
                     "That needs a leader. Restart no other master meanwhile, and start any that is down with {start}."
                 ),
@@ -42,17 +40,15 @@ fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &
         Stage::Serving => (
             Critical,
             "It serves from memory, and may not start again.",
-            format!(
-                "Do not restart it. Run `barque backup create` now. It is repaired once a majority of the other masters \
-                 agree, at cluster level 3: start those that are down with {start}. A lone master needs `barque master restore`."
-            ),
+            format!("Run `barque backup create` now, before any restart. {}", way_out(seen)),
         ),
-        Stage::Waiting => (
+        Stage::Waiting => (Critical, "It has stopped, with its data unchanged.", way_out(seen)),
+        Stage::Diverged => (
             Critical,
-            "It has stopped, with its data unchanged.",
+            "It has stopped, and is not repaired because it has committed entries that other masters have lost.",
             format!(
-                "It is repaired once a majority of the other masters agree: start those that are down with {start}. If they \
-                 are lost, stop it and run `barque master rebuild` on an intact master."
+                "Check `journalctl -u barque-master` on {name}. To give those entries up, move its data directory aside \
+                 and join it again."
             ),
         ),
         Stage::Postponed => (
@@ -64,6 +60,26 @@ fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &
         ),
     };
     severity.finding("master-damaged", format!("The data of master {name} is damaged: {reason}. {effect}"), remedy)
+}
+
+/// What lets a repair begin, or replaces it.
+fn way_out(seen: &Observation) -> String {
+    let intact: Vec<&str> = seen.voters().filter(|voter| seen.damage(voter.id).is_none()).map(|it| &*it.name).collect();
+    match intact.first() {
+        None => "No master is intact: restore the newest backup with `barque master restore`.".to_owned(),
+        Some(name) if intact.len() < seen.needed() => {
+            format!("Too few masters are intact for a repair: stop all, and run `barque master rebuild` on {name}.")
+        }
+        Some(_) if seen.cluster.level.cluster < master::REPAIR_LEVEL => {
+            "It is repaired after `barque upgrade finish`.".to_owned()
+        }
+        Some(_) => format!(
+            "It is repaired once {} other masters agree: start those that are down with {}. If they are lost, stop it \
+             and run `barque master rebuild` on an intact master.",
+            seen.needed(),
+            seen.start_command()
+        ),
+    }
 }
 
 /// A master that differs from a majority stops by itself, so a difference that lasts has none.

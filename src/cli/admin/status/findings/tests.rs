@@ -145,11 +145,17 @@ fn damaged_differing_and_repaired_masters_are_reported() {
     let stopped = |stage: &str| {
         observed(|views| {
             set(views, &[2], "members.2.damage", &damage(stage));
+            set(views, ALL, "level", &json!({"cluster": 3, "known": 3}));
             fail(views, 3, REFUSED);
         })
     };
     let codes = ["master-damaged", "no-fault-tolerance", "master-unreachable"];
     check(&stopped("waiting"), &codes, &["000009.sst", "barque master rebuild"]);
+    check(&stopped("diverged"), &codes, &["other masters have lost"]);
+    let two = observed(|views| {
+        [1, 2].iter().for_each(|at| set(views, ALL, &format!("members.{at}.damage"), &damage("serving")))
+    });
+    check(&two, &["master-damaged"; 2], &["stop all, and run `barque master rebuild` on m1"]);
     check(&stopped("postponed"), &codes, &["barque master remove m3"]);
     check(&with(&[1], "members.1.state_differs", json!(true)), &["states-differ"], &["m1 and m2", "master rebuild"]);
     let repairs = json!([{"at": "2026-01-01T00:00:00.5Z", "reason": "a row is missing"}]);
