@@ -107,7 +107,7 @@ async fn schedule(writer: Writer, ready: &Notify) {
 /// Follows the state and plans, on a thread that serves no requests. `None` when the runtime shuts down.
 async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Option<(Box<Engine>, Writes)> {
     let now = Instant::now();
-    let planning = tokio::task::spawn_blocking(move || {
+    let planning = base::spawn_blocking(move || {
         engine.catch_up(&state, is_paused);
         let writes = engine.decide(&state, now);
         (engine, writes)

@@ -29,7 +29,7 @@ mod repair;
 mod restore;
 mod state_size;
 mod survivors;
-mod tenure;
+pub mod tenure;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

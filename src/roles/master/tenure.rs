@@ -13,7 +13,7 @@ use store::{FencedStore, Liveness, Store};
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
-use crate::authorities::Published;
+pub use crate::authorities::Published;
 
 /// How long the controllers wait at most for the scheduler to read the state. All of them read every pod at their start,
 /// and would share the CPU with it.
@@ -21,10 +21,15 @@ const SCHEDULER_HEAD_START: Duration = Duration::from_secs(10);
 
 /// What scheduler and controllers need.
 pub struct Dependencies {
+    /// Whether this master leads, and in which tenure.
     pub leadership: watch::Receiver<Leadership>,
+    /// The store without a fence; each tenure adds its own.
     pub store: Store,
+    /// Compacts the history, lists the masters and raises the level.
     pub consensus: Arc<Consensus>,
+    /// The heartbeats of nodes, which consensus records.
     pub liveness: Arc<Liveness>,
+    /// How long a node may be without a heartbeat.
     pub node_grace: Duration,
     /// Address ranges of a new cluster.
     pub network: Network,
@@ -40,6 +45,7 @@ pub struct Dependencies {
     pub data_keys: Arc<identity::DataKeys>,
     /// Signs certificates for CertificateSigningRequests.
     pub authority: Arc<identity::Authority>,
+    /// Ends the present tenure, and [`run`].
     pub stopping: Stopping,
 }
 

@@ -12,7 +12,7 @@ pub(crate) async fn scan<T: Send + 'static>(state: State, read: impl FnOnce(&Sta
     if state.len() <= INLINE_MAX {
         return read(&state);
     }
-    match tokio::task::spawn_blocking(move || read(&state)).await.map_err(tokio::task::JoinError::try_into_panic) {
+    match base::spawn_blocking(move || read(&state)).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down.

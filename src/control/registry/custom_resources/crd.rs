@@ -96,5 +96,5 @@ pub fn validate_edit(kind: &Kind, old: &Value, new: &Value) -> Vec<Cause> {
 
 /// Validates on a thread for blocking work: large schemas with many rules take long.
 async fn blocking(validate: impl FnOnce() -> Vec<Cause> + Send + 'static) -> Result<Vec<Cause>, Status> {
-    tokio::task::spawn_blocking(validate).await.map_err(Status::internal)
+    base::spawn_blocking(validate).await.map_err(Status::internal)
 }
