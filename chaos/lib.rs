@@ -8,9 +8,11 @@ mod clock;
 mod disk;
 pub mod fleet;
 pub mod lease;
+mod lost_row;
 pub mod network;
 
 pub use campaign::Flaw;
 pub use check::{self, history};
 pub use disk::{Disk, Trouble};
 pub use fleet::Fleet;
+pub use lost_row::lose_row;

@@ -16,7 +16,9 @@ use harness::{Cluster, Error, Shape, world};
 
 use scenario::lease::Lease;
 use scenario::network::Network;
-use scenario::{absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, upgrade};
+use scenario::{
+    absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, repair, upgrade,
+};
 
 /// Faults on real masters, and what they break or cost.
 #[derive(Debug, Parser)]
@@ -133,6 +135,12 @@ enum What {
     },
     /// Backups of a large state are made beside writes, and a master with it is restarted
     Backup {
+        /// How many objects
+        #[arg(long, default_value_t = 150_000)]
+        objects: usize,
+    },
+    /// A follower with a large state loses a row, and is repaired
+    Repair {
         /// How many objects
         #[arg(long, default_value_t = 150_000)]
         objects: usize,
@@ -282,6 +290,10 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Backup { objects } => {
             let shape = Shape { masters: MASTERS, nodes: 0, runtime: "sim" };
             backup::measure(&Cluster::for_failover(&Cluster::binary_beside()?, shape)?, *objects).await
+        }
+        What::Repair { objects } => {
+            let shape = Shape { masters: MASTERS, nodes: 0, runtime: "sim" };
+            repair::measure(&Cluster::for_failover(&Cluster::binary_beside()?, shape)?, *objects).await
         }
         What::Recovery { runs, seed } => recovery::measure(*runs, seed.unwrap_or_else(rand::random)).await,
         What::Growth { runs } => scenario::growth::measure(*runs).await,

@@ -74,7 +74,8 @@ async fn slowest(probe: Probe) -> Result<Duration, Error> {
     slowest.ok_or_else(|| Error::Answer(format!("{failures} writes failed, {} were acknowledged", written.len())))
 }
 
-async fn fill(client: &Client, objects: usize) -> Result<(), Error> {
+/// Creates so many small ConfigMaps.
+pub async fn fill(client: &Client, objects: usize) -> Result<(), Error> {
     let creating = futures::stream::iter(0..objects).map(|number| {
         let client = client.clone();
         async move {

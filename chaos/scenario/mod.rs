@@ -15,6 +15,7 @@ pub mod network;
 pub mod node;
 pub mod recovery;
 pub mod removal;
+pub mod repair;
 pub mod upgrade;
 pub mod workload;
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use database::{Batch, Durability, Storage, Table};
+use chaos::lose_row;
+use database::Storage;
 use serde_json::Value;
 
 use crate::deployed::{BARQUE, Place, Running, barque, kubectl, settle, until};
@@ -127,21 +128,6 @@ fn flip_bit_in_manifest(place: &Place) -> String {
     flip_bit(place, |name, bytes| name.starts_with("MANIFEST-").then_some(bytes.len() / 2))
 }
 
-/// Deletes the row of the oldest request, without which the state still loads. Unless it `keeps_digest`, the master cannot
-/// notice that by itself.
-fn lose_row(place: &Place, keeps_digest: bool) {
-    let storage = Storage::open(&place.dir.join("data")).expect("its data");
-    let mut rows = storage.rows().map(|row| row.expect("a row"));
-    let (table, key, _) = rows.find(|(table, ..)| *table == Table::Requests).expect("a request");
-    let mut batch = Batch::new();
-    batch.delete(table, key);
-    if !keeps_digest {
-        let applied = storage.applied().expect("a read").expect("an applied entry");
-        batch.applied(consensus::inspect::without_digest(&applied).expect("a record"));
-    }
-    storage.write(&batch, Durability::Synced).expect("a write");
-}
-
 #[test]
 fn founder_with_a_corrupted_manifest_keeps_its_files_aside_and_is_refilled_and_votes_again() {
     let mut masters = Masters::start();
@@ -162,7 +148,7 @@ fn founder_with_a_corrupted_manifest_keeps_its_files_aside_and_is_refilled_and_v
 fn master_whose_state_differs_from_the_majority_stops_and_is_repaired() {
     let mut masters = Masters::start();
     masters.running[2].stop();
-    lose_row(&masters.places[2], false);
+    lose_row(&masters.places[2].dir, false).unwrap();
     masters.running[2] = masters.places[2].start();
     let reported = masters.assert_repaired(2);
     assert!(reported.contains("differs from that of a majority"), "{reported}");
@@ -240,7 +226,7 @@ fn lone_master_that_has_lost_a_row_refuses_to_start_and_can_be_rebuilt() {
     let mut running = place.start_ready();
     create_objects(&place, "kept");
     running.stop();
-    lose_row(&place, true);
+    lose_row(&place.dir, true).unwrap();
     let mut running = place.start();
     assert_eq!(running.wait().code(), Some(1), "{}", running.log());
     let log = running.log();
