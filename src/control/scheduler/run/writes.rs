@@ -1,7 +1,9 @@
 //! Writing of a plan. All its transactions are in flight together, so that they share log entries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use base::Backoff;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use objects::{Key, kind};
@@ -90,6 +92,8 @@ pub(super) struct Failed {
     pub any: bool,
     /// Whether another leader has taken over.
     pub is_fenced: bool,
+    /// Whether a write has timed out, and may still be applied.
+    is_undecided: bool,
 }
 
 impl Failed {
@@ -98,6 +102,7 @@ impl Failed {
         self.pods.extend(pods);
         self.any = true;
         self.is_fenced |= matches!(error, Error::Store(store::Error::Refused(Refusal::Fenced(_))));
+        self.is_undecided |= matches!(error, Error::Store(store::Error::Unknown(_)));
     }
 }
 
@@ -110,7 +115,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Writes what was planned from `state`.
+    /// Writes what was planned from `state`. When it returns, each write is in the state or will never be, unless the
+    /// tenure is over.
     pub async fn write(&self, writes: Writes, state: &State) -> Failed {
         let Writes { grants, notes, nomination, batches, mut singles, conditions, .. } = writes;
         let mut failed = Failed::default();
@@ -145,7 +151,24 @@ impl Writer {
                 failed.add([key], &error);
             }
         }
+        if failed.is_undecided {
+            failed.is_fenced |= !self.flush().await;
+        }
         failed
+    }
+
+    /// Commits an empty transaction, which the log orders after all earlier writes of this tenure. Otherwise the next
+    /// plan would give away the capacity of a binding that is applied late. Returns `false` if the tenure is over.
+    async fn flush(&self) -> bool {
+        let mut backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
+        loop {
+            match self.store.transact(Vec::new(), Vec::new()).await {
+                Ok(_) => return true,
+                Err(store::Error::Refused(Refusal::Fenced(_))) => return false,
+                Err(error) => tracing::debug!(%error, "failed to wait for earlier writes, retrying"),
+            }
+            backoff.wait().await;
+        }
     }
 
     async fn commit(&self, draft: Result<Draft, Error>) -> Result<(), Error> {
