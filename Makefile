@@ -108,8 +108,8 @@ stress: tools-build
 fuzz: tools-build
 	$(IN_TREE) chaos/fuzz/fuzz.sh $(or $(FUZZ),60)
 
-# The replicated log under virtual time and seeded faults: see docs/simulator.md. MINUTES=60 searches for longer, SEED=7 or PLAN=file
-# replays, and PLANTED=1 or PLANTED=name checks that planted bugs are found.
+# Masters under virtual time and seeded faults: see docs/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
+# for longer, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks that planted bugs are found.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator
 REPLAY := $(or $(SEED),$(abspath $(PLAN)))
 simulate: tools-build
@@ -117,7 +117,7 @@ ifdef PLANTED
 	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
 else
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \
-		$(if $(REPLAY),$(if $(SHRINK),shrink,replay --trace $(or $(TRACE),events)) '$(REPLAY)',search --minutes $(or $(MINUTES),5))
+		$(if $(REPLAY),$(if $(SHRINK),shrink,replay --trace $(or $(TRACE),events)) '$(REPLAY)',search --scope $(or $(SCOPE),log) --minutes $(or $(MINUTES),5))
 endif
 
 # What is measured is the program that people install.

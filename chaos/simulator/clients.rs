@@ -58,9 +58,14 @@ pub fn watching(name: String, master: usize, from: u64) -> Watching {
     Watching { name, master, from, until: from, events: Vec::new(), opened: 1, expired: Vec::new() }
 }
 
+/// Controllers write ConfigMaps too.
+fn is_recorded(key: &Key) -> bool {
+    key.resource.as_str() == RECORDED && KEYS.contains(&&*key.name)
+}
+
 /// A change of a recorded key, as a watcher records it.
 pub fn recorded(event: &state::Event) -> Option<Event> {
-    (event.key().resource.as_str() == RECORDED).then(|| Event {
+    is_recorded(event.key()).then(|| Event {
         revision: event.revision().0,
         key: event.key().name.to_string(),
         value: (event.kind != EventKind::Deleted).then(|| value_of(&event.current)),
@@ -226,7 +231,8 @@ impl Client {
         let invoked = instant();
         let Some(state) = self.fresh().await.filter(|state| state.revision().0 > 0) else { return };
         let item = |stored: &Arc<Stored>| (stored.key.name.to_string(), (value_of(stored), stored.revision.0));
-        let (items, revision) = (state.list(&Resource::from(RECORDED)).map(item).collect(), state.revision().0);
+        let listed = state.list(&Resource::from(RECORDED)).filter(|stored| is_recorded(&stored.key));
+        let (items, revision) = (listed.map(item).collect(), state.revision().0);
         let (client, master, returned) = (self.number, self.machine, instant());
         self.shared.lock().history.listings.push(Listing { client, master, invoked, returned, revision, items });
     }

@@ -78,6 +78,11 @@ impl Faults {
         condition
     }
 
+    /// The numbers of the nodes that are under such a fault.
+    pub fn nodes(&self, action: Action) -> impl Iterator<Item = u64> {
+        self.active.iter().filter(move |fault| fault.action == action).map(|fault| fault.value)
+    }
+
     /// Whether such a fault is in effect anywhere.
     pub fn has(&self, action: Action) -> bool {
         self.active.iter().any(|fault| fault.action == action)

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use consensus::{Applicant, Clearance, Consensus, Denial, LastKnown, Leadership, Member, Options, Status, Timers};
 use futures::{FutureExt, TryFutureExt};
+use identity::Authority;
 use rand::Rng;
+use registry::Registry;
 use store::{Liveness, Proposer, Replica, Store};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
+use crate::control::process::Configuration;
 use crate::disk::{self, Disk, Image};
 use crate::host::Host;
 use crate::network::{Endpoint, Network};
@@ -30,6 +33,8 @@ pub struct Master {
     pub consensus: Arc<Consensus>,
     pub replica: Arc<Replica>,
     pub store: Store,
+    /// `None` in a run without nodes.
+    pub registry: Option<Arc<Registry>>,
     pub leadership: watch::Receiver<Leadership>,
     pub applied: watch::Receiver<u64>,
 }
@@ -163,8 +168,8 @@ impl Machine {
         base::host::enter(self.host.clone())
     }
 
-    /// Starts the process. `other_masters` is as in [`Options`].
-    pub fn start(&mut self, other_masters: Vec<String>) -> Checked {
+    /// Starts the process. `other_masters` is as in [`Options`]. With the cluster's keys it has a control plane.
+    pub fn start(&mut self, other_masters: Vec<String>, authority: Option<&Arc<Authority>>) -> Checked {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime =
             runtime.map_err(|error| violation("simulator", format_args!("failed to make a runtime: {error}")))?;
@@ -184,7 +189,9 @@ impl Machine {
             None => {
                 let (fatal, failures) = mpsc::channel(1);
                 let options = self.options(endpoint, other_masters, fatal);
-                let main = run(options, self.disk().clone(), reports.clone(), Arc::clone(&stop), failures);
+                let control = authority.map(|authority| Configuration::new(authority, self.settings.node_grace));
+                let control = control.transpose().map_err(|error| violation("simulator", error))?;
+                let main = run(options, control, self.disk().clone(), reports.clone(), Arc::clone(&stop), failures);
                 main.unwrap_or_else(Exit::from).boxed()
             }
         };
@@ -267,9 +274,10 @@ impl Machine {
     }
 }
 
-/// The main task of a process: what the crate `master` does with consensus.
+/// The main task of a process: what the crate `master` does with consensus and with tenures.
 async fn run(
-    options: Options,
+    mut options: Options,
+    control: Option<Configuration>,
     disk: Shared<Disk>,
     reports: Shared<Reports>,
     stop: Arc<Notify>,
@@ -278,12 +286,19 @@ async fn run(
     let is_founder = options.id == 1;
     let opened = base::spawn_blocking(move || disk::open(&disk)).await;
     let storage = opened.map_err(|error| consensus::Error::Stopped(error.to_string()))??;
-    let (consensus, replica) = Consensus::start(options, storage, Arc::new(Liveness::default())).await?;
+    if let Some(control) = &control {
+        options.sealer = Some(control.data_keys.clone());
+    }
+    let liveness = Arc::new(Liveness::default());
+    let (consensus, replica) = Consensus::start(options, storage, Arc::clone(&liveness)).await?;
     if is_founder {
         consensus.initialize().await?;
     }
+    let store = Store::new(Arc::clone(&replica), Arc::clone(&consensus) as Arc<dyn Proposer>);
+    let tenures = control.map(|control| control.start(&consensus, &store, liveness));
     reports.lock().started = Some(Master {
-        store: Store::new(Arc::clone(&replica), Arc::clone(&consensus) as Arc<dyn Proposer>),
+        store,
+        registry: tenures.as_ref().map(|tenures| Arc::clone(&tenures.registry)),
         replica,
         leadership: consensus.leadership(),
         applied: consensus.applied(),
@@ -295,6 +310,9 @@ async fn run(
         error = consensus.halted() => error.into(),
         () = consensus.removed() => Exit::Removed,
     };
+    if let Some(tenures) = tenures {
+        tenures.stop().await;
+    }
     if matches!(exit, Exit::Stopped) {
         // After a failure the others hold an election.
         let _ = consensus.transfer_leadership(Instant::now() + TRANSFER_DEADLINE).await;

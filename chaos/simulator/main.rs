@@ -1,8 +1,10 @@
-//! A deterministic simulator for the replicated log. The real `consensus`, `state`, `store` and `database` (above
-//! RocksDB) run in one thread, under virtual time and seeded faults. See `docs/simulator.md`.
+//! A deterministic simulator for masters. The real `consensus`, `state`, `store`, `database` (above RocksDB),
+//! `registry`, `scheduler` and `controllers` run in one thread, under virtual time and seeded faults.
+//! See `docs/simulator.md`.
 
 mod child;
 mod clients;
+mod control;
 mod damage;
 mod disk;
 mod faults;
@@ -17,10 +19,12 @@ mod plan;
 mod rollback;
 mod run;
 mod search;
+mod seed;
 mod shared;
 mod shrink;
 mod steps;
 mod trace;
+mod workloads;
 mod world;
 
 use std::io;
@@ -32,14 +36,18 @@ use clap::Parser;
 
 use outcome::Ending;
 use plan::Plan;
+use seed::{Scope, Seed};
 use shared::Shared;
 use trace::Detail;
 
 #[derive(Parser)]
-#[command(about = "Deterministic simulation of the replicated log")]
+#[command(about = "Deterministic simulation of the replicated log and the control plane")]
 enum Command {
     /// Run seeds until one breaks an invariant, and shrink its plan
     Search {
+        /// What runs on the masters
+        #[arg(long, default_value = "log")]
+        scope: Scope,
         /// The first seed [default: a random one]
         #[arg(long)]
         from: Option<u64>,
@@ -58,7 +66,7 @@ enum Command {
     },
     /// Print a plan and its trace
     Replay {
-        /// A seed, or the file of a plan
+        /// A seed such as 7 or c7, or the file of a plan
         plan: String,
         /// How much of the trace to print
         #[arg(long, default_value = "events")]
@@ -66,7 +74,7 @@ enum Command {
     },
     /// Shrink a plan that breaks an invariant
     Shrink {
-        /// A seed, or the file of a plan
+        /// A seed such as 7 or c7, or the file of a plan
         plan: String,
     },
     /// Run plans under several schedules each
@@ -83,9 +91,10 @@ enum Command {
 
 fn main() -> ExitCode {
     let passed = match Command::parse() {
-        Command::Search { from, seeds, minutes, keep_going, no_shrink } => {
+        Command::Search { scope, from, seeds, minutes, keep_going, no_shrink } => {
             let from = from.unwrap_or_else(|| base::random::below(1 << 30) as u64);
             search(
+                scope,
                 from..from.saturating_add(seeds),
                 Duration::from_secs(60 * u64::from(minutes)),
                 keep_going,
@@ -108,7 +117,7 @@ fn main() -> ExitCode {
 
 /// The plan of a seed, or that in a file.
 fn load(source: &str) -> io::Result<Plan> {
-    source.parse().map_or_else(|_| read(Path::new(source)), |seed| Ok(plan::generate(seed)))
+    source.parse().map_or_else(|_| read(Path::new(source)), |seed: Seed| Ok(seed.plan()))
 }
 
 fn read(file: &Path) -> io::Result<Plan> {
@@ -117,15 +126,21 @@ fn read(file: &Path) -> io::Result<Plan> {
     plan.map_err(|reason| io::Error::other(format!("failed to read the plan {}: {reason}", file.display())))
 }
 
-fn search(seeds: std::ops::Range<u64>, time: Duration, keeps_going: bool, shrinks: bool) -> io::Result<bool> {
-    println!("searching from seed {}", seeds.start);
-    let summary = search::search(seeds, time, keeps_going)?;
+fn search(
+    scope: Scope,
+    seeds: std::ops::Range<u64>,
+    time: Duration,
+    keeps_going: bool,
+    shrinks: bool,
+) -> io::Result<bool> {
+    println!("searching from seed {}", Seed { scope, number: seeds.start });
+    let summary = search::search(scope, seeds, time, keeps_going)?;
     for (seed, violation) in summary.violations.values().filter_map(|found| found.first()).filter(|_| shrinks) {
         println!("\nshrinking the plan of seed {seed}; to see its trace: make simulate SEED={seed}");
-        let plan = shrink::shrink(plan::generate(*seed), &violation.invariant)?;
+        let plan = shrink::shrink(seed.plan(), &violation.invariant)?;
         println!("\n# {}\n{plan}", violation.invariant);
     }
-    let missed = summary.missed();
+    let missed = summary.missed(scope);
     if summary.violations.is_empty() && !missed.is_empty() {
         println!("no seed has reached {}: run more seeds", missed.join(", "));
     }

@@ -48,7 +48,7 @@ macro_rules! ensure {
 pub(crate) use ensure;
 
 crate::plan::named! {
-    /// A rare path through the protocol. A search fails if it never reached one of them.
+    /// A rare path through the protocol or the control plane. A search fails if it never reached one of them.
     pub enum Path {
         Refill = "refill",
         Install = "install",
@@ -60,6 +60,28 @@ crate::plan::named! {
         RolledBack = "rolled-back",
         Removal = "removal",
         Repair = "repair",
+        Takeover = "takeover",
+        LateWrite = "late-write",
+        Unschedulable = "unschedulable",
+        Preemption = "preemption",
+        TaintEviction = "taint-eviction",
+        Eviction = "eviction",
+        BudgetConflict = "budget-conflict",
+        FullQuota = "full-quota",
+        QuotaConflict = "quota-conflict",
+        AddressConflict = "address-conflict",
+        Rollout = "rollout",
+        ReusedOrdinal = "reused-ordinal",
+        Adoption = "adoption",
+        Collection = "collection",
+        ForegroundDeletion = "foreground-deletion",
+    }
+}
+
+impl Path {
+    /// Those of the log come first.
+    pub fn is_of_control_plane(self) -> bool {
+        self >= Self::Takeover
     }
 }
 

@@ -1,23 +1,24 @@
 //! One run, in this process: forms the cluster, carries out the plan, checks liveness and what the clients observed.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use check::Verdict;
 use check::history::History;
 use database::engine::Family;
+use identity::Authority;
 
-use crate::clients::{self, Clients};
+use crate::clients::Clients;
 use crate::disk::Image;
 use crate::invariants::state::Reference;
 use crate::liveness::quorum_lost;
-use crate::machine::Machine;
+use crate::machine::{CLUSTER, Machine};
 use crate::operator::Request;
 use crate::outcome::{Checked, Outcome, Path, ensure, violation};
 use crate::plan::{Expectation, Plan};
 use crate::shared::{Shared, begin_plan, now, plan_time};
 use crate::steps::Script;
 use crate::trace::{self, Detail};
-use crate::world::World;
+use crate::world::{World, start_callers};
 
 /// Time in which a cluster without faults must be formed.
 const FORMATION_DEADLINE: u64 = 20_000;
@@ -49,11 +50,18 @@ pub fn run(plan: &Plan, detail: Detail) -> Outcome {
 }
 
 fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
+    let has_control_plane = plan.settings.has_control_plane();
+    if has_control_plane {
+        world.authority = Some(Arc::new(Authority::generate(CLUSTER).map_err(|error| violation("simulator", error))?));
+    }
     form_cluster(world)?;
+    if has_control_plane {
+        world.create_workloads()?;
+    }
     begin_plan();
     trace::show(detail);
     let clients = world.clients.insert(Shared::default()).clone();
-    world.machines.iter().for_each(|machine| clients::start(&clients, machine, &plan.settings));
+    world.machines.iter().for_each(|machine| start_callers(&clients, machine, &plan.settings));
     let terms = world.logs.leaders.len();
     world.script = Script::new(&plan.steps);
     (0..plan.settings.duration).try_for_each(|_| world.step())?;
@@ -65,6 +73,9 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
         check_safety(world, &clients)?;
     }
     liveness?;
+    if has_control_plane {
+        world.check_workloads()?;
+    }
     world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
     check_safety(world, &clients)?;
     world.masters().try_for_each(|machine| check_log_size(machine, plan, &world.reference))?;
@@ -159,4 +170,5 @@ fn collect_paths(world: &mut World) {
     (0..world.machines.len()).for_each(|number| world.count_paths(number));
     world.reached.extend(world.clients.as_ref().filter(|clients| clients.lock().was_fenced).map(|_| Path::Fencing));
     world.reached.extend(world.logs.reached.iter().chain(&world.reference.reached));
+    world.reached.extend(world.reference.cluster.iter().flat_map(|cluster| &cluster.reached));
 }

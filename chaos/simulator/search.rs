@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::child;
 use crate::outcome::{Ending, Outcome, Path, Violation, violation};
-use crate::plan::generate;
+use crate::seed::{Scope, Seed};
 use crate::shared::Shared;
 use crate::trace::Detail;
 
@@ -28,11 +28,11 @@ pub struct Summary {
     excused: BTreeMap<String, u64>,
     reached: BTreeMap<Path, u64>,
     /// The seeds that broke each invariant.
-    pub violations: BTreeMap<String, Vec<(u64, Violation)>>,
+    pub violations: BTreeMap<String, Vec<(Seed, Violation)>>,
 }
 
 impl Summary {
-    fn add(&mut self, seed: u64, outcome: Outcome) {
+    fn add(&mut self, seed: Seed, outcome: Outcome) {
         self.runs += 1;
         self.virtual_ms += outcome.virtual_ms;
         self.entries += outcome.entries;
@@ -58,8 +58,8 @@ impl Summary {
     }
 
     /// The rare paths that no run has reached.
-    pub fn missed(&self) -> Vec<String> {
-        Path::ALL.iter().filter(|path| !self.reached.contains_key(path)).map(Path::to_string).collect()
+    pub fn missed(&self, scope: Scope) -> Vec<String> {
+        scope.paths().filter(|path| !self.reached.contains_key(path)).map(|path| path.to_string()).collect()
     }
 
     fn progress(&self, began: Instant) -> String {
@@ -71,8 +71,8 @@ impl Summary {
         )
     }
 
-    fn print(&self) {
-        for path in Path::ALL {
+    fn print(&self, scope: Scope) {
+        for path in Path::ALL.iter().filter(|path| scope == Scope::Control || !path.is_of_control_plane()) {
             println!("{:>8}  reached {path}", self.reached.get(path).unwrap_or(&0));
         }
         self.excused.iter().for_each(|(reason, count)| println!("{count:>8}  excused: {reason}"));
@@ -84,10 +84,10 @@ impl Summary {
 }
 
 /// Runs the seeds, for at most `time`, and unless it `keeps_going` only until the first violation.
-pub fn search(seeds: Range<u64>, time: Duration, keeps_going: bool) -> io::Result<Summary> {
+pub fn search(scope: Scope, seeds: Range<u64>, time: Duration, keeps_going: bool) -> io::Result<Summary> {
     let began = Instant::now();
     let shared = Shared::new((Summary::default(), began));
-    child::on_all_cores(seeds, |seed| {
+    child::on_all_cores(seeds.map(|number| Seed { scope, number }), |seed| {
         let outcome = run_seed(seed)?;
         let (summary, reported) = &mut *shared.lock();
         summary.add(seed, outcome);
@@ -99,14 +99,14 @@ pub fn search(seeds: Range<u64>, time: Duration, keeps_going: bool) -> io::Resul
     })?;
     let summary = std::mem::take(&mut shared.lock().0);
     println!("{}", summary.progress(began));
-    summary.print();
+    summary.print(scope);
     Ok(summary)
 }
 
-fn run_seed(seed: u64) -> io::Result<Outcome> {
-    let plan = generate(seed);
+fn run_seed(seed: Seed) -> io::Result<Outcome> {
+    let plan = seed.plan();
     let outcome = child::run(&plan, Detail::Off)?;
-    if seed.is_multiple_of(REPEATED) && child::run(&plan, Detail::Off)? != outcome {
+    if seed.number.is_multiple_of(REPEATED) && child::run(&plan, Detail::Off)? != outcome {
         return Ok(Outcome { ending: Some(violation("determinism", "a second run had another trace")), ..outcome });
     }
     Ok(outcome)

@@ -5,6 +5,8 @@ use std::process::{Command, Output};
 
 /// How many seeds run, from 0 on: about two minutes of CPU time.
 const SEEDS: &str = "240";
+/// The same for the control plane: about 15 seconds.
+const CONTROL_SEEDS: &str = "8";
 
 fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).output().expect("the simulator starts")
@@ -46,6 +48,19 @@ fn fixed_seeds_break_no_invariant_and_reach_every_rare_path() {
         "60",
         "--no-shrink",
     ]));
+}
+
+#[test]
+fn fixed_seeds_of_the_control_plane_break_no_invariant_and_reach_every_rare_path() {
+    let seeds = ["--from", "1", "--seeds", CONTROL_SEEDS, "--minutes", "60", "--no-shrink"];
+    assert_passes(&simulator_in_background(&[&["search", "--scope", "control"][..], &seeds].concat()));
+}
+
+#[test]
+fn same_seed_of_the_control_plane_prints_the_same_trace() {
+    let [first, second] = ["c1", "c1"].map(|seed| simulator(&["replay", seed, "--trace", "writes"]));
+    assert!(String::from_utf8_lossy(&first.stderr).contains("Created pods"));
+    assert!(first == second);
 }
 
 #[test]

@@ -21,9 +21,9 @@ pub enum Detail {
     Off,
     /// Faults, and what the masters log.
     Events,
-    /// Also each durable write and each applied entry.
+    /// Also each durable write, each applied entry, and each change of an API object.
     Writes,
-    /// Also the debug lines of consensus, and openraft's own.
+    /// Also the debug lines of the masters, and openraft's own.
     Debug,
 }
 
@@ -86,13 +86,19 @@ struct Logs {
     debug: bool,
 }
 
+fn is_own(metadata: &Metadata<'_>) -> bool {
+    ["consensus", "master", "registry", "scheduler", "controllers"]
+        .iter()
+        .any(|name| metadata.target().starts_with(name))
+}
+
 fn is_traced(metadata: &Metadata<'_>) -> bool {
-    metadata.target().starts_with("consensus") && *metadata.level() <= Level::INFO
+    *metadata.level() <= Level::INFO && is_own(metadata)
 }
 
 impl Subscriber for Logs {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_verbose = *metadata.level() <= Level::INFO || metadata.target().starts_with("consensus");
+        let is_verbose = *metadata.level() <= Level::INFO || is_own(metadata);
         metadata.is_event() && (is_traced(metadata) || self.debug && is_verbose)
     }
 

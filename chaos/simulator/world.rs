@@ -1,17 +1,21 @@
 //! All machines of a run, and the step that advances them by one millisecond and checks the invariants.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use consensus::Leadership;
+use identity::Authority;
 use objects::records::removed_masters;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
 use crate::clients::{self, Clients};
+use crate::control::{Callers, users};
 use crate::damage::Damaged;
 use crate::disk::{self, Image, Read};
 use crate::faults::{Condition, Faults};
+use crate::invariants::cluster::Cluster;
 use crate::invariants::log::{Logs, is_quorum};
 use crate::invariants::state::Reference;
 use crate::machine::{self, Exit, Machine};
@@ -43,6 +47,10 @@ pub struct World {
     pub network: Shared<Network>,
     /// `None` while the cluster is being formed.
     pub clients: Option<Shared<Clients>>,
+    /// The keys of a cluster with a control plane.
+    pub authority: Option<Arc<Authority>>,
+    /// Agents and the administrator, once such a cluster is formed.
+    pub callers: Option<Callers>,
     pub operator: Operator,
     pub faults: Faults,
     pub script: Script,
@@ -69,11 +77,13 @@ impl World {
             machines: Vec::new(),
             network: Shared::new(Network::new(plan.settings)),
             clients: None,
+            authority: None,
+            callers: None,
             operator: Operator::default(),
             faults: Faults::default(),
             script: Script::default(),
             logs: Logs::default(),
-            reference: Reference::default(),
+            reference: Reference::new(plan.settings.has_control_plane().then(Cluster::default)),
             rollback: None,
             damaged: None,
             copies: has(Action::RollBack).then(VecDeque::new),
@@ -192,7 +202,7 @@ impl World {
         let others = (0..self.machines.len()).filter(|other| self.tries_both_addresses && *other != number);
         let addresses = others.flat_map(|other| [false, true].map(|moved| machine::address(other, moved))).collect();
         trace::note(Some(number), format_args!("starts"));
-        self.machines[number].start(addresses)
+        self.machines[number].start(addresses, self.authority.as_ref())
     }
 
     /// Ends the process of a machine, if it has one.
@@ -278,7 +288,7 @@ impl World {
                 self.reference.check_stored(id, machine.disk().lock().durable())?;
             }
             if let Some(clients) = &self.clients {
-                clients::start(clients, machine, &self.settings);
+                start_callers(clients, machine, &self.settings);
             }
         }
         if let Some(Leadership::Leader { token }) = leadership {
@@ -319,6 +329,7 @@ impl World {
     fn round(&mut self) -> Checked {
         let leader = self.leader();
         self.operator.attempt(&self.machines[leader]);
+        self.callers.iter_mut().for_each(|callers| callers.act(&self.machines, &self.faults));
         self.copy_disks();
         self.watch_rollback();
         self.watch_damage();
@@ -339,6 +350,14 @@ impl World {
             }
         }
         Ok(())
+    }
+}
+
+/// Starts the clients and the users of a master.
+pub fn start_callers(clients: &Shared<Clients>, machine: &Machine, settings: &Settings) {
+    clients::start(clients, machine, settings);
+    if settings.has_control_plane() {
+        users::start(clients, machine, settings);
     }
 }
 

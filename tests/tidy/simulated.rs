@@ -14,6 +14,16 @@ const BANNED: [&str; 9] = [
     "tokio::fs",
     "std::fs",
 ];
+/// The code that runs in the simulator.
+const SIMULATED: [&str; 7] = [
+    "src/replication/",
+    "src/control/admission/",
+    "src/control/registry/",
+    "src/control/scheduler/",
+    "src/control/controllers/",
+    "src/roles/master/tenure.rs",
+    "src/roles/master/level.rs",
+];
 /// The real implementations of the seams.
 const SEAMS: [&str; 4] = ["consensus/network/tls.rs", "database/rocks/", "database/files.rs", "database/folder.rs"];
 
@@ -25,13 +35,17 @@ fn banned_in(text: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn replication_uses_threads_sockets_files_and_clocks_only_through_the_seams() {
+fn simulated_code_uses_threads_sockets_files_and_clocks_only_through_the_seams() {
     let is_simulated = |file: &String| {
-        let Some(path) = file.strip_prefix("src/replication/") else { return false };
-        !path.contains("tests") && !SEAMS.iter().any(|seam| path.starts_with(seam))
+        let is_seam =
+            file.strip_prefix("src/replication/").is_some_and(|path| SEAMS.iter().any(|seam| path.starts_with(seam)));
+        SIMULATED.iter().any(|path| file.starts_with(path)) && !file.contains("tests") && !is_seam
     };
     let files: Vec<String> = all_sources().iter().map(|path| shown(path)).filter(is_simulated).collect();
-    assert!(files.len() > 50, "{files:?}");
+    assert!(files.len() > 200, "{files:?}");
+    for path in SIMULATED {
+        assert!(files.iter().any(|file| file.starts_with(path)), "{path} has moved");
+    }
     let found: Vec<_> = files.iter().map(|file| (file, banned_in(&read(file)))).filter(|it| !it.1.is_empty()).collect();
     assert!(found.is_empty(), "see the seams in docs/simulator.md: {found:#?}");
 }

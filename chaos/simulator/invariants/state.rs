@@ -7,6 +7,7 @@ use check::history::Watching;
 use consensus::inspect::{self, Content};
 use state::{Command, Origin, Refusal, RequestId, Row, State, Token};
 
+use super::cluster::Cluster;
 use super::log::Logs;
 use crate::clients;
 use crate::disk::{self, Disk, Image};
@@ -21,17 +22,24 @@ pub struct Reference {
     requests: BTreeSet<RequestId>,
     /// The index of the last entry that began a tenure.
     tenure: Option<Token>,
+    /// The invariants of the control plane, in a run that has one.
+    pub cluster: Option<Cluster>,
     pub reached: BTreeSet<Path>,
 }
 
-impl Default for Reference {
-    fn default() -> Self {
-        let watching = clients::watching("of the log".into(), 0, 0);
-        Self { states: Vec::new(), watching, requests: BTreeSet::new(), tenure: None, reached: BTreeSet::new() }
-    }
-}
-
 impl Reference {
+    pub fn new(cluster: Option<Cluster>) -> Self {
+        let watching = clients::watching("of the log".into(), 0, 0);
+        Self {
+            states: Vec::new(),
+            watching,
+            requests: BTreeSet::new(),
+            tenure: None,
+            cluster,
+            reached: BTreeSet::new(),
+        }
+    }
+
     pub fn newest(&self) -> State {
         self.states.last().cloned().unwrap_or_default()
     }
@@ -62,6 +70,7 @@ impl Reference {
         self.watching.until = state.revision().0;
         if let Command::Lead { .. } = command {
             self.tenure = Some(Token(index));
+            self.cluster.iter_mut().try_for_each(|cluster| cluster.check_fence(state.clone(), index))?;
         }
         let Command::Transact(transactions) = command else { return Ok(()) };
         for (transaction, answer) in transactions.iter().zip(&applied.answers) {
@@ -74,7 +83,7 @@ impl Reference {
                 ensure!(is_fenced, "write-after-tenure", "entry {index} has a write of the ended tenure {}", token.0);
             }
         }
-        Ok(())
+        self.cluster.as_mut().map_or(Ok(()), |cluster| cluster.follow(transactions, &applied))
     }
 
     /// Compares the state that a master serves. The hash chain covers all changes that it has applied.

@@ -63,31 +63,82 @@ const GRAY_FAILURES: [Action; 9] = [
 /// A duration beyond the end of every plan.
 const FOREVER: u64 = 60_000;
 
-/// The plan of a seed.
+/// The plan of a seed of the log.
 pub fn generate(seed: u64) -> Plan {
     let random = &mut random_stream(seed, "plan");
     let settings = Settings { schedule: seed & u64::from(u32::MAX), ..settings(random) };
+    Plan { settings, steps: faults(random, &settings, settings.duration / 400), expectations: Vec::new() }
+}
+
+/// The plan of a seed of the control plane.
+pub fn generate_with_nodes(seed: u64) -> Plan {
+    let random = &mut random_stream(seed, "plan with nodes");
+    let default = Settings::default();
+    let mut settings = Settings {
+        schedule: seed & u64::from(u32::MAX),
+        duration: pick(random, &[6_000, 9_000, 12_000]),
+        level: LEVEL.into(),
+        // So that only controllers write in the name of a tenure.
+        clients: 0,
+        nodes: pick(random, &[2, 3, 3, 4]),
+        node_cpu: pick(random, &[1_000, 1_500, 3_000]),
+        node_grace: pick(random, &[1_500, 1_500, default.node_grace]),
+        users: pick(random, &[1, 1, 2]),
+        user_pause: pick(random, &[150, 300, 600]),
+        // The state is a hundred times as large as that of the log's clients.
+        snapshot_every: pick(random, &[60, 200, 1_000]),
+        log_bytes: pick(random, &[1 << 20, default.log_bytes]),
+        scrub_page_bytes: default.scrub_page_bytes,
+        ..settings(random)
+    };
+    // With less, an append carries one entry, and a distant follower cannot catch up with the controllers.
+    settings.append_bytes = settings.append_bytes.max(64 << 10);
+    // Controllers need longer than the log to get anywhere between two faults.
+    let mut steps = faults(random, &settings, settings.duration / 800);
+    // A write times out, and is applied later all the same.
+    if random.random_bool(0.15) {
+        let (at, duration) = (log_uniform(random, 10, 3_000), store::DEADLINE.as_millis() as u64 + 1_000);
+        let (masters, target) =
+            pick(random, &[(1, Target::All), (1, Target::All), (3, Target::All), (3, Target::Others)]);
+        steps = vec![Step { at, trigger: None, action: Action::HangDisk, targets: vec![target], value: 0, duration }];
+        (settings.masters, settings.duration) = (masters, at + duration + 2_000);
+    }
+    for _ in 0..random.random_range(1..=3) {
+        steps.push(Step {
+            at: random.random_range(0..settings.duration / 2),
+            trigger: None,
+            action: pick(random, &[Action::KillNode, Action::KillNode, Action::Drain]),
+            targets: Vec::new(),
+            value: random.random_range(1..=settings.nodes),
+            duration: log_uniform(random, 2_000, 16_000),
+        });
+    }
+    steps.sort_by_key(|step| step.at);
+    Plan { settings, steps, expectations: Vec::new() }
+}
+
+/// Up to so many steps for the masters, and a few permanent faults.
+fn faults(random: &mut SmallRng, settings: &Settings, most: u64) -> Vec<Step> {
     let share = pick(random, &[0.15, 0.3, 0.6]);
     let mut kinds: Vec<(Action, u32)> = WEIGHTS.into_iter().filter(|_| random.random_bool(share)).collect();
     // Without a fault that changes the leader, the others meet only a quiet cluster.
     kinds.push((pick(random, &[Action::Kill, Action::PowerCut, Action::Partition]), 6));
     let actions: Vec<Action> = kinds.iter().flat_map(|(action, weight)| vec![*action; *weight as usize]).collect();
     let triggered = pick(random, &[0.0, 0.3, 0.6]);
-    let mut steps: Vec<Step> = (0..random.random_range(3..=settings.duration / 400))
-        .map(|_| step(random, &settings, &actions, triggered))
-        .collect();
+    let mut steps: Vec<Step> =
+        (0..random.random_range(3..=most)).map(|_| step(random, settings, &actions, triggered)).collect();
     // Faults that are still there when liveness is checked.
     for _ in 0..pick(random, &[0, 1, 1, 2]) {
         let at = settings.duration - log_uniform(random, 50, 2_000);
-        steps.push(Step { at, ..permanent_fault(random, &settings, &GRAY_FAILURES, Target::Leader) });
+        steps.push(Step { at, ..permanent_fault(random, settings, &GRAY_FAILURES, Target::Leader) });
     }
     // Without a spare master, fewer defects are hidden by an election.
     if random.random_bool(0.3) {
-        let step = permanent_fault(random, &settings, &[Action::Kill, Action::PowerCut], Target::Follower(2));
+        let step = permanent_fault(random, settings, &[Action::Kill, Action::PowerCut], Target::Follower(2));
         steps.push(Step { at: pick(random, &[0, step.at]), ..step });
     }
     steps.sort_by_key(|step| step.at);
-    Plan { settings, steps, expectations: Vec::new() }
+    steps
 }
 
 fn permanent_fault(random: &mut SmallRng, settings: &Settings, actions: &[Action], victim: Target) -> Step {
@@ -121,6 +172,7 @@ fn settings(random: &mut SmallRng) -> Settings {
         level: pick(random, &[1, LEVEL.into(), LEVEL.into()]),
         scrub_page_bytes: pick(random, &[2_000, default.scrub_page_bytes]),
         scrub_pause: pick(random, &[500, 2_000, default.scrub_pause]),
+        ..default
     }
 }
 
@@ -201,9 +253,14 @@ mod tests {
 
     #[test]
     fn seeds_generate_every_action_and_every_trigger() {
-        let steps: Vec<Step> = (0..300).flat_map(|seed| generate(seed).steps).collect();
-        let actions: BTreeSet<Action> = steps.iter().map(|step| step.action).collect();
-        let moments: BTreeSet<Moment> = steps.iter().filter_map(|step| Some(step.trigger?.moment)).collect();
-        assert_eq!((actions.len(), moments.len()), (Action::ALL.len(), Moment::ALL.len()));
+        let kinds = |generate: fn(u64) -> Plan| {
+            let steps: Vec<Step> = (0..300).flat_map(|seed| generate(seed).steps).collect();
+            let actions: BTreeSet<Action> = steps.iter().map(|step| step.action).collect();
+            let moments: BTreeSet<Moment> = steps.iter().filter_map(|step| Some(step.trigger?.moment)).collect();
+            (actions.len(), moments.len())
+        };
+        assert_eq!(kinds(generate_with_nodes), (Action::ALL.len(), Moment::ALL.len()));
+        // All but the two for nodes.
+        assert_eq!(kinds(generate), (Action::ALL.len() - 2, Moment::ALL.len()));
     }
 }

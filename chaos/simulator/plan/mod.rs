@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use generate::generate;
+pub use generate::{generate, generate_with_nodes};
 
 use crate::outcome::Path;
 
@@ -82,6 +82,16 @@ pub struct Settings {
     pub sync_time: u64,
     /// Most time that is added to it, drawn once for each disk.
     pub sync_spread: u64,
+    /// Nodes with agents. With any, the masters run registry, scheduler and controllers.
+    pub nodes: u64,
+    /// What each node offers, in thousandths of a core.
+    pub node_cpu: u64,
+    /// How long a node may be without a heartbeat.
+    pub node_grace: u64,
+    /// Users of the API on each master, in a run with nodes.
+    pub users: u64,
+    /// Shortest interval between two acts of a user.
+    pub user_pause: u64,
     /// This and the following are those of [`consensus::Limits`].
     pub snapshot_every: u64,
     pub log_bytes: u64,
@@ -110,6 +120,11 @@ impl Default for Settings {
             socket_bytes: 1 << 20,
             sync_time: 2,
             sync_spread: 0,
+            nodes: 0,
+            node_cpu: 2_000,
+            node_grace: 4_000,
+            users: 1,
+            user_pause: 200,
             snapshot_every: limits.snapshot_every,
             log_bytes: limits.log_bytes,
             tail_bytes: limits.tail_bytes as u64,
@@ -124,6 +139,10 @@ impl Default for Settings {
 }
 
 impl Settings {
+    pub fn has_control_plane(&self) -> bool {
+        self.nodes > 0
+    }
+
     pub fn limits(&self) -> consensus::Limits {
         consensus::Limits {
             snapshot_every: self.snapshot_every,
@@ -240,6 +259,8 @@ named! {
         WriteEvent = "write-event",
         Burst = "burst",
         Idle = "idle",
+        KillNode = "kill-node",
+        Drain = "drain",
     }
 }
 
@@ -256,6 +277,8 @@ impl Action {
         let (targets, unit, lasts) = match self {
             Self::Add | Self::RaiseLevel | Self::Compact => (0, None, false),
             Self::Idle => (0, None, true),
+            // The value is the number of a node.
+            Self::KillNode | Self::Drain => (0, Some(""), true),
             Self::Clone | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
             Self::LoseRow | Self::CorruptDisk | Self::Diverge => (1, None, false),
             Self::Remove | Self::Replace | Self::Recover => (1, None, false),

@@ -44,6 +44,8 @@ impl Settings {
             settings.waiting_writes,
             settings.log_bytes,
             settings.scrub_pause,
+            settings.user_pause,
+            settings.node_grace,
         ]
         .contains(&0)
         {
@@ -190,12 +192,11 @@ impl Words<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::generate;
+    use crate::plan::{generate, generate_with_nodes};
 
     #[test]
     fn generated_plans_round_trip_through_their_text() {
-        for seed in 0..300 {
-            let plan = generate(seed);
+        for plan in (0..300).flat_map(|seed| [generate(seed), generate_with_nodes(seed)]) {
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }
