@@ -4,7 +4,7 @@
 //! overwritten first, and be repaired without an operator. No other master may take itself for damaged. After the
 //! repair the promises of `rollback` hold.
 
-use consensus::{Clearance, inspect};
+use consensus::{Clearance, Status, inspect};
 use database::Table;
 use database::engine::{APPLIED_KEY, Family};
 use rand::Rng;
@@ -26,8 +26,8 @@ pub struct Damaged {
     by: Action,
     /// Its data was replaced.
     is_emptied: bool,
-    /// It has won an election since.
-    has_led: bool,
+    /// A leader has seen a state that differs from its own, and no majority.
+    was_disputed: bool,
 }
 
 impl World {
@@ -81,7 +81,7 @@ impl World {
             }),
         }
         drop(disk);
-        self.damaged = Some(Damaged { master, by, is_emptied: false, has_led: false });
+        self.damaged = Some(Damaged { master, by, is_emptied: false, was_disputed: false });
         Ok(true)
     }
 
@@ -103,7 +103,10 @@ impl World {
     /// Notes the end of a repair.
     pub fn watch_damage(&mut self) {
         self.store_last_known();
-        let Some(damaged) = &self.damaged else { return };
+        let leader = self.leader();
+        let Some(damaged) = &mut self.damaged else { return };
+        let differs = |own: Status| own.agreed_at.is_none() && own.members.iter().any(|other| other.state_differs);
+        damaged.was_disputed |= self.machines[leader].status().is_some_and(differs);
         let is_refilled = damaged.is_emptied && self.rollback.is_none();
         let is_retired = self.machines[damaged.master as usize - 1].is_retired;
         if is_refilled || is_retired {
@@ -113,14 +116,14 @@ impl World {
         }
     }
 
-    /// Ends a run in which a state that differs is copied to another master: no comparison precedes a snapshot.
-    pub fn check_contagion(&mut self, moment: Moment, master: u64) -> Checked {
-        let Some(damaged) = self.damaged.as_mut().filter(|it| it.by == Action::Diverge && !it.is_emptied) else {
+    /// Ends a run in which a master whose state differs sends a snapshot, which it may do until a comparison warns it.
+    pub fn check_contagion(&mut self, moment: Moment, receiver: u64) -> Checked {
+        if moment != Moment::BeforeInstall {
             return Ok(());
-        };
-        damaged.has_led |= self.logs.leaders.values().next_back() == Some(&damaged.master);
-        if moment == Moment::BeforeInstall && damaged.has_led && master != damaged.master {
-            return Err(Ending::Excused("a leader whose state differs may have sent a snapshot".into()));
+        }
+        let sender = self.logs.disk(receiver).vote.master;
+        if self.may_differ(sender) {
+            return Err(Ending::Excused("a leader whose state differs has sent a snapshot".into()));
         }
         Ok(())
     }
@@ -128,10 +131,7 @@ impl World {
     /// Ends a run that is stuck because the leader's state is disputed, and the master that could decide needs a snapshot.
     pub fn check_dispute(&mut self) -> Checked {
         let (leader, masters) = (self.leader(), self.usable());
-        let differs =
-            |status: consensus::Status| status.agreed_at.is_none() && status.members.iter().any(|it| it.state_differs);
-        let is_disputed = self.damaged.as_ref().is_some_and(|it| self.may_differ(it.master))
-            && self.machines[leader].status().is_some_and(differs);
+        let is_disputed = self.damaged.as_ref().is_some_and(|it| it.was_disputed && !it.is_emptied);
         let purged = self.logs.disk(leader as u64 + 1).purged;
         if is_disputed && masters.into_iter().any(|master| self.logs.disk(master).last() < purged) {
             return Err(Ending::Excused("two states differ, and the third master needs a snapshot".into()));

@@ -54,7 +54,7 @@ impl Summary {
 
     /// Whether so many runs were excused that the search proves too little.
     pub fn has_too_many_excuses(&self) -> bool {
-        self.excused.values().sum::<u64>() > self.runs.max(100) * EXCUSED_PERCENT_MAX / 100
+        self.excused.values().sum::<u64>() > (self.runs * EXCUSED_PERCENT_MAX).div_ceil(100)
     }
 
     /// The rare paths that no run has reached.

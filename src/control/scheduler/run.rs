@@ -122,6 +122,8 @@ async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Optio
 #[cfg(test)]
 mod engine_tests;
 #[cfg(test)]
+mod late_write_tests;
+#[cfg(test)]
 mod preemption_tests;
 #[cfg(test)]
 mod tests;

@@ -58,7 +58,7 @@ impl Applicant {
     /// # Errors
     /// [`Denial`].
     pub async fn wait_for_clearance(mut self, reason: &str, not_before: Instant) -> Result<Clearance, Denial> {
-        if self.last_known.cluster != self.cluster || self.last_known.level < state::level::DIGESTS {
+        if !self.last_known.allows_repair(&self.cluster) {
             return Err(Denial::Impossible("the cluster was below level 3 when this master last ran"));
         }
         let process = Process { incarnation: base::random::u128(), address: self.address.clone() };

@@ -33,12 +33,17 @@ impl LastKnown {
         (&self.cluster, self.level, &self.members) == (&other.cluster, other.level, &other.members)
     }
 
-    /// Adds what the damaged storage still tells, which is newer after a crash. Blocks.
+    /// Adds the vote and the applied entry if they are still readable: after a crash they are newer. Blocks.
     pub fn update_from(&mut self, storage: &Storage) {
         let vote = storage.vote().ok().flatten().and_then(|bytes| codec::decode::<Vote>("the vote", &bytes).ok());
         let committed = load_applied(storage).ok().and_then(|applied| applied.last);
         self.progress = self.progress.merge(Mark { term: vote.map_or(0, |it| it.leader_id().get_term()), committed });
         self.span = self.span.into_iter().chain(stored_span(storage, &self.cluster)).max_by_key(|span| span.last);
+    }
+
+    /// Whether it is of this cluster, at a level at which masters repair each other.
+    pub fn allows_repair(&self, cluster: &str) -> bool {
+        self.cluster == cluster && self.level >= state::level::DIGESTS
     }
 
     /// Whether there is another master, from which this one could be repaired.

@@ -75,7 +75,7 @@ impl Comparison {
             (index, false) => return Some(format!("its state at log entry {index} differs from that of a majority")),
             (_, true) => count(&self.counters.comparisons),
         }
-        own_damage.filter(|_| others_can_go_on(voters, &round, &answers)).map(|damage| damage.reason)
+        own_damage.filter(|_| others_have_quorum(voters, &round, &answers)).map(|damage| damage.reason)
     }
 
     async fn ask(&self, id: u64, member: &Member, entries: &[LogId]) -> Option<(u64, Digests)> {
@@ -111,7 +111,7 @@ fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BT
 }
 
 /// Whether one of the others reaches a quorum of sound masters that agree with this one, and so could repair it. Pure.
-fn others_can_go_on(voters: &[BTreeSet<u64>], round: &Round, answers: &BTreeMap<u64, Digests>) -> bool {
+fn others_have_quorum(voters: &[BTreeSet<u64>], round: &Round, answers: &BTreeMap<u64, Digests>) -> bool {
     let is_sound = |id: &u64| round.agreeing.contains(id) && answers.get(id).is_some_and(|answer| answer.is_sound);
     let mut sound = answers.iter().filter(|(id, _)| is_sound(id));
     sound.any(|(_, answer)| is_quorum(voters, &answer.agreeing.iter().copied().filter(is_sound).collect()))
@@ -157,7 +157,7 @@ mod tests {
                 ..Digests::default()
             };
             let round = Round { agreeing: [1, 2, 3].into(), ..Round::default() };
-            others_can_go_on(&[[1, 2, 3].into()], &round, &(2..).zip(others.map(answer)).collect())
+            others_have_quorum(&[[1, 2, 3].into()], &round, &(2..).zip(others.map(answer)).collect())
         };
         assert!(halts([(true, &[1, 2, 3]), (true, &[1, 2, 3])]));
         assert!(!halts([(true, &[1, 2, 3]), (false, &[1, 2, 3])]));

@@ -5,6 +5,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::message::Damage;
 
+/// For how many rounds a dispute outlasts the answers of the other side, which may be restarting.
+const DISPUTE_ROUNDS: u32 = 60;
+
 /// The result of one round of comparisons.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Round {
@@ -16,13 +19,6 @@ pub struct Round {
     pub verdict: Option<(u64, bool)>,
 }
 
-impl Round {
-    /// Whether as many masters contradict this one as agree with it.
-    pub fn is_disputed(&self) -> bool {
-        !self.differing.is_empty() && self.differing.len() >= self.agreeing.len()
-    }
-}
-
 /// The findings, shared by the tasks and connections of a master.
 #[derive(Default)]
 pub struct Findings(Mutex<State>);
@@ -30,6 +26,8 @@ pub struct Findings(Mutex<State>);
 #[derive(Default)]
 struct State {
     round: Round,
+    /// Rounds for which this master's state still counts as disputed.
+    disputed_for: u32,
     /// By master, as each has last reported it.
     damage: BTreeMap<u64, Damage>,
 }
@@ -38,8 +36,18 @@ impl Findings {
     /// Records a round, and forgets masters that are no longer members.
     pub fn record_round(&self, round: Round, is_member: impl Fn(u64) -> bool) {
         let mut state = self.state();
+        state.disputed_for = match round.verdict {
+            Some((_, true)) => 0,
+            _ if round.differing.len() >= round.agreeing.len().max(1) => DISPUTE_ROUNDS,
+            _ => state.disputed_for.saturating_sub(1),
+        };
         state.round = round;
         state.damage.retain(|id, _| is_member(*id));
+    }
+
+    /// Whether as many masters have lately contradicted this one as agreed with it, and no quorum has confirmed it since.
+    pub fn is_disputed(&self) -> bool {
+        self.state().disputed_for > 0
     }
 
     /// The last round.
@@ -61,5 +69,25 @@ impl Findings {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dispute_outlasts_a_restart_of_the_other_side_and_ends_with_a_verdict_or_after_a_minute() {
+        let findings = Findings::default();
+        let is_disputed_after = |agreeing: &[u64], differing: &[u64], verdict| {
+            let [agreeing, differing] = [agreeing, differing].map(|ids| ids.iter().copied().collect());
+            findings.record_round(Round { agreeing, differing, verdict }, |_| true);
+            findings.is_disputed()
+        };
+        assert!(!is_disputed_after(&[1, 4], &[2], None));
+        assert!(is_disputed_after(&[1], &[2], None) && is_disputed_after(&[1], &[], None));
+        assert!(!is_disputed_after(&[1, 3], &[2], Some((7, true))));
+        assert!(is_disputed_after(&[1], &[2], None));
+        assert_eq!((0..100).filter(|_| is_disputed_after(&[1], &[], None)).count(), DISPUTE_ROUNDS as usize - 1);
     }
 }

@@ -44,7 +44,8 @@ impl Scrub {
             tokio::time::sleep(self.limits.scrub_pause).await;
             let reason = match self.pass().await {
                 Ok(()) => None,
-                Err(error) if error.to_string().contains(BAD_SECTOR) => Some(error.to_string()),
+                // Not `Stopped`, which has the text of a write that has failed.
+                Err(Error::Storage(error)) if error.to_string().contains(BAD_SECTOR) => Some(error.to_string()),
                 Err(error) if error.damage().is_some() => error.damage(),
                 Err(error) => {
                     warn!(%error, "failed to scrub the database, retrying");

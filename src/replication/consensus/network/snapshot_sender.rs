@@ -91,7 +91,7 @@ impl SnapshotSender<'_> {
         loop {
             self.network.check(self.target, self.vote)?;
             // The follower would side with this master, and the two would outvote one that may be right.
-            if self.network.findings.round().is_disputed() {
+            if self.network.findings.is_disputed() {
                 return Err("the state of this master differs from that of another".into());
             }
             timeout(RETRY_AFTER, self.peer.connected()).await.map_err(|_| "the follower is not connected")?;

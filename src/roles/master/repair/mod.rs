@@ -42,7 +42,9 @@ pub async fn run(
     let Some((record, authority)) = record::load(&options.dir)? else { return Err(error) };
     error!(reason, "the data of this master is damaged: it serves nothing, and asks the other masters for a repair");
     // The wait has no limit, and the machine's agent starts only after its master.
-    drop(up.take().map(|up| up.send(record.clone())));
+    if file.last_known.allows_repair(&record.cluster) {
+        drop(up.take().map(|up| up.send(record.clone())));
+    }
     if let Ok(storage) = Storage::must_exist(&data).and_then(|()| Storage::open(&data)) {
         file.last_known.update_from(&storage);
     }

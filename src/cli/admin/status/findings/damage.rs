@@ -37,12 +37,19 @@ fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &
                 ),
             );
         }
+        // A backup is a copy of the memory.
+        Stage::Serving if reason.contains("corrupted in memory") => (
+            Critical,
+            "It still serves.",
+            "Run `systemctl restart barque-master` on it, check its memory, and distrust its newest backups."
+                .to_owned(),
+        ),
         Stage::Serving => (
             Critical,
             "It serves from memory, and may not start again.",
-            format!("Run `barque backup create` now, before any restart. {}", way_out(seen)),
+            format!("Run `barque backup create` now, before any restart. {}", next_step(seen)),
         ),
-        Stage::Waiting => (Critical, "It has stopped, with its data unchanged.", way_out(seen)),
+        Stage::Waiting => (Critical, "It has stopped, with its data unchanged.", next_step(seen)),
         Stage::Diverged => (
             Critical,
             "It has stopped, and is not repaired because it has committed entries that other masters have lost.",
@@ -63,17 +70,23 @@ fn damaged(seen: &Observation, member: &MemberFacts, Damage { reason, stage }: &
 }
 
 /// What lets a repair begin, or replaces it.
-fn way_out(seen: &Observation) -> String {
-    let intact: Vec<&str> = seen.voters().filter(|voter| seen.damage(voter.id).is_none()).map(|it| &*it.name).collect();
-    match intact.first() {
-        None => "No master is intact: restore the newest backup with `barque master restore`.".to_owned(),
-        Some(name) if intact.len() < seen.needed() => {
-            format!("Too few masters are intact for a repair: stop all, and run `barque master rebuild` on {name}.")
+fn next_step(seen: &Observation) -> String {
+    let is_intact = |id: u64| seen.damage(id).is_none_or(|damage| damage.stage == Stage::Refilling);
+    let intact = seen.voters().filter(|voter| is_intact(voter.id)).count();
+    // One that does not answer may be far behind.
+    let best = seen.answering().filter(|(_, facts)| is_intact(facts.id)).max_by_key(|(_, facts)| facts.last_applied);
+    match best {
+        None if intact < seen.needed() => {
+            "No master is known to be intact: restore the newest backup with `barque master restore`.".to_owned()
         }
-        Some(_) if seen.cluster.level.cluster < master::REPAIR_LEVEL => {
+        Some((master, _)) if intact < seen.needed() => format!(
+            "Too few masters are intact for a repair: once {} has caught up, stop all and run `barque master rebuild` there.",
+            master.name
+        ),
+        _ if seen.cluster.level.cluster < master::REPAIR_LEVEL => {
             "It is repaired after `barque upgrade finish`.".to_owned()
         }
-        Some(_) => format!(
+        _ => format!(
             "It is repaired once {} other masters agree: start those that are down with {}. If they are lost, stop it \
              and run `barque master rebuild` on an intact master.",
             seen.needed(),

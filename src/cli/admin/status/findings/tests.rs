@@ -141,6 +141,8 @@ fn rolled_back_diverged_and_cloned_masters_are_reported() {
 fn damaged_differing_and_repaired_masters_are_reported() {
     let damage = |stage: &str| json!({"reason": "000009.sst is corrupted", "stage": stage});
     check(&with(&[3], "members.2.damage", damage("serving")), &["master-damaged"], &["m3", "barque backup create"]);
+    let in_memory = json!({"reason": "the row of pods/d/a is corrupted in memory", "stage": "serving"});
+    check(&with(&[3], "members.2.damage", in_memory), &["master-damaged"], &["systemctl restart"]);
     check(&with(&[1], "members.2.damage", damage("waiting")), &[], &[]);
     let stopped = |stage: &str| {
         observed(|views| {
@@ -155,7 +157,7 @@ fn damaged_differing_and_repaired_masters_are_reported() {
     let two = observed(|views| {
         [1, 2].iter().for_each(|at| set(views, ALL, &format!("members.{at}.damage"), &damage("serving")))
     });
-    check(&two, &["master-damaged"; 2], &["stop all, and run `barque master rebuild` on m1"]);
+    check(&two, &["master-damaged"; 2], &["once m1 has caught up, stop all and run `barque master rebuild`"]);
     check(&stopped("postponed"), &codes, &["barque master remove m3"]);
     check(&with(&[1], "members.1.state_differs", json!(true)), &["states-differ"], &["m1 and m2", "master rebuild"]);
     let repairs = json!([{"at": "2026-01-01T00:00:00.5Z", "reason": "a row is missing"}]);
