@@ -1,5 +1,8 @@
 //! Masters as processes, each in a network namespace of its own and on a disk that can lose its power.
 
+mod bandwidth;
+mod connections;
+mod files;
 mod members;
 mod recovery;
 mod snapshots;
@@ -16,6 +19,8 @@ use serde_json::{Value, json};
 use crate::clock::Clock;
 
 use crate::{Disk, Trouble};
+pub use connections::Socket;
+pub use files::{FileKind, Flip};
 pub use harness::fixture::Timers;
 use harness::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, log_tail, write_config};
 pub use harness::wait;
@@ -26,7 +31,7 @@ const PEER_PORT: u16 = 6444;
 /// How long a sync of a healthy disk takes, as on a good SSD.
 const SYNC: Duration = Duration::from_millis(1);
 /// Few entries between snapshots, so that members which were away get one.
-const SNAPSHOT_EVERY: u64 = 300;
+pub(crate) const SNAPSHOT_EVERY: u64 = 300;
 /// How long a master may take to get ready.
 const READY: Duration = Duration::from_secs(30);
 
@@ -71,6 +76,8 @@ struct Seat {
     clock: Option<Clock>,
     /// Its port for other masters, which changes when it moves.
     peer_port: u16,
+    /// For [`Fleet::take_log_lines`].
+    log_lines_taken: usize,
     // Dropped last: it unmounts.
     disk: Disk,
 }
@@ -122,7 +129,15 @@ impl Fleet {
         let seats = (0..masters)
             .map(|number| {
                 let disk = Disk::mount_with(&seat_dir(folder, number), SYNC)?;
-                Ok(Seat { child: None, frozen: false, is_other: false, clock: None, peer_port: PEER_PORT, disk })
+                Ok(Seat {
+                    child: None,
+                    frozen: false,
+                    is_other: false,
+                    clock: None,
+                    peer_port: PEER_PORT,
+                    log_lines_taken: 0,
+                    disk,
+                })
             })
             .collect::<Result<_, Error>>()?;
         let admin = Admin { barque: barque.to_owned(), kubeconfig: folder.join("kubeconfig") };
@@ -328,6 +343,11 @@ impl Fleet {
         self.seats[host].disk.trouble(trouble);
     }
 
+    /// The syncs that a master's disk has not answered yet.
+    pub fn syncs_waiting(&self, host: usize) -> u64 {
+        self.seats[host].disk.counters().syncs_waiting
+    }
+
     /// Masters that are restarted go to this release, and back at the next restart.
     pub fn alternate_with(&mut self, other: Option<Program>) {
         self.other = other;
@@ -393,10 +413,17 @@ impl Fleet {
         Ok(ended)
     }
 
+    /// A master's answer to `/barque/v1/status`.
+    ///
+    /// # Errors
+    /// [`Error::Client`] when it does not answer.
+    pub async fn status(&self, host: usize) -> Result<Value, Error> {
+        Ok(self.client(host)?.json(Call::get("/barque/v1/status").deadline(QUESTION)).await?)
+    }
+
     /// What a master says now; `None` when it does not answer.
     pub async fn view(&self, host: usize) -> Option<View> {
-        let client = self.client(host).ok()?;
-        let shown = client.json(Call::get("/barque/v1/status").deadline(QUESTION)).await.ok()?;
+        let shown = self.status(host).await.ok()?;
         Some(View {
             id: shown["id"].as_u64()?,
             leads: shown["role"] == "leader",
@@ -514,6 +541,8 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
+        // A process cannot end in the middle of a sync.
+        (0..self.len()).for_each(|host| self.trouble(host, Trouble::None));
         // All processes end before the network and the disks go.
         self.seats.iter_mut().for_each(|seat| seat.child = None);
         self.nodes.clear();

@@ -46,12 +46,12 @@ enum What {
         /// Program of an earlier release, which founds the cluster, and to which masters go at a restart, and back
         #[arg(long)]
         other: Option<PathBuf>,
-        /// Only the faults whose name contains this, such as `rebuilt`
-        #[arg(long, default_value = "")]
-        only: String,
-        /// Leave out snapshots and clones of disks, which take long
+        /// Only the faults whose name contains this, such as `rebuilt`; may be repeated
         #[arg(long)]
-        no_snapshots: bool,
+        only: Vec<String>,
+        /// Leave out the faults that take long, or whose deadlines a busy machine could miss
+        #[arg(long)]
+        quick: bool,
         /// Average pause of each client between two operations; longer ones let several campaigns share a machine
         #[arg(long, default_value_t = campaign::PAUSE_MS, value_parser = clap::value_parser!(u64).range(1..=1_000))]
         pause_ms: u64,
@@ -262,15 +262,18 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
-        What::Campaign { minutes, seed, masters, other, only, no_snapshots, pause_ms, report } => {
+        What::Campaign { minutes, seed, masters, other, only, quick, pause_ms, report } => {
             let mut plan = Plan::new(minutes_long(*minutes), drawn(*seed))?;
             (plan.masters, plan.pause) = (usize::from(*masters), Duration::from_millis(*pause_ms));
             plan.page.clone_from(report);
             plan.other = other.clone().map(Program::barque);
-            plan.faults.retain(|fault| fault.to_string().contains(only) && !(other.is_some() && fault.begins_epoch()));
-            plan.faults.retain(|fault| !fault.uses_snapshots() || (other.is_none() && !no_snapshots));
+            plan.faults.retain(|fault| only.is_empty() || only.iter().any(|part| fault.to_string().contains(part)));
+            plan.faults.retain(|fault| !quick || fault.is_quick());
+            if other.is_some() {
+                plan.faults.retain(|fault| !(fault.begins_epoch() || fault.uses_snapshots() || fault.damages_files()));
+            }
             if plan.faults.is_empty() {
-                return Err(Error::Answer(format!("no fault of this campaign has {only:?} in its name")));
+                return Err(Error::Answer(format!("no fault of this campaign has one of {only:?} in its name")));
             }
             campaign(&plan).await
         }

@@ -12,9 +12,11 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
+use super::flipped_bits::{self, Moment};
 use super::recovery::{self, Remains};
 use super::traffic::Traffic;
-use super::{Flaw, backups, promises, snapshots};
+use super::{Flaw, backups, damaged_snapshots, half_open, hung_disk, large_objects, promises, slow_links, snapshots};
+use crate::fleet::FileKind;
 use crate::{Fleet, Trouble};
 
 /// How long a master whose disk has failed may take to end.
@@ -100,11 +102,25 @@ pub enum Fault {
     RollBackAll,
     /// A second process is started from a snapshot of a running master.
     CloneMaster,
+    /// The syncs of the leader's disk do not return.
+    HungLeaderDisk,
+    /// The syncs of a follower's disk do not return.
+    HungFollowerDisk,
+    /// A master forgets its connections to the others without a reset.
+    HalfOpen,
+    /// The leader's links are slow, and a large object is written.
+    SlowLeaderLinks,
+    /// A follower's links are slow, and a large object is written.
+    SlowFollowerLinks,
+    /// Objects at the size limit and beyond are written while a follower is down.
+    LargeObjects,
+    /// Bits flip in files of this kind.
+    FlipBits(FileKind, Moment),
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 49] = [
         Self::KillLeader,
         Self::LoseLeader,
         Self::LoseFollower,
@@ -140,6 +156,20 @@ impl Fault {
         Self::RollBackMost,
         Self::RollBackAll,
         Self::CloneMaster,
+        Self::HungLeaderDisk,
+        Self::HungFollowerDisk,
+        Self::HalfOpen,
+        Self::SlowLeaderLinks,
+        Self::SlowFollowerLinks,
+        Self::LargeObjects,
+        Self::FlipBits(FileKind::Manifest, Moment::Stopped),
+        Self::FlipBits(FileKind::Manifest, Moment::Running),
+        Self::FlipBits(FileKind::WriteAheadLog, Moment::Stopped),
+        Self::FlipBits(FileKind::WriteAheadLog, Moment::Running),
+        Self::FlipBits(FileKind::Table, Moment::Stopped),
+        Self::FlipBits(FileKind::Table, Moment::Running),
+        Self::FlipBits(FileKind::Snapshot, Moment::Stopped),
+        Self::FlipBits(FileKind::Snapshot, Moment::Running),
     ];
 
     /// Whether masters need clocks of their own.
@@ -162,9 +192,33 @@ impl Fault {
         matches!(self, Self::RollBackOne | Self::RollBackMost | Self::RollBackAll | Self::CloneMaster)
     }
 
+    /// Whether it damages files. Masters repair themselves only from cluster level 3 on.
+    pub fn damages_files(self) -> bool {
+        matches!(self, Self::FlipBits(..))
+    }
+
+    /// Whether it tests a limit of time, bandwidth or size. Releases up to 0.3.0 do not survive these.
+    fn tests_limits(self) -> bool {
+        matches!(
+            self,
+            Self::HungLeaderDisk
+                | Self::HungFollowerDisk
+                | Self::HalfOpen
+                | Self::SlowLeaderLinks
+                | Self::SlowFollowerLinks
+                | Self::LargeObjects
+        )
+    }
+
+    /// Whether it is short, and has no deadline that a busy machine could miss.
+    pub fn is_quick(self) -> bool {
+        !(self.uses_snapshots() || self.damages_files() || self.tests_limits())
+    }
+
     /// Whether all masters must run this release.
     pub fn needs_this_release(self) -> bool {
         matches!(self, Self::RemoveLeader | Self::RemoveDead | Self::ReplaceKeys | Self::MoveMaster | Self::MoveAll)
+            || self.tests_limits()
     }
 }
 
@@ -206,6 +260,16 @@ impl fmt::Display for Fault {
             Self::RollBackMost => "snapshot: most masters rolled back",
             Self::RollBackAll => "snapshot: all masters rolled back",
             Self::CloneMaster => "snapshot: running master cloned",
+            Self::HungLeaderDisk => "leader's disk hangs",
+            Self::HungFollowerDisk => "follower's disk hangs",
+            Self::HalfOpen => "connections half-open",
+            Self::SlowLeaderLinks => "leader's bandwidth limited",
+            Self::SlowFollowerLinks => "follower's bandwidth limited",
+            Self::LargeObjects => "objects at the size limit",
+            Self::FlipBits(kind, moment) => {
+                let state = if *moment == Moment::Stopped { "stopped" } else { "running" };
+                return write!(out, "bit flipped in a {state} master's {}", kind.name());
+            }
         })
     }
 }
@@ -362,6 +426,21 @@ pub async fn inflict(
         Fault::RollBackMost => snapshots::roll_back_most(fleet, any, traffic, flaw).await?,
         Fault::RollBackAll => remains = Some(recovery::save_snapshots(fleet, traffic).await?),
         Fault::CloneMaster => snapshots::clone_master(fleet, any, flaw).await?,
+        Fault::HungLeaderDisk => hung_disk::inflict(fleet, leader, traffic, flaw).await?,
+        Fault::HungFollowerDisk => hung_disk::inflict(fleet, follower, traffic, flaw).await?,
+        Fault::HalfOpen => half_open::inflict(fleet, any, flaw).await?,
+        Fault::SlowLeaderLinks => slow_links::inflict(fleet, leader, traffic, flaw).await?,
+        Fault::SlowFollowerLinks => slow_links::inflict(fleet, follower, traffic, flaw).await?,
+        Fault::LargeObjects => {
+            let through = if any == follower { leader } else { any };
+            large_objects::inflict(fleet, follower, through, traffic, flaw).await?;
+        }
+        Fault::FlipBits(FileKind::Snapshot, moment) => {
+            damaged_snapshots::inflict(fleet, moment, traffic, random, flaw).await?;
+        }
+        Fault::FlipBits(kind, moment) => {
+            flipped_bits::inflict(fleet, any, (kind, moment), traffic, random, flaw).await?
+        }
         Fault::Restart => {
             let some = random.random_range(1..=fleet.len());
             for host in others.into_iter().chain([leader]).take(some) {

@@ -2,14 +2,21 @@
 //! everything that was recorded.
 
 mod backups;
+mod damaged_snapshots;
 mod faults;
+mod flipped_bits;
+mod half_open;
+mod hung_disk;
 mod informers;
+mod integrity;
+mod large_objects;
 mod page;
 mod planted;
 mod promises;
 mod recovery;
 mod report;
 mod rollout;
+mod slow_links;
 mod snapshots;
 mod subject;
 mod sweep;
@@ -31,6 +38,7 @@ use crate::fleet::{Program, Timers};
 use crate::history::{History, Listing};
 
 pub use faults::Fault;
+pub use flipped_bits::Moment;
 pub use informers::{Informed, run as informers};
 pub use planted::{Flaw, prove};
 use recovery::Remains;
@@ -211,7 +219,8 @@ impl Campaign<'_> {
                 let loss = self.disturb(&traffic).await?;
                 traffic.quiesce().await;
                 self.fleet.all_ready().await?;
-                traffic.write_last().await.map(|()| loss)
+                traffic.write_last().await?;
+                integrity::check(&mut self.fleet).await.map(|()| loss)
             };
             let loss = match disturbed.await {
                 Ok(loss) => loss,
@@ -274,6 +283,7 @@ impl Campaign<'_> {
             if fault.changes_members() {
                 fleet.all_vote().await?;
             }
+            integrity::check(fleet).await?;
             match remains {
                 Some(remains) => return Ok(Some((fault, remains))),
                 None => log.add(fault, mended.elapsed()),

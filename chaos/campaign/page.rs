@@ -8,7 +8,9 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use super::faults::Fault;
 use super::report::{FAULTS, Report};
 use super::timeline::{Outcome, Timeline};
+use super::{Moment, damaged_snapshots, flipped_bits, half_open, hung_disk, integrity, large_objects, slow_links};
 use crate::check::{self, Finding, Verdict};
+use crate::fleet::FileKind;
 
 const LEFT: f64 = 70.0;
 const TOP: f64 = 26.0;
@@ -23,13 +25,14 @@ const OUTCOMES: [(Outcome, &str); 3] =
 /// A rule: its name, the other names of its findings, and the faults that exercise it; none stands for every campaign.
 type Rule = (&'static str, &'static [&'static str], &'static [Fault]);
 
-const RULES: [Rule; 23] = [
+const RULES: [Rule; 30] = [
     ("linearizability", &[], &[]),
     ("revisions", &["revision-", "value-moved", "stale-read"], &[]),
     ("watches", &["watch-"], &[]),
     ("lists", &["list", "stale-list"], &[]),
     ("copies", &[], &[]),
     ("processes", &[], &[]),
+    (integrity::RULE, &[], &[]),
     ("recovery", &[], &[]),
     ("coverage", &[], &[]),
     ("quorum", &[], &[Fault::LoseQuorum]),
@@ -47,6 +50,27 @@ const RULES: [Rule; 23] = [
     ("majority rollback", &[], &[Fault::RollBackMost]),
     ("went back", &[], &[Fault::RollBackAll]),
     ("clones", &[], &[Fault::CloneMaster]),
+    (hung_disk::RULE, &[], &[Fault::HungLeaderDisk, Fault::HungFollowerDisk]),
+    (half_open::RULE, &[], &[Fault::HalfOpen]),
+    (slow_links::RULE, &[], &[Fault::SlowLeaderLinks, Fault::SlowFollowerLinks]),
+    (large_objects::RULE, &[], &[Fault::LargeObjects]),
+    (
+        flipped_bits::RULE,
+        &[],
+        &[
+            Fault::FlipBits(FileKind::Manifest, Moment::Stopped),
+            Fault::FlipBits(FileKind::Manifest, Moment::Running),
+            Fault::FlipBits(FileKind::WriteAheadLog, Moment::Stopped),
+            Fault::FlipBits(FileKind::WriteAheadLog, Moment::Running),
+            Fault::FlipBits(FileKind::Table, Moment::Stopped),
+            Fault::FlipBits(FileKind::Table, Moment::Running),
+        ],
+    ),
+    (
+        damaged_snapshots::RULE,
+        &[],
+        &[Fault::FlipBits(FileKind::Snapshot, Moment::Stopped), Fault::FlipBits(FileKind::Snapshot, Moment::Running)],
+    ),
 ];
 
 const STYLE: &str = "

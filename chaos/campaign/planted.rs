@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use harness::{Error, program_beside};
 
-use super::{Fault, Plan, RECOVERY_RULE, rollout};
+use super::{
+    Fault, Moment, Plan, RECOVERY_RULE, damaged_snapshots, flipped_bits, half_open, hung_disk, integrity,
+    large_objects, rollout, slow_links,
+};
 use crate::check::Verdict;
-use crate::fleet::Program;
+use crate::fleet::{FileKind, Program};
 
 /// The longest time for which faults go on in a campaign against a planted one.
 const LASTING: Duration = Duration::from_secs(25);
@@ -62,11 +65,25 @@ pub enum Flaw {
     SilentRollback,
     /// A clone takes the place of its original.
     AcceptedClone,
+    /// No other master takes over from a leader whose disk hangs.
+    NoSuccessor,
+    /// A master keeps half-open connections.
+    KeptConnection,
+    /// A follower behind a slow link never gets a large entry.
+    StarvedFollower,
+    /// An object beyond the size limit is accepted.
+    RaisedLimit,
+    /// A damaged master exits, and needs an operator.
+    NoRepair,
+    /// A master repairs itself without a cause that the campaign knows.
+    NeedlessRepair,
+    /// A leader whose snapshot is damaged sends no other.
+    UnsentSnapshot,
 }
 
 impl Flaw {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 29] = [
         Self::StaleRead,
         Self::EarlyAcknowledgement,
         Self::TrustedClock,
@@ -89,6 +106,13 @@ impl Flaw {
         Self::OutvotedSurvivor,
         Self::SilentRollback,
         Self::AcceptedClone,
+        Self::NoSuccessor,
+        Self::KeptConnection,
+        Self::StarvedFollower,
+        Self::RaisedLimit,
+        Self::NoRepair,
+        Self::NeedlessRepair,
+        Self::UnsentSnapshot,
     ];
 
     /// As the command line names it.
@@ -116,6 +140,13 @@ impl Flaw {
             Self::OutvotedSurvivor => "outvoted-survivor",
             Self::SilentRollback => "silent-rollback",
             Self::AcceptedClone => "accepted-clone",
+            Self::NoSuccessor => "no-successor",
+            Self::KeptConnection => "kept-connection",
+            Self::StarvedFollower => "starved-follower",
+            Self::RaisedLimit => "raised-limit",
+            Self::NoRepair => "no-repair",
+            Self::NeedlessRepair => "needless-repair",
+            Self::UnsentSnapshot => "unsent-snapshot",
         }
     }
 
@@ -153,6 +184,7 @@ impl FromStr for Flaw {
 pub async fn prove(flaw: Flaw, seed: u64, page: Option<std::path::PathBuf>) -> Result<bool, Error> {
     let program = Program { path: program_beside("flawed")?, arguments: vec![flaw.name().into()] };
     let plan = Plan { program, flaw: Some(flaw), verbose: false, keep: false, page, ..Plan::new(LASTING, seed)? };
+    let damaged_manifest = Fault::FlipBits(FileKind::Manifest, Moment::Stopped);
     // The faults under which it shows, and the rule that has to find it, if not any.
     let (faults, rule) = match flaw {
         Flaw::StaleRead => (vec![Fault::IsolateFollower, Fault::FreezeFollower, Fault::IsolateLeader], None),
@@ -176,6 +208,15 @@ pub async fn prove(flaw: Flaw, seed: u64, page: Option<std::path::PathBuf>) -> R
         Flaw::OutvotedSurvivor => (vec![Fault::RollBackMost], Some("majority rollback")),
         Flaw::SilentRollback => (vec![Fault::RollBackAll], Some("went back")),
         Flaw::AcceptedClone => (vec![Fault::CloneMaster], Some("clones")),
+        Flaw::NoSuccessor => (vec![Fault::HungLeaderDisk], Some(hung_disk::RULE)),
+        Flaw::KeptConnection => (vec![Fault::HalfOpen], Some(half_open::RULE)),
+        Flaw::StarvedFollower => (vec![Fault::SlowFollowerLinks], Some(slow_links::RULE)),
+        Flaw::RaisedLimit => (vec![Fault::LargeObjects], Some(large_objects::RULE)),
+        Flaw::NoRepair => (vec![damaged_manifest], Some(flipped_bits::RULE)),
+        Flaw::NeedlessRepair => (vec![damaged_manifest], Some(integrity::RULE)),
+        Flaw::UnsentSnapshot => {
+            (vec![Fault::FlipBits(FileKind::Snapshot, Moment::Running)], Some(damaged_snapshots::RULE))
+        }
     };
     let verdict = if faults.is_empty() {
         rollout::run(plan.program, if flaw.is_a_flaw() { ROUNDS_MAX } else { 1 }).await?
@@ -183,7 +224,7 @@ pub async fn prove(flaw: Flaw, seed: u64, page: Option<std::path::PathBuf>) -> R
         super::run(&Plan { faults, ..plan }).await?.verdict
     };
     // Masters that do not come back, or answer too little, tell that something is wrong, but not what: that alone does not count.
-    let vague = [RECOVERY_RULE, "processes", "coverage"];
+    let vague = [RECOVERY_RULE, "processes", "coverage", integrity::RULE];
     let tells = |found: &str| rule.map_or(!vague.contains(&found), |rule| found == rule);
     let told = match &verdict {
         Verdict::Violated(findings) => findings.iter().find(|finding| tells(finding.rule)),

@@ -17,6 +17,10 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 const AGENT_PATIENCE: Duration = Duration::from_secs(60);
 /// Deadline of one request.
 pub const QUESTION: Duration = Duration::from_secs(2);
+/// The rule that a fault without an effect breaks.
+pub const COVERAGE: &str = "coverage";
+/// Acknowledged writes of the recorded clients that show that the cluster works.
+pub const SOME_WRITES: usize = 10;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const SECRET_DATA: &str = "YWhveQ==";
@@ -36,6 +40,14 @@ pub async fn create(client: &Client, path: &str, object: &Value) -> Result<(), E
         _ => Ok(Some(())),
     })
     .await
+}
+
+/// Makes one write beside the recorded ones.
+pub async fn write(client: &Client, deadline: Duration) -> Result<(), Error> {
+    let patch = json!({"metadata": {"annotations": {"probe": base::random::suffix(8)}}});
+    let call = Call::new(Method::PATCH, "/api/v1/namespaces/default");
+    client.json(call.body("application/merge-patch+json", patch.to_string()).deadline(deadline)).await?;
+    Ok(())
 }
 
 /// Creates the Secret that [`secret_opens`] reads.

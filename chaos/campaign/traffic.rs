@@ -11,7 +11,7 @@ use harness::Error;
 use http::Method;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use tokio::sync::{Mutex, RwLock};
+use tokio::sync::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -185,9 +185,14 @@ impl Traffic {
         });
     }
 
+    /// Waits for the writes in flight, and holds back further ones until the guard is dropped.
+    pub async fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.shared.in_flight.write().await
+    }
+
     /// Copies the history while no write is in flight: the checkers would report an unrecorded one as a violation.
     pub async fn history_so_far(&self) -> History {
-        let _paused = self.shared.in_flight.write().await;
+        let _paused = self.pause().await;
         let mut history = self.shared.history.lock().await.clone();
         for watch in &self.shared.watches {
             history.watches.push(watch.lock().await.clone());

@@ -65,6 +65,13 @@ async fn run(cli: &Cli) -> Result<(), String> {
         | Flaw::OutvotedSurvivor
         | Flaw::SilentRollback
         | Flaw::AcceptedClone
+        | Flaw::NoSuccessor
+        | Flaw::KeptConnection
+        | Flaw::StarvedFollower
+        | Flaw::RaisedLimit
+        | Flaw::NoRepair
+        | Flaw::NeedlessRepair
+        | Flaw::UnsentSnapshot
         | Flaw::StoppedPod => master::Overrides::default(),
         Flaw::EarlyLevel => {
             master::Overrides { proposer: |own| Arc::new(Flawed::new(own, Flaw::EarlyLevel)), ..Default::default() }

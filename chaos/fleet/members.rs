@@ -99,13 +99,21 @@ impl Fleet {
         Ok(Wait::new(&what).within(VOTING).every(Duration::from_millis(200)).poll_async(attempt).await?)
     }
 
+    /// Ends a master in order.
+    ///
+    /// # Errors
+    /// [`Error::Late`] when it does not end.
+    pub async fn stop(&mut self, host: usize) -> Result<(), Error> {
+        self.signal(host, Signal::SIGTERM)?;
+        self.ended(host).await
+    }
+
     /// Ends a master in order and starts it again, with the other release if there is one.
     ///
     /// # Errors
     /// [`Error::Late`] when it does not end.
     pub async fn restart(&mut self, host: usize) -> Result<(), Error> {
-        self.signal(host, Signal::SIGTERM)?;
-        self.ended(host).await?;
+        self.stop(host).await?;
         self.seats[host].is_other = self.other.is_some() && !self.seats[host].is_other;
         if self.seats[host].is_other {
             // Release 0.1.0 takes a join token from before a replacement of the keys for that of another cluster.

@@ -38,7 +38,7 @@ fn run(name: &str, arguments: &[&str]) {
 
 #[test]
 fn two_minutes_of_faults_violate_no_invariant() {
-    let page = report_of(&["campaign", "--minutes", "2", "--no-snapshots"]);
+    let page = report_of(&["campaign", "--minutes", "2", "--quick"]);
     for part in
         ["Every rule held", r#"<rect class="fault""#, r#"<rect class="tenure""#, r#"<path class="answered" d="M"#]
     {
@@ -150,6 +150,11 @@ fn injected_stop_of_a_pod_newer_than_the_restored_backup_is_detected() {
 #[test]
 fn injected_takeover_by_a_cloned_master_is_detected() {
     planted("accepted-clone");
+}
+
+#[test]
+fn injected_repair_without_a_cause_is_detected() {
+    planted("needless-repair");
 }
 
 /// Every benchmark of the control plane at a tiny size, without the systems that it is compared with.
