@@ -198,7 +198,7 @@ impl Fault {
     }
 
     /// Whether it tests a limit of time, bandwidth or size. Releases up to 0.3.0 do not survive these.
-    fn tests_limits(self) -> bool {
+    fn has_strict_deadline(self) -> bool {
         matches!(
             self,
             Self::HungLeaderDisk
@@ -212,13 +212,13 @@ impl Fault {
 
     /// Whether it is short, and has no deadline that a busy machine could miss.
     pub fn is_quick(self) -> bool {
-        !(self.uses_snapshots() || self.damages_files() || self.tests_limits())
+        !(self.uses_snapshots() || self.damages_files() || self.has_strict_deadline())
     }
 
     /// Whether all masters must run this release.
     pub fn needs_this_release(self) -> bool {
         matches!(self, Self::RemoveLeader | Self::RemoveDead | Self::ReplaceKeys | Self::MoveMaster | Self::MoveAll)
-            || self.tests_limits()
+            || self.has_strict_deadline()
     }
 }
 

@@ -27,12 +27,20 @@ pub async fn inflict(fleet: &Fleet, host: usize, traffic: &Traffic, flaw: Option
     }
     let client = fleet.client(others[0])?;
     fleet.trouble(host, Trouble::SlowSync(Duration::MAX));
+    // Until the master has noticed: that may begin an outage of its own.
     let hung = Instant::now();
-    let resumed = wait("a write", OUTAGE_MAX, async || promises::write(&client, ATTEMPT).await.map(Some));
-    resumed.await.map_err(Error::breaks(RULE))?;
-    let outage = hung.elapsed();
-    if outage > OUTAGE_MAX {
-        return Err(Error::broken(RULE, format!("writes resumed only after {outage:.1?}")));
+    while hung.elapsed() < PATIENCE {
+        let is_noticed = fleet.status(host).await.is_ok_and(|status| status["disk_stall_ms"].is_u64());
+        let began = Instant::now();
+        let resumed = wait("a write", OUTAGE_MAX, async || promises::write(&client, ATTEMPT).await.map(Some));
+        resumed.await.map_err(Error::breaks(RULE))?;
+        let outage = began.elapsed();
+        if outage > OUTAGE_MAX {
+            return Err(Error::broken(RULE, format!("writes resumed only after {outage:.1?}")));
+        }
+        if is_noticed {
+            break;
+        }
     }
 
     let blocked = wait("a blocked sync", PATIENCE, async || Ok((fleet.syncs_waiting(host) > 0).then_some(())));
