@@ -3,10 +3,11 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::BoxFuture;
 use serde_json::Value;
 use state::{Command, Committed, Origin, Transaction};
 use store::testing::DirectProposer;
-use store::{BoxFuture, NodeHeartbeat, Proposer, Store, UsageRequest, UsageResponse};
+use store::{NodeHeartbeat, Proposer, Store, UsageRequest, UsageResponse};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
