@@ -38,7 +38,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub struct Pipeline {
     /// Oldest first, without a gap.
     ahead: VecDeque<Ahead>,
-    /// The newest entry that the follower confirmed in response to one of them.
+    /// The newest entry that the follower confirmed in response to one of them, or to an abandoned append.
     confirmed: Option<LogId>,
     /// The newest entry that the follower was told is committed, among those that it was sent.
     announced: Option<LogId>,
@@ -69,6 +69,11 @@ impl Pipeline {
     /// Whether all entries up to `last` were sent, if the follower has those up to `prev`. True for a heartbeat.
     pub fn has_sent(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
         last <= self.newest(prev)
+    }
+
+    /// Records that the follower has confirmed more entries than openraft has asked about.
+    pub fn record_confirmed(&mut self, last: Option<LogId>) {
+        self.confirmed = self.confirmed.max(last);
     }
 
     /// Records that an append which ends with `last` carries a commit index.

@@ -273,6 +273,9 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         self.sent = None;
         if !matches!(answer, Ok(Response::AppendEntries(Ok(AppendEntriesResponse::Success)))) {
             self.pipeline.clear();
+        } else if last > asked {
+            // A heartbeat has received the response to an append, which must not be sent again.
+            self.pipeline.record_confirmed(last);
         }
         let answer = answer.map_err(|error| failed(self, error))?;
         let answer = match answer {
