@@ -94,6 +94,11 @@ impl Comparison {
 fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BTreeMap<u64, Digests>) -> Round {
     let mut round = Round { agreeing: BTreeSet::from([id]), ..Round::default() };
     for (position, (entry, own)) in samples.iter().enumerate() {
+        // Agreement from before a difference began does not tell who is right.
+        let differs_here = |other: &u64| matches!(answers.get(other).and_then(|it| it.digests.get(position)), Some(Some(digest)) if digest != own);
+        if !round.differing.iter().all(differs_here) {
+            break;
+        }
         let mut holders = BTreeMap::from([(*own, BTreeSet::from([id]))]);
         for (other, answer) in answers {
             let Some(Some(digest)) = answer.digests.get(position) else { continue };
@@ -142,6 +147,7 @@ mod tests {
         assert_eq!(verdict(&three, &[[7, 8], [7, 8]]), Some((2, false)));
         assert_eq!(verdict(&three, &[[7, 8], [0, 8]]), Some((1, false)), "one lags");
         assert_eq!(verdict(&three, &[[20, 8], [0, 8]]), Some((2, true)), "the difference has expired");
+        assert_eq!(verdict(&three, &[[7, 0], [0, 10]]), None, "the third knows only the time before");
         assert_eq!(verdict(&three, &[[7, 8]]), None, "one against one");
         assert_eq!(verdict(&three, &[[7, 8], [5, 6]]), None, "all differ");
         assert_eq!(verdict(&three, &[[7, 8], [0, 0], [7, 8]]), None, "a learner does not count");
@@ -166,7 +172,7 @@ mod tests {
 
     #[test]
     fn each_peer_is_classified_by_the_newest_entry_that_it_knows() {
-        let round = round(&[1, 2, 3, 4, 5], &[[20, 8], [7, 10], [0, 10], [0, 0]]);
+        let round = round(&[1, 2, 3, 4, 5], &[[20, 8], [7, 9], [0, 10], [0, 0]]);
         assert_eq!((round.agreeing, round.differing), ([1, 2, 4].into(), [3].into()));
     }
 }
