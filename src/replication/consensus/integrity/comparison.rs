@@ -103,6 +103,9 @@ fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BT
         for (other, answer) in answers {
             let Some(Some(digest)) = answer.digests.get(position) else { continue };
             holders.entry(*digest).or_default().insert(*other);
+            if digest != own {
+                round.differs_at = entry.index;
+            }
             if !round.agreeing.contains(other) && !round.differing.contains(other) {
                 let side = if digest == own { &mut round.agreeing } else { &mut round.differing };
                 side.insert(*other);
@@ -173,6 +176,6 @@ mod tests {
     #[test]
     fn each_peer_is_classified_by_the_newest_entry_that_it_knows() {
         let round = round(&[1, 2, 3, 4, 5], &[[20, 8], [7, 9], [0, 10], [0, 0]]);
-        assert_eq!((round.agreeing, round.differing), ([1, 2, 4].into(), [3].into()));
+        assert_eq!((round.agreeing, round.differing, round.differs_at), ([1, 2, 4].into(), [3].into(), 1));
     }
 }

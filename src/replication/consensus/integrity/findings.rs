@@ -15,6 +15,8 @@ pub struct Round {
     pub agreeing: BTreeSet<u64>,
     /// Those that had another one.
     pub differing: BTreeSet<u64>,
+    /// The index of the oldest entry at which one of them had another digest.
+    pub differs_at: u64,
     /// The index of the newest entry at which a quorum had one digest, and whether that is this master's.
     pub verdict: Option<(u64, bool)>,
 }
@@ -28,6 +30,8 @@ struct State {
     round: Round,
     /// Rounds for which this master's state still counts as disputed.
     disputed_for: u32,
+    /// A quorum at an earlier entry does not end the dispute.
+    disputed_at: u64,
     /// By master, as each has last reported it.
     damage: BTreeMap<u64, Damage>,
 }
@@ -36,9 +40,13 @@ impl Findings {
     /// Records a round, and forgets masters that are no longer members.
     pub fn record_round(&self, round: Round, is_member: impl Fn(u64) -> bool) {
         let mut state = self.state();
+        let is_contradicted = round.differing.len() >= round.agreeing.len().max(1);
+        if is_contradicted && state.disputed_for == 0 {
+            state.disputed_at = round.differs_at;
+        }
         state.disputed_for = match round.verdict {
-            Some((_, true)) => 0,
-            _ if round.differing.len() >= round.agreeing.len().max(1) => DISPUTE_ROUNDS,
+            Some((index, true)) if index >= state.disputed_at => 0,
+            _ if is_contradicted => DISPUTE_ROUNDS,
             _ => state.disputed_for.saturating_sub(1),
         };
         state.round = round;
@@ -81,11 +89,12 @@ mod tests {
         let findings = Findings::default();
         let is_disputed_after = |agreeing: &[u64], differing: &[u64], verdict| {
             let [agreeing, differing] = [agreeing, differing].map(|ids| ids.iter().copied().collect());
-            findings.record_round(Round { agreeing, differing, verdict }, |_| true);
+            findings.record_round(Round { agreeing, differing, differs_at: 7, verdict }, |_| true);
             findings.is_disputed()
         };
         assert!(!is_disputed_after(&[1, 4], &[2], None));
         assert!(is_disputed_after(&[1], &[2], None) && is_disputed_after(&[1], &[], None));
+        assert!(is_disputed_after(&[1, 3], &[], Some((6, true))), "the third knows only the time before");
         assert!(!is_disputed_after(&[1, 3], &[2], Some((7, true))));
         assert!(is_disputed_after(&[1], &[2], None));
         assert_eq!((0..100).filter(|_| is_disputed_after(&[1], &[], None)).count(), DISPUTE_ROUNDS as usize - 1);

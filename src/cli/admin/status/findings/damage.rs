@@ -76,9 +76,14 @@ fn next_step(seen: &Observation) -> String {
     // One that does not answer may be far behind.
     let best = seen.answering().filter(|(_, facts)| is_intact(facts.id)).max_by_key(|(_, facts)| facts.last_applied);
     match best {
-        None if intact < seen.needed() => {
-            "No master is known to be intact: restore the newest backup with `barque master restore`.".to_owned()
+        None if intact == 0 => {
+            "No master is intact: restore the newest backup with `barque master restore`.".to_owned()
         }
+        None if intact < seen.needed() => format!(
+            "Too few masters are intact for a repair: start the others with {}, and rebuild from one of them. Only if they \
+             are lost, run `barque master restore`.",
+            seen.start_command()
+        ),
         Some((master, _)) if intact < seen.needed() => format!(
             "Too few masters are intact for a repair: once {} has caught up, stop all and run `barque master rebuild` there.",
             master.name
