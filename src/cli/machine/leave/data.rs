@@ -26,6 +26,7 @@ const OF_MASTER: &[&str] = &[
     "init-token",
     "former-masters.json",
     "keys-saved",
+    "repair.json",
     "pki",
     "data",
     "data.new",
@@ -43,6 +44,7 @@ const OF_NODE: &[&str] = &[
     "boot",
     "agent",
     "sim",
+    "simulated",
 ];
 /// A directory with none of these was never used by Barque, and its `data` or `backups` are somebody else's.
 const MARKERS: &[&str] = &[
