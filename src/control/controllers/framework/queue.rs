@@ -1,15 +1,17 @@
 //! The work queue of a controller: holds each key once, never hands one out twice at the same time, and delays failed
 //! ones.
 //!
-//! Pure: the time is an argument. Follows upstream's `client-go/util/workqueue`.
+//! The time is an argument. Follows upstream's `client-go/util/workqueue`, but delays have jitter: keys that failed
+//! together, for example at a full write queue, would otherwise be retried together and fail again.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
+use base::Backoff;
 use objects::Key;
 use tokio::time::Instant;
 
-/// Delay after the first failure of a key; doubles with each further one.
+/// Longest delay after the first failure of a key; doubles with each further one.
 const DELAY_MIN: Duration = Duration::from_millis(5);
 /// No key waits longer than this for its next attempt.
 const DELAY_MAX: Duration = Duration::from_secs(30);
@@ -29,7 +31,7 @@ pub(crate) struct Queue {
     later: BTreeSet<(Instant, Key)>,
     /// When each key of `later` is due.
     due: HashMap<Key, Instant>,
-    failures: HashMap<Key, u32>,
+    failures: HashMap<Key, Backoff>,
     /// Keys of `later` whose delay is short, so that they still count as work.
     soon: HashSet<Key>,
     /// Keys that do not become ready before a time.
@@ -118,9 +120,8 @@ impl Queue {
     /// The work on a key failed: it is ready again after a delay.
     pub fn failed(&mut self, key: Key, now: Instant) {
         self.active.remove(&key);
-        let failures = self.failures.entry(key.clone()).or_default();
-        let delay = DELAY_MIN.saturating_mul(1 << (*failures).min(20)).min(DELAY_MAX);
-        *failures += 1;
+        let backoff = self.failures.entry(key.clone()).or_insert_with(|| Backoff::doubling(DELAY_MIN, DELAY_MAX));
+        let delay = backoff.next_delay();
         if delay <= DELAY_SHORT {
             self.soon.insert(key.clone());
         }
@@ -182,21 +183,31 @@ mod tests {
             queue.take();
             queue.failed(key("a"), now);
             let due = queue.next_due().unwrap();
-            delays.push((due - now).as_millis());
+            delays.push(due - now);
             now = due;
             queue.advance(now);
             queue.take();
             queue.active.clear();
         }
-        assert_eq!(delays[..4], [5, 10, 20, 40]);
-        assert_eq!(*delays.last().unwrap(), 30_000);
+        for (failures, delay) in delays.into_iter().enumerate() {
+            let longest = Duration::from_millis(5 << failures).min(Duration::from_secs(30));
+            assert!((longest / 2..=longest).contains(&delay), "{delay:?} after {failures} earlier failures");
+        }
         queue.add(key("a"));
         queue.take();
         queue.done(key("a"));
         queue.add(key("a"));
         queue.take();
         queue.failed(key("a"), now);
-        assert_eq!(queue.next_due(), Some(now + DELAY_MIN));
+        assert!(queue.next_due().unwrap() <= now + DELAY_MIN);
+    }
+
+    #[test]
+    fn keys_that_fail_together_are_retried_at_different_times() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        (0..100).for_each(|number| queue.failed(key(&number.to_string()), now));
+        let times: HashSet<Instant> = queue.due.values().copied().collect();
+        assert!(times.len() > 50, "{} different times", times.len());
     }
 
     #[test]
@@ -213,7 +224,8 @@ mod tests {
             queue.failed(taken, now);
             (failures, now) = (failures + 1, queue.next_due().unwrap());
         }
-        assert_eq!(failures, 8);
+        // The eighth delay is between 320 and 640 ms.
+        assert!(matches!(failures, 8 | 9), "{failures}");
     }
 
     #[test]
