@@ -45,8 +45,6 @@ use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, 
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
-/// Interval between checks whether a refill has ended.
-const REFILL_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Consensus of one master. Dropping it stops everything at once, as a crash would.
 pub struct Consensus {
@@ -381,8 +379,32 @@ impl Consensus {
     /// Waits until the leader has refilled this master.
     pub async fn refilled(&self) {
         let target = self.inner.monitor.refill_target().unwrap_or(0);
-        while self.is_refilling() || *self.inner.applied.borrow() < target {
-            tokio::time::sleep(REFILL_CHECK_EVERY).await;
+        self.inner.monitor.refilled().await;
+        self.applied_until(|index| *index >= target).await;
+    }
+
+    /// Waits until the members or the cluster level differ from those of `known`.
+    pub async fn masters_changed(&self, known: &LastKnown) {
+        let mut metrics = self.inner.raft.server_metrics();
+        let members = async {
+            if metrics.wait_for(|seen| !seen.membership_config.nodes().eq(&known.members)).await.is_err() {
+                // Consensus has ended.
+                std::future::pending().await
+            }
+        };
+        // The highest level cannot change, so writes wake nobody.
+        let may_be_raised = known.level < state::level::known();
+        tokio::select! {
+            () = members => {}
+            () = self.applied_until(|_| self.inner.replica.shared().level() != known.level), if may_be_raised => {}
+        }
+    }
+
+    /// Waits until `is_reached` holds, checking after each applied entry.
+    async fn applied_until(&self, is_reached: impl FnMut(&u64) -> bool) {
+        if self.inner.applied.clone().wait_for(is_reached).await.is_err() {
+            // Consensus has ended.
+            std::future::pending().await
         }
     }
 
@@ -562,12 +584,13 @@ impl Inner {
     }
 
     pub fn last_known(&self) -> LastKnown {
-        let seen = self.raft.metrics().borrow().clone();
+        let committed = self.raft.metrics().borrow().last_applied;
+        let seen = self.raft.server_metrics().borrow().clone();
         LastKnown {
             cluster: self.cluster.clone(),
             level: self.replica.shared().level(),
             members: seen.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect(),
-            progress: Mark { term: seen.vote.leader_id().get_term(), committed: seen.last_applied },
+            progress: Mark { term: seen.vote.leader_id().get_term(), committed },
             span: self.monitor.span(),
         }
     }

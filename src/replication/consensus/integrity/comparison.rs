@@ -95,7 +95,8 @@ fn judge(id: u64, voters: &[BTreeSet<u64>], samples: &[Checkpoint], answers: &BT
     let mut round = Round { agreeing: BTreeSet::from([id]), ..Round::default() };
     for (position, (entry, own)) in samples.iter().enumerate() {
         // Agreement from before a difference began does not tell who is right.
-        let differs_here = |other: &u64| matches!(answers.get(other).and_then(|it| it.digests.get(position)), Some(Some(digest)) if digest != own);
+        let digest_of = |other: &u64| answers.get(other)?.digests.get(position)?.as_ref();
+        let differs_here = |other: &u64| digest_of(other).is_some_and(|digest| digest != own);
         if !round.differing.iter().all(differs_here) {
             break;
         }

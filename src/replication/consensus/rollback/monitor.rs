@@ -8,7 +8,7 @@ use database::Storage;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader, ServerState};
 use store::Replica;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -56,6 +56,7 @@ pub struct Monitor {
     saved: tokio::sync::Mutex<Record>,
     handles: OnceLock<Weak<Handles>>,
     halt: watch::Sender<Option<Halt>>,
+    rollback_ended: Notify,
 }
 
 impl Monitor {
@@ -80,6 +81,7 @@ impl Monitor {
             ledger: Mutex::new(ledger),
             handles: OnceLock::new(),
             halt: watch::channel(None).0,
+            rollback_ended: Notify::new(),
         }))
     }
 
@@ -190,6 +192,7 @@ impl Monitor {
         queue(&handles, &mut saved, record).await;
         if handles.writer.complete(Job::Barrier).await.is_ok() && self.ledger().end_rollback(term, committed) {
             info!("this master has caught up after its rollback, and votes again");
+            self.rollback_ended.notify_waiters();
         }
     }
 
@@ -251,6 +254,14 @@ impl Monitor {
     pub fn refill_target(&self) -> Option<u64> {
         let ledger = self.ledger();
         ledger.record.lost.filter(|_| ledger.record.was_emptied).map(|lost| lost.committed.map_or(0, |id| id.index))
+    }
+
+    /// Waits until there is no [`Self::refill_target`].
+    pub async fn refilled(&self) {
+        let ended = self.rollback_ended.notified();
+        if self.refill_target().is_some() {
+            ended.await;
+        }
     }
 
     /// How far master `id` was seen to come, and whether its history contradicts that of this master. It has applied

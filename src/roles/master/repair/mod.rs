@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Stopping;
+use base::{Backoff, Stopping};
 use consensus::{Applicant, Consensus, Denial, LastKnown, TlsDialer};
 use database::Storage;
 use tokio::sync::oneshot;
@@ -20,8 +20,8 @@ pub use self::report::report;
 use crate::certificates::Certificates;
 use crate::{Error, Options, Record, folder, record};
 
-/// Interval between checks whether the members have changed.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Delay after the first failed write of the repair file.
+const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Interval in which the progress of this master is stored.
 const STORE_EVERY: Duration = Duration::from_secs(30);
 
@@ -76,25 +76,27 @@ pub async fn run(
 
 /// Keeps on disk what a repair needs, until it is dropped.
 pub async fn keep_stored(dir: Arc<Path>, consensus: Arc<Consensus>) {
-    let mut stored: Option<(LastKnown, Instant)> = None;
+    let mut stored: Option<LastKnown> = None;
+    let mut retries = Backoff::doubling(RETRY_MIN, STORE_EVERY);
     loop {
-        if let Some(current) = consensus.last_known()
-            && stored.as_ref().is_none_or(|(known, at)| {
-                !current.has_same_masters(known)
-                    || current.has_peers() && current != *known && at.elapsed() >= STORE_EVERY
-            })
-        {
-            store(&dir, current.clone()).await;
-            stored = Some((current, Instant::now()));
+        let Some(current) = consensus.last_known() else {
+            consensus.refilled().await;
+            continue;
+        };
+        // The progress of a single master is of no use: nobody can repair it.
+        let is_stale = |known: &LastKnown| !current.has_same_masters(known) || current.has_peers() && current != *known;
+        if stored.as_ref().is_none_or(is_stale) && !store(&dir, current.clone()).await {
+            retries.wait().await;
+            continue;
         }
-        tokio::time::sleep(CHECK_EVERY).await;
+        retries.reset();
+        let _ = tokio::time::timeout(STORE_EVERY, consensus.masters_changed(stored.insert(current))).await;
     }
 }
 
-/// Stores what a repair needs. A failure is only logged: the master works without it.
-pub async fn store(dir: &Arc<Path>, last_known: LastKnown) {
+/// Stores what a repair needs, and returns whether that succeeded. A failure is only logged: the master works without it.
+pub async fn store(dir: &Arc<Path>, last_known: LastKnown) -> bool {
     let dir = Arc::clone(dir);
-    if let Ok(Err(error)) = base::spawn_blocking(move || RepairFile::update(&dir, last_known)).await {
-        warn!(%error, "failed to store what this master needs to repair itself");
-    }
+    let Ok(written) = base::spawn_blocking(move || RepairFile::update(&dir, last_known)).await else { return false };
+    written.inspect_err(|error| warn!(%error, "failed to store what this master needs to repair itself")).is_ok()
 }
