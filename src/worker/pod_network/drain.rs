@@ -14,14 +14,15 @@ use router::{Endpoint, SlicePort, View};
 use runtime::PodRef;
 use tokio::net::UdpSocket;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use crate::check::routers;
-use crate::proxies::Backend;
+use crate::proxies::{Backend, Ended, INGRESS_WAIT_MAX};
 use crate::{Mode, PodNetwork, Routed, echo, v4};
 
 /// How long a pod waits for the leader to withdraw its endpoint.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(5);
-/// How long it then waits for nodes and proxies, which cannot react any earlier.
+/// How long it then waits for nodes, which cannot react any earlier.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long it waits for a node that does not answer: the machine may have died just now. One that answers is only slow.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -82,15 +83,14 @@ impl PodNetwork {
         };
         let backend =
             Backend { routed, own: routed.settings.own(node, None), address, ports: ports_of(&before, is_pod) };
-        let (backend, before) = (&backend, &before);
-        let followed = |revision| async move {
-            let (waited, ()) =
-                tokio::join!(backend.wait_for_proxies(before), self.wait_for_routers(routed, node, pod, revision));
-            if let Err(error) = waited {
+        let routers = |revision| self.wait_for_routers(routed, node, pod, revision);
+        let proxies = async {
+            backend.wait_for_proxies(&before).await.unwrap_or_else(|error| {
                 tracing::warn!(pod, %error, "stopping pod without waiting for proxies");
-            }
+                Ended::Quiet
+            })
         };
-        if let Err(late) = in_stages(withdrawn, followed).await {
+        if let Err(late) = in_stages(withdrawn, routers, proxies).await {
             tracing::info!(pod, late, "stopping pod that may still get connections");
         }
     }
@@ -112,14 +112,17 @@ impl PodNetwork {
     }
 }
 
-/// Waits for the revision that withdraws an endpoint, and then for those who follow it. Each has its own deadline, so that
-/// a slow leader does not use up the time of the others. An error names who was late.
+/// Waits for the revision that withdraws an endpoint, and then for the routers and proxies that follow it. Each has its own
+/// deadline, so that a slow leader does not use up the time of the others. An error names who was late.
 async fn in_stages<F: Future<Output = ()>>(
     withdrawn: impl Future<Output = u64>,
-    followed: impl FnOnce(u64) -> F,
+    routers: impl FnOnce(u64) -> F,
+    proxies: impl Future<Output = Ended>,
 ) -> Result<(), &'static str> {
-    let revision = tokio::time::timeout(WITHDRAWAL_MAX, withdrawn).await.map_err(|_| "the leader")?;
-    tokio::time::timeout(WAIT_MAX, followed(revision)).await.map_err(|_| "a node or a direct client")
+    let revision = timeout(WITHDRAWAL_MAX, withdrawn).await.map_err(|_| "the leader")?;
+    let (routers, proxies) = tokio::join!(timeout(WAIT_MAX, routers(revision)), timeout(INGRESS_WAIT_MAX, proxies));
+    routers.map_err(|_| "a node")?;
+    if proxies == Ok(Ended::Quiet) { Ok(()) } else { Err("a direct client") }
 }
 
 /// The Services that have the endpoint.
@@ -252,10 +255,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_leader_does_not_shorten_the_proxy_drain_timeout() {
         let after = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
-        for (leader, proxies, expected) in
-            [(4, 4, Ok(())), (6, 0, Err("the leader")), (0, 6, Err("a node or a direct client"))]
-        {
-            assert_eq!(in_stages(after(leader).map(|()| 1), |_| after(proxies)).await, expected);
+        for (leader, routers, proxies, expected) in [
+            (4, 4, 14, Ok(())),
+            (6, 0, 0, Err("the leader")),
+            (0, 6, 0, Err("a node")),
+            (0, 0, 16, Err("a direct client")),
+        ] {
+            let proxies = async { after(proxies).map(|()| Ended::Quiet).await };
+            assert_eq!(in_stages(after(leader).map(|()| 1), |_| after(routers), proxies).await, expected);
         }
     }
 

@@ -5,7 +5,8 @@
 //! the same once it has left the client's node, so that node is asked ([`crate::origins`]).
 //!
 //! The wait lasts three to five seconds; a fixed delay would slow every pod down. If the client's node does not reply,
-//! the pod waits.
+//! the pod waits. An ingress controller gets longer: on a busy node it is slow, and what it sends comes from users. Other
+//! direct clients, such as the peers of a database, may never stop sending.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -14,13 +15,17 @@ use std::time::Duration;
 use futures::StreamExt;
 use router::kernel::{Connection, Error};
 use router::rules::Own;
-use router::{Protocol, SlicePort, View};
+use router::{Protocol, Service, SlicePort, View};
 use tokio::time::Instant;
 
-use crate::{Routed, origins};
+use crate::{Routed, origins, v4};
 
 /// How long proxies get to notice that an endpoint terminates.
 const WAIT_MIN: Duration = Duration::from_secs(3);
+/// How long a pod waits for a direct client that keeps sending.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The same for a client that takes traffic from outside the cluster.
+pub(crate) const INGRESS_WAIT_MAX: Duration = Duration::from_secs(15);
 /// A proxy that has sent nothing for longer than this has stopped using the pod.
 const QUIET: Duration = Duration::from_secs(1);
 /// Clients that have been idle for longer are ignored. Conntrack keeps a closed connection for the same time.
@@ -40,18 +45,34 @@ pub(crate) struct Backend<'a> {
     pub ports: Vec<SlicePort>,
 }
 
+/// How the wait for proxies ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Quiet,
+    /// A direct client kept sending.
+    InUse,
+}
+
 impl Backend<'_> {
     /// Waits until the pod's proxies, if it has any, no longer use it. To be called when its endpoint has become
-    /// terminating, with a deadline.
-    pub async fn wait_for_proxies(&self, view: &View) -> Result<(), Error> {
+    /// terminating, with [`INGRESS_WAIT_MAX`] as the deadline.
+    pub async fn wait_for_proxies(&self, view: &View) -> Result<Ended, Error> {
         let began = Instant::now();
         let proxies = self.proxies(view).await?;
         if proxies.is_empty() {
-            return Ok(());
+            return Ok(Ended::Quiet);
         }
         tracing::debug!(address = %self.address, ?proxies, "delaying pod termination for direct clients");
         tokio::time::sleep_until(began + WAIT_MIN).await;
-        while is_in_use(&self.clients().await?, &proxies) {
+        if let Ok(quiet) = tokio::time::timeout_at(began + WAIT_MAX, self.until_quiet(&proxies)).await {
+            return quiet.map(|()| Ended::Quiet);
+        }
+        self.until_quiet(&exposed(view, &proxies)).await?;
+        Ok(if is_in_use(&self.clients().await?, &proxies) { Ended::InUse } else { Ended::Quiet })
+    }
+
+    async fn until_quiet(&self, proxies: &BTreeSet<Ipv4Addr>) -> Result<(), Error> {
+        while is_in_use(&self.clients().await?, proxies) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -111,6 +132,16 @@ fn classify(view: &View, own: &Own, client: Ipv4Addr, idle: Duration) -> Client 
     }
 }
 
+/// The clients that take traffic from outside the cluster: endpoints of a Service with a load balancer or a node port.
+fn exposed(view: &View, clients: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
+    let is_exposed =
+        |service: &Service| !service.balancer.is_empty() || service.ports.iter().any(|port| port.node_port.is_some());
+    let slices =
+        view.slices.values().filter(|slice| view.services.get(&slice.service).is_some_and(|it| is_exposed(it)));
+    let endpoints = slices.flat_map(|slice| &slice.endpoints).filter_map(|endpoint| v4(endpoint.address));
+    endpoints.filter(|address| clients.contains(address)).collect()
+}
+
 /// Whether `number` is a TCP port of the endpoint.
 fn serves(ports: &[SlicePort], number: u16) -> bool {
     ports.iter().any(|port| port.protocol == Protocol::Tcp && port.port.is_none_or(|port| port == number))
@@ -126,7 +157,8 @@ mod tests {
     use super::*;
     use crate::ClusterRanges;
     use crate::settings::Settings;
-    use router::Node;
+    use router::{Node, Port, Slice};
+    use serde_json::json;
     use std::net::SocketAddrV4;
     use std::sync::Arc;
 
@@ -161,6 +193,29 @@ mod tests {
         ] {
             assert_eq!(classify(&view, &own, ip(client), idle), expected, "{client} {idle:?}");
         }
+    }
+
+    #[test]
+    fn only_clients_behind_a_load_balancer_or_a_node_port_are_exposed() {
+        let port = |node_port| vec![Port { name: String::new(), protocol: Protocol::Tcp, port: 80, node_port }];
+        let services = [
+            ("balanced", "10.1.2.1", Service { balancer: vec![ip("192.0.2.1").into()], ..Service::default() }),
+            ("node-port", "10.1.2.2", Service { ports: port(Some(30_080)), ..Service::default() }),
+            ("internal", "10.1.2.3", Service { ports: port(None), ..Service::default() }),
+            ("no-client", "10.1.2.9", Service { ports: port(Some(30_081)), ..Service::default() }),
+        ];
+        let slice = |(name, address, _): &(&str, &str, Service)| {
+            let metadata = json!({"namespace": "n", "name": name, "labels": {"kubernetes.io/service-name": name}});
+            let slice = Slice::read(&json!({"metadata": metadata, "endpoints": [{"addresses": [address]}]}));
+            (format!("n/{name}"), Arc::new(slice))
+        };
+        let view = View {
+            slices: Arc::new(services.iter().map(slice).collect()),
+            services: Arc::new(services.map(|(name, _, service)| (format!("n/{name}"), Arc::new(service))).into()),
+            ..View::default()
+        };
+        let clients = ["10.1.2.1", "10.1.2.2", "10.1.2.3", "10.1.2.4"].map(ip).into();
+        assert_eq!(exposed(&view, &clients), ["10.1.2.1", "10.1.2.2"].map(ip).into());
     }
 
     #[test]
