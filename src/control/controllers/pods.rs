@@ -22,8 +22,6 @@ use crate::{Context, Error};
 
 /// Pods that one sync creates or deletes at most, as upstream's.
 pub(crate) const BURST_REPLICAS: usize = 500;
-/// Pods created in one transaction: enough to share an fsync, few enough to fail together.
-const BATCH: usize = 50;
 /// Pods that are admitted before the thread is yielded to other tasks.
 const YIELD_EVERY: usize = 10;
 
@@ -228,7 +226,7 @@ pub(crate) async fn create(
         let (mut draft, state) = (Draft::new(), context.store.current());
         draft.require_exists(owner);
         let (mut names, mut refused) = (Vec::new(), None);
-        for pod in pods.by_ref().take(BATCH) {
+        while let Some(pod) = pods.next_if(|_| draft.has_room_for_another()) {
             if names.len() % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }

@@ -23,6 +23,11 @@ use crate::object::refuse_invalid;
 use crate::replicas::Replica;
 use crate::{Registry, Target, create, service_account};
 
+/// The most objects in a batch: enough to share an fsync, few enough to fail together.
+const BATCH_OBJECTS_MAX: usize = 50;
+/// The most bytes in a batch of several objects. The rest of a transaction is left for their owner and for quotas.
+const BATCH_BYTES_MAX: usize = store::TRANSACTION_BYTES_MAX / 3;
+
 /// Why an object cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -68,6 +73,25 @@ impl Draft {
     /// Whether there are no changes.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
+    }
+
+    /// Whether a batch may grow by a change of this object. The first one always fits.
+    pub fn has_room_for(&self, object: &Object) -> bool {
+        let bytes = self.objects().chain([object]).map(|object| object.bytes().len());
+        self.is_empty() || self.changes.len() < BATCH_OBJECTS_MAX && bytes.sum::<usize>() <= BATCH_BYTES_MAX
+    }
+
+    /// Whether a batch of similar objects may grow by one more.
+    pub fn has_room_for_another(&self) -> bool {
+        self.objects().next_back().is_none_or(|last| self.has_room_for(last))
+    }
+
+    /// The objects that it writes.
+    fn objects(&self) -> impl DoubleEndedIterator<Item = &Object> {
+        self.changes.iter().filter_map(|change| match change {
+            Change::Put { object, .. } | Change::Rewrite { object, .. } => Some(&**object),
+            Change::Delete { .. } => None,
+        })
     }
 
     /// Adds a precondition.

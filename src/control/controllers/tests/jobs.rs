@@ -66,6 +66,21 @@ async fn a_job_runs_its_pods_and_completes() {
     world.stop().await;
 }
 
+/// On one thread, so that the controller sees all pods end at once.
+#[tokio::test]
+async fn pods_that_exceed_one_transaction_together_are_created_and_counted() {
+    const PODS: usize = 12;
+    let world = started().await;
+    let mut large = job(json!({"completions": PODS, "parallelism": PODS}));
+    large["spec"]["template"]["metadata"] = json!({"annotations": {"padding": "x".repeat(200_000)}});
+    let key = world.create(large);
+    world.until("all pods exist", |world| at_work(world).len() == PODS).await;
+    at_work(&world).iter().for_each(|name| end(&world, name, "Succeeded"));
+    world.until("complete", |world| condition(&world.value(&key).unwrap(), "Complete") == "CompletionsReached").await;
+    assert_eq!(world.value(&key).unwrap()["status"]["succeeded"], PODS);
+    world.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_fails_at_its_backoff_limit() {
     let world = started().await;

@@ -44,8 +44,6 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// Annotations with the earlier failures of a pod's index: those that count, and those that a policy ignores.
 const FAILURES: [&str; 2] =
     ["batch.kubernetes.io/job-index-failure-count", "batch.kubernetes.io/job-index-ignored-failure-count"];
-/// Pods counted in one transaction.
-const BATCH: usize = 50;
 
 const JOBS: ControllerRefs =
     ControllerRefs { owners: "jobs.batch", kind: "Job", managed: "pods", can_adopt: is_unfinished };
@@ -116,10 +114,8 @@ impl Jobs {
     /// Adds the tracking finalizer to adopted pods; returns whether there were any.
     async fn track(&self, job: &Stored, spec: &Value, owned: &[(Arc<Stored>, JobPod)]) -> Result<bool, Error> {
         let new = |(_, info): &&(Arc<Stored>, JobPod)| !info.tracked && !info.deleting && info.end(spec).is_none();
-        let mut draft = Draft::new();
-        for (pod, _) in owned.iter().filter(new).take(BATCH) {
-            draft.edit(pod, |value| finalizers::add(value, TRACKING_FINALIZER))?;
-        }
+        let pods = owned.iter().filter(new).map(|(pod, _)| pod);
+        let (mut draft, _) = edit_batch(pods, |value| finalizers::add(value, TRACKING_FINALIZER))?;
         if draft.is_empty() {
             return Ok(false);
         }
@@ -146,15 +142,12 @@ impl Jobs {
         let kept = if is_last { BTreeMap::new() } else { decide::pending_replacement(spec, status, &infos) };
         let kept: HashSet<&str> = kept.into_values().map(|info| &*info.name).collect();
         let due = |info: &JobPod| info.tracked && info.end(spec).is_some() && !kept.contains(&*info.name);
-        let ended: Vec<&(Arc<Stored>, JobPod)> = owned.iter().filter(|(_, info)| due(info)).take(BATCH).collect();
-        if ended.is_empty() {
+        let ended = || owned.iter().filter(|(_, info)| due(info));
+        let (mut draft, count) = edit_batch(ended().map(|(pod, _)| pod), remove_finalizer)?;
+        if count == 0 {
             return Ok(false);
         }
-        let mut draft = Draft::new();
-        for (pod, _) in &ended {
-            draft.edit(pod, remove_finalizer)?;
-        }
-        let counted = decide::counted(spec, status, ended.iter().map(|(_, info)| info), now);
+        let counted = decide::counted(spec, status, ended().take(count).map(|(_, info)| info), now);
         draft.edit(stored, |value| value["status"] = counted)?;
         draft.commit(&self.context.store).await?;
         Ok(true)
@@ -162,10 +155,7 @@ impl Jobs {
 
     /// Releases the pods of a finished Job, and deletes the Job when its TTL is over.
     async fn finished(&self, state: &State, job: &Stored, left: Option<i64>, now: Timestamp) -> Result<Requeue, Error> {
-        let mut draft = Draft::new();
-        for pod in JOBS.owned(state, job).filter(|pod| is_tracked(pod)).take(BATCH) {
-            draft.edit(pod, remove_finalizer)?;
-        }
+        let (mut draft, _) = edit_batch(JOBS.owned(state, job).filter(|pod| is_tracked(pod)), remove_finalizer)?;
         if !draft.is_empty() {
             draft.commit(&self.context.store).await?;
             return Ok(Requeue::Now);
@@ -192,6 +182,22 @@ impl Jobs {
         }
         Ok(Requeue::Never)
     }
+}
+
+/// A draft that edits as many of the pods as fit into one batch, and their number.
+fn edit_batch<'a>(
+    pods: impl Iterator<Item = &'a Arc<Stored>>,
+    mutate: fn(&mut Value),
+) -> Result<(Draft, usize), Error> {
+    let (mut draft, mut count) = (Draft::new(), 0);
+    for pod in pods {
+        if !draft.has_room_for(&pod.object) {
+            break;
+        }
+        draft.edit(pod, mutate)?;
+        count += 1;
+    }
+    Ok((draft, count))
 }
 
 /// A pod of the Job's template, with the tracking finalizer.
