@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use chaos::lose_row;
 use database::Storage;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::deployed::{BARQUE, Place, Running, barque, kubectl, settle, until};
 use crate::startup::copy_folder;
@@ -190,6 +191,64 @@ fn damaged_master_keeps_its_data_and_is_reported_until_a_majority_of_the_others_
 
     masters.running[1] = masters.places[1].start();
     masters.assert_repaired(2);
+}
+
+#[test]
+fn fourth_repair_within_an_hour_is_postponed_and_reported() {
+    let mut masters = Masters::start();
+    masters.stop_with_tables(2);
+    flip_bit_in_manifest(&masters.places[2]);
+    let (data, file) = (masters.places[2].dir.join("data"), masters.places[2].dir.join("repair.json"));
+    let damaged = database_files(&data);
+    let set_repairs = |minutes_ago: [u64; 3]| {
+        let at = |minutes| base::clock::now() - Duration::from_mins(minutes);
+        let mut record: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        record["repairs"] = json!(minutes_ago.map(|minutes| json!({"at": at(minutes), "reason": "earlier damage"})));
+        std::fs::write(&file, record.to_string()).unwrap();
+    };
+    set_repairs([30, 20, 10]);
+    masters.running[2] = masters.places[2].start();
+    until("a decision", || masters.running[2].log().contains("repaired too often lately"));
+    until("the report", || masters.status().contains("repaired three times within an hour"));
+    assert!(database_files(&data) == damaged && !data.join("damaged-1").exists());
+
+    masters.running[2].stop();
+    set_repairs([61, 20, 10]);
+    masters.running[2] = masters.places[2].start();
+    until("the repair", || masters.status().contains("Master c was repaired 4 times in a day"));
+    assert_eq!(count_objects(&masters.places[2]), OBJECTS);
+}
+
+#[test]
+fn damaged_clone_exits_with_3_and_keeps_its_data() {
+    let mut masters = Masters::start();
+    let clone = Place::for_failover(masters.folder.path(), "clone", "127.0.0.1", None);
+    masters.stop_with_tables(2);
+    copy_folder(&masters.places[2].dir, &clone.dir);
+    masters.running[2] = masters.places[2].start_ready();
+    masters.wait_until_sound();
+    flip_bit_in_manifest(&clone);
+    let data = clone.dir.join("data");
+    let damaged = database_files(&data);
+    let mut running = clone.start();
+    assert_eq!(running.wait().code(), Some(3), "{}", running.log());
+    assert!(running.log().contains("is a clone"), "{}", running.log());
+    assert!(database_files(&data) == damaged && !data.join("damaged-1").exists());
+    assert!(!masters.status().contains("is damaged"), "{}", masters.status());
+}
+
+#[test]
+fn master_stores_its_members_for_a_repair_once_the_file_can_be_written() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::make(folder.path(), "m", "127.0.0.1", None);
+    place.start_ready().stop();
+    let file = place.dir.join("repair.json");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    let running = place.start_ready();
+    until("a failed write", || running.log().contains("failed to store what this master needs"));
+    std::fs::remove_dir(&file).unwrap();
+    until("the file", || std::fs::read_to_string(&file).is_ok_and(|text| text.contains(&place.peers)));
 }
 
 #[test]
