@@ -40,6 +40,10 @@ use seed::{Scope, Seed};
 use shared::Shared;
 use trace::Detail;
 
+/// As in `barque`. With glibc's allocator, a sixth of the time of a run is spent on allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[derive(Parser)]
 #[command(about = "Deterministic simulation of the replicated log and the control plane")]
 enum Command {
