@@ -21,7 +21,7 @@ use crate::trace;
 
 /// The resource of the recorded keys.
 const RECORDED: &str = "configmaps";
-const NAMESPACE: &str = "default";
+pub const NAMESPACE: &str = "default";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// What all clients share.
@@ -79,7 +79,7 @@ fn value_of(stored: &Stored) -> u64 {
 }
 
 /// A change that writes an object of this kind, with one more top-level field.
-fn put(key: Key, kind: &str, value: u64, (field, content): (&str, Value)) -> Change {
+pub fn put(key: Key, kind: &str, value: u64, (field, content): (&str, Value)) -> Change {
     let metadata = json!({"name": &*key.name, "namespace": NAMESPACE, "uid": value.to_string()});
     let object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, field: content});
     let object = kind::by_kind("v1", kind).and_then(|kind| Object::new(kind, &object).ok());

@@ -2,11 +2,13 @@
 //! `registry`, `scheduler` and `controllers` run in one thread, under virtual time and seeded faults.
 //! See `docs/simulator.md`.
 
+mod calls;
 mod child;
 mod clients;
 mod control;
 mod damage;
 mod disk;
+mod expectations;
 mod faults;
 mod host;
 mod invariants;
@@ -16,6 +18,7 @@ mod network;
 mod operator;
 mod outcome;
 mod plan;
+mod properties;
 mod rollback;
 mod run;
 mod search;

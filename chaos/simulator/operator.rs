@@ -68,14 +68,12 @@ impl Operator {
     }
 }
 
-async fn perform(master: &Master, request: Request) -> Result<(), Error> {
+/// One attempt.
+pub async fn perform(master: &Master, request: Request) -> Result<(), Error> {
     let (uid, now, deadline) = (base::random::uid(), base::clock::now(), Instant::now() + DEADLINE);
     match request {
         Request::Add(id, member) => master.consensus.add_member(id, member).await,
-        Request::Remove(id) => {
-            let record = write(master, removed_masters::record_key(id), removed_masters::record(id, "", &uid, now));
-            master.consensus.remove_member(id, record, deadline).await
-        }
+        Request::Remove(id) => master.consensus.remove_member(id, record_removal(master, id, &uid), deadline).await,
         Request::RaiseLevel => {
             let record = write(master, level::record_key(), level::record(state::level::LEVEL, &uid, now));
             master.consensus.if_all_know(state::level::LEVEL, record).await?
@@ -85,6 +83,11 @@ async fn perform(master: &Master, request: Request) -> Result<(), Error> {
             master.consensus.compact(until).await.map_err(|error| Error::Unavailable(error.to_string()))
         }
     }
+}
+
+/// Writes into the state that a master is removed.
+pub fn record_removal(master: &Master, id: u64, uid: &str) -> impl Future<Output = Result<(), Error>> {
+    write(master, removed_masters::record_key(id), removed_masters::record(id, "", uid, base::clock::now()))
 }
 
 /// Creates a record as the leader, unless it exists.

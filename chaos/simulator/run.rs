@@ -9,13 +9,14 @@ use identity::Authority;
 
 use crate::clients::Clients;
 use crate::disk::Image;
+use crate::expectations::{Probes, Totals, longest_outage};
 use crate::invariants::state::Reference;
 use crate::liveness::quorum_lost;
 use crate::machine::{CLUSTER, Machine};
 use crate::operator::Request;
 use crate::outcome::{Checked, Outcome, Path, ensure, violation};
-use crate::plan::{Expectation, Plan};
-use crate::shared::{Shared, begin_plan, now, plan_time};
+use crate::plan::Plan;
+use crate::shared::{Shared, begin_plan, now};
 use crate::steps::Script;
 use crate::trace::{self, Detail};
 use crate::world::{World, start_callers};
@@ -64,9 +65,12 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     world.machines.iter().for_each(|machine| start_callers(&clients, machine, &plan.settings));
     let terms = world.logs.leaders.len();
     world.script = Script::new(&plan.steps);
-    (0..plan.settings.duration).try_for_each(|_| world.step())?;
+    let mut probes = Probes::new(&plan.expectations);
+    (0..plan.settings.duration).try_for_each(|_| world.step().and_then(|()| probes.step(world)))?;
+    probes.finish()?;
     let installs = std::mem::take(&mut world.script).installs;
     let (elections, outage) = ((world.logs.leaders.len() - terms) as u64, longest_outage(&clients.lock().history));
+    let totals = Totals { elections, installs, outage };
 
     let liveness = world.check_quorum_serves().and_then(|()| world.check_convergence());
     if liveness.as_ref().is_err_and(|ending| *ending == quorum_lost()) {
@@ -81,16 +85,7 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     world.masters().try_for_each(|machine| check_log_size(machine, plan, &world.reference))?;
 
     collect_paths(world);
-    for expectation in &plan.expectations {
-        let (holds, found) = match *expectation {
-            Expectation::Reached(path) => (world.reached.contains(&path), format!("{:?}", world.reached)),
-            Expectation::Elections(most) => (elections <= most, elections.to_string()),
-            Expectation::Installs(most) => (installs <= most, installs.to_string()),
-            Expectation::Outage(longest) => (outage <= longest, outage.to_string()),
-        };
-        ensure!(holds, "expectation", "expected {expectation:?}, found {found}");
-    }
-    Ok(())
+    totals.check(world, &plan.expectations)
 }
 
 fn form_cluster(world: &mut World) -> Checked {
@@ -146,14 +141,6 @@ fn check_log_size(machine: &Machine, plan: &Plan, reference: &Reference) -> Chec
     let most = 4 * limit + largest.unwrap_or(0) as u64 + LOG_SLACK_BYTES;
     ensure!(bytes <= most, "log-too-large", "m{} keeps {entries} entries with {bytes} bytes", machine.id);
     Ok(())
-}
-
-/// The longest time without an acknowledged write so far.
-fn longest_outage(history: &History) -> u64 {
-    let writes = history.operations.iter().filter(|operation| operation.written().is_some());
-    let mut times: Vec<u64> = writes.map(|operation| operation.returned / 1_000_000).chain([0, plan_time()]).collect();
-    times.sort_unstable();
-    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
 }
 
 fn check_history(history: &History) -> Checked {

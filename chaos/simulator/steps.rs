@@ -1,6 +1,6 @@
 //! Carries out the steps of a plan, at their times or when their triggers fire.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clients;
 use crate::disk::Image;
@@ -24,12 +24,15 @@ pub struct Script {
     is_running: bool,
     /// Snapshots that were installed meanwhile.
     pub installs: u64,
+    /// Why a process of each machine has last ended by itself.
+    pub exits: BTreeMap<usize, String>,
 }
 
 impl Script {
     pub fn new(steps: &[Step]) -> Self {
         let (armed, timed): (Vec<Step>, Vec<Step>) = steps.iter().cloned().partition(|step| step.trigger.is_some());
-        Self { timed: timed.into_iter().map(|step| (step, None)).collect(), armed, is_running: true, installs: 0 }
+        let timed = timed.into_iter().map(|step| (step, None)).collect();
+        Self { timed, armed, is_running: true, ..Self::default() }
     }
 }
 
@@ -66,7 +69,7 @@ impl World {
         Ok(())
     }
 
-    fn resolve(&self, target: Target, it: Option<usize>) -> Vec<usize> {
+    pub fn resolve(&self, target: Target, it: Option<usize>) -> Vec<usize> {
         let (leader, all) = (self.leader(), self.masters().map(|machine| machine.number));
         let it = it.unwrap_or(leader);
         match target {
@@ -75,6 +78,7 @@ impl World {
             Target::Follower(position) => all.filter(|other| *other != leader).skip(position - 1).take(1).collect(),
             Target::It => all.filter(|other| *other == it).collect(),
             Target::Others => all.filter(|other| *other != it).collect(),
+            Target::Running => all.filter(|other| self.machines[*other].process.is_some()).collect(),
             Target::All => all.collect(),
         }
     }

@@ -91,7 +91,7 @@ impl World {
             random: random_stream(plan.settings.schedule, "world"),
             must_detect_clone: false,
             conditions: Vec::new(),
-            tries_both_addresses: has(Action::Move),
+            tries_both_addresses: has(Action::Move) && plan.settings.other_masters > 0,
         }
     }
 
@@ -303,6 +303,7 @@ impl World {
     fn observe_exit(&mut self, number: usize, exit: Exit) -> Checked {
         let machine = &self.machines[number];
         trace::note(Some(number), format_args!("exits: {exit:?}"));
+        self.script.exits.insert(number, format!("{exit:?}"));
         let has_failed = machine.disk().lock().has_failed;
         let (is_expected, is_final) = match &exit {
             Exit::Stopped => (true, false),

@@ -1,6 +1,7 @@
 //! Plans: the settings of a run and its steps. A seed generates one before the run, and its text replays the run.
 
 mod generate;
+mod probe;
 mod text;
 
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use generate::{generate, generate_with_nodes};
+pub use probe::{Call, Probe, Property, Subject};
 
 use crate::outcome::Path;
 
@@ -68,7 +70,7 @@ pub struct Settings {
     pub duration: u64,
     /// Clients on each master.
     pub clients: u64,
-    /// Longest pause of a client between two calls.
+    /// Longest pause of a client between two calls, and the pause between the calls of a probe.
     pub client_pause: u64,
     /// Largest padding of the clients' objects.
     pub object_bytes: u64,
@@ -82,6 +84,8 @@ pub struct Settings {
     pub sync_time: u64,
     /// Most time that is added to it, drawn once for each disk.
     pub sync_spread: u64,
+    /// With 0, masters are not configured with the addresses to which the others may move.
+    pub other_masters: u64,
     /// Nodes with agents. With any, the masters run registry, scheduler and controllers.
     pub nodes: u64,
     /// What each node offers, in thousandths of a core.
@@ -120,6 +124,7 @@ impl Default for Settings {
             socket_bytes: 1 << 20,
             sync_time: 2,
             sync_spread: 0,
+            other_masters: 1,
             nodes: 0,
             node_cpu: 2_000,
             node_grace: 4_000,
@@ -217,6 +222,8 @@ pub enum Target {
     It,
     /// All but `It`.
     Others,
+    /// All that have a process.
+    Running,
     All,
 }
 
@@ -298,7 +305,7 @@ impl Action {
 }
 
 /// What a handwritten plan expects beyond the invariants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expectation {
     /// The run takes this path.
     Reached(Path),
@@ -308,4 +315,5 @@ pub enum Expectation {
     Installs(u64),
     /// No two acknowledged writes are further apart while the steps run.
     Outage(u64),
+    Probe(Probe),
 }

@@ -4,6 +4,8 @@
 //! snapshot-every 20
 //! at 300 power-cut follower1 for 900
 //! at 0 on before-install of all after 2 kill it for 500
+//! at 0..900 expect term of m1,m2 is 1
+//! at 900 call write on m2 within 100 expect ok
 //! expect reached install
 //! ```
 
@@ -13,7 +15,7 @@ use std::str::{FromStr, SplitWhitespace};
 
 use serde_json::{Map, Value};
 
-use super::{Action, Expectation, Plan, Settings, Step, Target, Trigger};
+use super::{Action, Call, Expectation, Plan, Probe, Settings, Step, Subject, Target, Trigger};
 
 impl Settings {
     /// The settings that differ from the default, by name.
@@ -64,7 +66,38 @@ impl fmt::Display for Plan {
             Expectation::Elections(count) => writeln!(out, "expect elections {count}"),
             Expectation::Installs(count) => writeln!(out, "expect installs {count}"),
             Expectation::Outage(time) => writeln!(out, "expect outage {time}"),
+            Expectation::Probe(probe) => writeln!(out, "{probe}"),
         })
+    }
+}
+
+impl fmt::Display for Probe {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { from, until, targets, subject, expected } = self;
+        let time = if from == until { from.to_string() } else { format!("{from}..{until}") };
+        let targets = targets.iter().map(Target::to_string).collect::<Vec<_>>().join(",");
+        match subject {
+            Subject::Property(property) => write!(out, "at {time} expect {property} of {targets} is {expected}"),
+            Subject::Call { call, count, within } => {
+                let count = if *count == 1 { String::new() } else { format!("{count}x ") };
+                write!(out, "at {time} call {count}{call} on {targets} within {within} expect {expected}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Write => out.write_str("write"),
+            Self::FencedWrite(token) => write!(out, "fenced-write {token}"),
+            Self::Repeat => out.write_str("repeat"),
+            Self::Read => out.write_str("read"),
+            Self::Transfer => out.write_str("transfer"),
+            Self::Add { id, name } => write!(out, "add m{id} as m{name}"),
+            Self::Remove(id) => write!(out, "remove m{id}"),
+            Self::RecordRemoval(id) => write!(out, "record-removal m{id}"),
+        }
     }
 }
 
@@ -99,6 +132,7 @@ impl fmt::Display for Target {
             Self::Leader => out.write_str("leader"),
             Self::It => out.write_str("it"),
             Self::Others => out.write_str("others"),
+            Self::Running => out.write_str("running"),
             Self::All => out.write_str("all"),
         }
     }
@@ -109,9 +143,10 @@ impl FromStr for Target {
 
     fn from_str(word: &str) -> Result<Self, String> {
         let number = |prefix| word.strip_prefix(prefix)?.parse().ok().filter(|number| *number > 0);
-        let plain = [Self::Leader, Self::It, Self::Others, Self::All].into_iter().find(|one| one.to_string() == word);
+        let plain = [Self::Leader, Self::It, Self::Others, Self::Running, Self::All];
+        let plain = plain.into_iter().find(|one| one.to_string() == word);
         let target = plain.or(number("m").map(Self::Master)).or(number("follower").map(Self::Follower));
-        target.ok_or_else(|| format!("`{word}` is not one of: m1, follower1, leader, it, others, all"))
+        target.ok_or_else(|| format!("`{word}` is not one of: m1, follower1, leader, it, others, running, all"))
     }
 }
 
@@ -134,6 +169,7 @@ impl Words<'_> {
     fn line(&mut self, plan: &mut Plan, settings: &mut Map<String, Value>) -> Result<(), String> {
         match self.0.next() {
             None => {}
+            Some("at") if self.is_probe() => plan.expectations.push(Expectation::Probe(self.probe()?)),
             Some("at") => plan.steps.push(self.step()?),
             Some("expect") => plan.expectations.push(self.expectation()?),
             Some(name) => {
@@ -171,6 +207,59 @@ impl Words<'_> {
         }
     }
 
+    fn is_probe(&self) -> bool {
+        matches!(self.0.clone().nth(1), Some("expect" | "call"))
+    }
+
+    fn probe(&mut self) -> Result<Probe, String> {
+        let time = self.0.next().unwrap_or_default();
+        let (from, until) = time.split_once("..").unwrap_or((time, time));
+        let times = from.parse::<u32>().ok().zip(until.parse::<u32>().ok()).filter(|(from, until)| from <= until);
+        let (from, until) = times.ok_or("expected a time such as 20 or 20..50")?;
+        let (subject, targets) = if self.take("call") {
+            let has_count = self.0.peek().is_some_and(|word| word.starts_with(|letter| matches!(letter, '1'..='9')));
+            let count = if has_count { self.number("x")? } else { 1 };
+            let (call, targets) = (self.call()?, self.require("on")?.targets()?);
+            let within = self.require("within")?.number("")?;
+            self.require("expect")?;
+            (Subject::Call { call, count, within }, targets)
+        } else {
+            let property = self.require("expect")?.parse("a property")?;
+            let targets = self.require("of")?.targets()?;
+            self.require("is")?;
+            (Subject::Property(property), targets)
+        };
+        self.0.peek().ok_or("expected a value")?;
+        let expected = self.0.by_ref().collect::<Vec<_>>().join(" ");
+        Ok(Probe { from: from.into(), until: until.into(), targets, subject, expected })
+    }
+
+    fn call(&mut self) -> Result<Call, String> {
+        const CALLS: &str = "write, fenced-write, repeat, read, transfer, add, remove, record-removal";
+        match self.0.next().unwrap_or_default() {
+            "write" => Ok(Call::Write),
+            "fenced-write" => self.number("").map(Call::FencedWrite),
+            "repeat" => Ok(Call::Repeat),
+            "read" => Ok(Call::Read),
+            "transfer" => Ok(Call::Transfer),
+            "add" => Ok(Call::Add { id: self.id()?, name: self.require("as")?.id()? }),
+            "remove" => self.id().map(Call::Remove),
+            "record-removal" => self.id().map(Call::RecordRemoval),
+            word => Err(format!("`{word}` is not one of: {CALLS}")),
+        }
+    }
+
+    fn targets(&mut self) -> Result<Vec<Target>, String> {
+        self.0.next().ok_or("expected a master")?.split(',').map(str::parse).collect()
+    }
+
+    fn id(&mut self) -> Result<u64, String> {
+        match self.parse("a master")? {
+            Target::Master(number) => Ok(number as u64),
+            _ => Err("expected a master by its number, such as m1".into()),
+        }
+    }
+
     fn take(&mut self, word: &str) -> bool {
         self.0.next_if_eq(&word).is_some()
     }
@@ -202,6 +291,14 @@ mod tests {
     }
 
     #[test]
+    fn probes_round_trip_through_their_text() {
+        let calls = ["write", "3x fenced-write 2", "repeat", "read", "transfer", "add m4 as m2", "record-removal m1"];
+        let calls = calls.map(|call| format!("at 5 call {call} on m1,leader within 9 expect Refused(*a b*) | ok\n"));
+        let text = format!("{}at 0..7 expect term of running is 1..\n", calls.concat());
+        assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
+    }
+
+    #[test]
     fn comments_blank_lines_and_windows_line_ends_are_ignored() {
         let plan: Plan = "\u{feff}# A comment.\r\n\r\nat 5  kill m1 for 9 # another\r\n".parse().unwrap();
         assert_eq!(plan.to_string(), "at 5 kill m1 for 9\n");
@@ -215,6 +312,11 @@ mod tests {
             ("at 5 explode m1", "`explode` is not one of: kill, "),
             ("at 5 delay m1 m2 30 for 1", "expected a number such as 20ms"),
             ("at 5 add m1", "unexpected `m1`"),
+            ("at 9..5 expect term of m1 is 1", "expected a time"),
+            ("at 5 expect mood of m1 is 1", "`mood` is not one of: role, "),
+            ("at 5 expect term of m1 is", "expected a value"),
+            ("at 5 call 0x write on m1 within 9 expect ok", "`0x` is not one of: write, "),
+            ("at 5 call remove leader on m1 within 9 expect ok", "expected a master by its number"),
             ("mastrs 3", "unknown field `mastrs`"),
             ("masters 0", "masters must be"),
         ] {
