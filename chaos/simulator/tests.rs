@@ -63,11 +63,32 @@ fn same_seed_of_the_control_plane_prints_the_same_trace() {
     assert!(first == second);
 }
 
+/// Runs a committed plan under 20 schedules.
+fn assert_plan_passes(name: &str) {
+    assert_passes(&simulator(&["plans", &format!("{}/plans/{name}.plan", env!("CARGO_MANIFEST_DIR"))]));
+}
+
+/// One test for each file in `plans`, from `build.rs`.
+mod plans {
+    include!(concat!(env!("OUT_DIR"), "/plans.rs"));
+}
+
 #[test]
-fn committed_plans_pass_under_twenty_schedules() {
-    let files = files_in("plans");
-    let arguments = ["plans"].into_iter().chain(files.iter().map(|file| file.to_str().expect("UTF-8")));
-    assert_passes(&simulator_in_background(&arguments.collect::<Vec<_>>()));
+fn unmet_probe_fails_the_plan() {
+    for (lines, finding) in [
+        ("at 10 expect voters of m1 is none", "at 10, found m1 on m1"),
+        ("at 10 expect term of m2 is 1", "no such master"),
+        ("at 0..40 expect term of m1 is 1\nat 20 kill m1 for 9", "at 20, found no value on m1"),
+        ("at 10 call remove m1 on m1 within 20 expect ok", "found Refused("),
+        ("at 10 call write on m1 within 20 expect ok\nat 5 kill m1 for 40", "m1 has not answered"),
+        ("at 60 expect term of m1 is 1", "the plan has ended"),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("masters 1\nduration 50\n{lines}")).unwrap();
+        let output = simulator(&["replay", file.path().to_str().unwrap()]);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(1) && printed.contains(finding), "{printed}");
+    }
 }
 
 #[test]

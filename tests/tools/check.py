@@ -34,10 +34,12 @@ def programs() -> list[Program]:
 
 
 def defines(program: Program, text: str) -> bool:
-    """Whether each part of a test's path occurs in the code of the program."""
+    """Whether each part of a test's path occurs in the code of the program, or in the name of one of its plans."""
     sources = "".join(path.read_text() for path in program.root.rglob("*.rs"))
     # Not only after `fn`: macros define tests too.
     code = re.sub(r"//.*", "", sources)
+    # The simulator generates a test for each plan.
+    code += "".join(f"\n{path.stem.replace('-', '_')}" for path in program.root.glob("plans/*.plan"))
     *modules, last = text.split("::")
     return all(re.search(rf"\bmod \w*{re.escape(module)}\b", code) for module in modules) and last in code
 

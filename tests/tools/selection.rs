@@ -4,7 +4,7 @@ use std::process::Command;
 
 /// A workspace with two libraries, a program and an integration test. The command that `$FAILING` matches exits with 7.
 const WORKSPACE: &str = r#"
-mkdir -p bin tests/tools objects controllers chaos cluster
+mkdir -p bin tests/tools objects controllers chaos/plans cluster
 cat >bin/cargo <<'END'
 #!/bin/sh
 if [ "$1" = metadata ]; then exec cat metadata.json; fi
@@ -25,6 +25,7 @@ echo 'fn decides() {} // evicts' >objects/lib.rs
 echo 'mod job;' >controllers/lib.rs
 echo 'fn decides() {} fn evicts() {}' >controllers/job.rs
 echo 'fn loses_writes() {}' >chaos/main.rs
+touch chaos/plans/leader-is-replaced.plan
 echo 'fn drains() {}' >cluster/main.rs
 PATH="$PWD/bin:$PATH" exec "$TOOLS/check.py" "$@" -- nextest run
 "#;
@@ -53,6 +54,7 @@ fn check_runs_only_the_test_binaries_that_define_the_filtered_name() {
         ("", "evicts", "--package controllers --lib evicts"),
         ("", "job::decide", "--package controllers --lib job::decide"),
         ("", "loses", "--package chaos --bin flawed loses"),
+        ("", "leader_is", "--package chaos --bin flawed leader_is"),
         ("objects", "decides", "--package objects --lib decides"),
         ("controllers", "", "--package controllers --lib"),
     ] {
