@@ -93,12 +93,6 @@ pub struct Inner {
     pub disk_pressure: AtomicBool,
     /// Why the log has an old address of this master, while it does.
     pub outdated_address: Mutex<Option<String>>,
-    /// Appends of this term get no response.
-    #[cfg(test)]
-    pub ignored_term: AtomicU64,
-    /// Delay of appends, in milliseconds.
-    #[cfg(test)]
-    pub append_delay_ms: AtomicU64,
     pub announced: Announced,
     pub stopping: Stopping,
     pub member: Member,
@@ -243,10 +237,6 @@ impl Consensus {
             reads,
             forwarder,
             commit_hints: CommitHints::default(),
-            #[cfg(test)]
-            ignored_term: AtomicU64::default(),
-            #[cfg(test)]
-            append_delay_ms: AtomicU64::default(),
             membership_change: tokio::sync::Mutex::default(),
             heartbeats_paused: AtomicBool::default(),
             transferring: AtomicBool::default(),

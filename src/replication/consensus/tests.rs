@@ -1,10 +1,8 @@
 //! Clusters of masters in one process, over real sockets and disks. Each master has a runtime of its own, so that it
-//! can be frozen (its threads are held) and killed (its runtime is dropped) like a process.
+//! can be killed like a process. Tests of timing and of faults that need no real files are in `chaos/simulator/plans`.
 
 pub(crate) mod cluster;
-mod distance;
-mod failover;
-mod members;
+mod disk_failure;
 mod reads_and_writes;
 mod rollbacks;
 mod snapshots;

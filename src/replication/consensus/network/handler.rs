@@ -49,15 +49,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             Response::Unavailable("the disk of this master does not respond".into())
         }
         Request::AppendEntries(append) => {
-            #[cfg(test)]
-            if inner.ignored_term.load(Ordering::SeqCst) == append.vote.leader_id().get_term() {
-                return std::future::pending().await;
-            }
             // Nothing may be awaited before openraft has the append, or pipelined ones could overtake each other.
-            #[cfg(test)]
-            if let delay_ms @ 1.. = inner.append_delay_ms.load(Ordering::SeqCst) {
-                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-            }
             let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
             if let Err(reason) = inner.monitor.check_leader(from, append.vote, ids()) {
                 return Response::Unavailable(reason.into());

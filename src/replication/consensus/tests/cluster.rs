@@ -1,8 +1,8 @@
-//! Test cluster: masters that can be started, frozen, killed and read.
+//! Test cluster: masters that can be started, killed and read.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use database::{Closed, Storage};
@@ -16,8 +16,7 @@ pub use testkit::until as wait_until;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::types::LogId;
-use crate::{Consensus, Leadership, Limits, Member, Options, Role, Timers, TlsDialer, TlsListener, codec};
+use crate::{Consensus, Leadership, Limits, Member, Options, Timers, TlsDialer, TlsListener};
 
 /// Deadline of all waits, longer than anything here takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -30,10 +29,6 @@ pub struct Cluster {
     folder: tempfile::TempDir,
     authority: Authority,
     snapshot_every: u64,
-    /// Delay of the network between masters, in each direction.
-    delay: Option<Duration>,
-    /// Where masters look for others that do not answer.
-    pub other_masters: Vec<String>,
     pub nodes: Vec<Node>,
 }
 
@@ -55,11 +50,6 @@ pub struct Running {
     runtime: Runtime,
 }
 
-/// Holds a master's threads until it is dropped.
-pub struct Frozen {
-    _release: mpsc::Sender<()>,
-}
-
 impl Cluster {
     /// A cluster of `count` masters, all of them voters.
     pub fn new(count: u64) -> Self {
@@ -67,18 +57,9 @@ impl Cluster {
     }
 
     pub fn with_snapshots(count: u64, snapshot_every: u64) -> Self {
-        Self::found(count, snapshot_every, None)
-    }
-
-    pub fn distant(count: u64, delay: Duration) -> Self {
-        Self::found(count, 10_000, Some(delay))
-    }
-
-    fn found(count: u64, snapshot_every: u64, delay: Option<Duration>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::generate("test").unwrap();
-        let mut cluster =
-            Self { folder, authority, snapshot_every, delay, other_masters: Vec::new(), nodes: Vec::new() };
+        let mut cluster = Self { folder, authority, snapshot_every, nodes: Vec::new() };
         cluster.add();
         cluster.nodes[0].block_on(|node| async move { node.initialize().await.unwrap() });
         wait_until("the founder leads", || cluster.leader().is_some());
@@ -131,7 +112,6 @@ impl Cluster {
             opened.is_some()
         });
         let storage = opened.unwrap();
-        // One worker, so that holding it freezes everything.
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let mut listener = None;
         wait_until("the port is free", || {
@@ -139,11 +119,6 @@ impl Cluster {
             listener.is_some()
         });
         let listener = listener.unwrap();
-        node.address = listener.local_addr().unwrap();
-        let listener = match self.delay {
-            Some(delay) => runtime.block_on(super::distance::behind_relay(listener, delay)),
-            None => listener,
-        };
         let peer = ReloadableCert::new(self.authority.master_peer(node.id).unwrap()).unwrap();
         let trust = self.authority.peers().unwrap();
         let fatal = Arc::clone(&node.fatal);
@@ -151,7 +126,7 @@ impl Cluster {
             cluster: "test".into(),
             id: node.id,
             member: node.member(),
-            other_masters: self.other_masters.clone(),
+            other_masters: Vec::new(),
             listener: Box::new(TlsListener::new(listener, tls::peer_server(&trust, Arc::clone(&peer)).unwrap())),
             dialer: Arc::new(TlsDialer(tls::peer_client(&trust, peer).unwrap())),
             timers: Timers::default(),
@@ -169,23 +144,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives all masters, none of which may run, new addresses; returns them.
-    pub fn move_all(&mut self) -> Vec<String> {
-        for node in &mut self.nodes {
-            let [port] = base::ports::for_process().unwrap();
-            node.address.set_port(port);
-        }
-        self.nodes.iter().map(|node| node.address.to_string()).collect()
-    }
-
-    /// Starts a master again with another address.
-    pub fn start_elsewhere(&mut self, position: usize) {
-        let before = self.nodes[position].address;
-        self.nodes[position].address.set_port(0);
-        self.start(position);
-        assert_ne!(self.nodes[position].address, before);
-    }
-
     /// The leader, if all running masters agree on it.
     pub fn leader(&self) -> Option<usize> {
         let mut leaders = self.running().filter(|node| node.token().is_some());
@@ -201,11 +159,7 @@ impl Cluster {
     }
 
     pub fn followers(&self) -> Vec<usize> {
-        self.followers_of(self.wait_leader())
-    }
-
-    /// All running ones but one.
-    pub fn followers_of(&self, leader: usize) -> Vec<usize> {
+        let leader = self.wait_leader();
         (0..self.nodes.len())
             .filter(|position| *position != leader && self.nodes[*position].running.is_some())
             .collect()
@@ -218,10 +172,6 @@ impl Cluster {
     pub fn voters(&self, position: usize) -> Vec<u64> {
         let members = self.nodes[position].live().consensus.status().members;
         members.iter().filter(|member| member.voter).map(|member| member.id).collect()
-    }
-
-    pub fn term(&self) -> u64 {
-        self.running().map(|node| node.live().consensus.status().term).max().unwrap()
     }
 
     /// Waits until all running masters hold the same state, and checks that they do.
@@ -248,21 +198,9 @@ impl Node {
         self.running.as_ref().expect("it runs")
     }
 
-    /// First and last index of the log on its disk, and the last index that was purged from it.
-    pub fn log_on_disk(&self) -> (u64, u64, u64) {
-        let storage = &self.live().storage;
-        let (first, last) = storage.log_bounds().unwrap().expect("a log");
-        let purged = storage.last_purged().unwrap().map_or(0, |bytes| {
-            let purged: LogId = codec::decode("the last purged log id", &bytes).unwrap();
-            purged.index
-        });
-        (first, last, purged)
-    }
-
-    /// Bytes of its newest snapshot.
-    pub fn snapshot_bytes(&self) -> u64 {
-        let newest = self.live().storage.snapshots().latest().unwrap();
-        newest.map_or(0, |path| std::fs::metadata(path).unwrap().len())
+    /// First index of the log on its disk.
+    pub fn first_entry(&self) -> u64 {
+        self.live().storage.log_bounds().unwrap().expect("a log").0
     }
 
     /// Flips one bit of its newest snapshot, `from_start` bytes behind the start of the file or in its middle.
@@ -272,14 +210,6 @@ impl Node {
         let at = from_start.unwrap_or(bytes.len() / 2);
         bytes[at] ^= 1;
         std::fs::write(path, bytes).unwrap();
-    }
-
-    /// Size of its largest temporary file: a snapshot that it is receiving.
-    pub fn receiving(&self) -> u64 {
-        let files = std::fs::read_dir(self.dir.join("snapshots")).unwrap().map(|file| file.unwrap());
-        let temporary = files.filter(|file| file.path().extension().is_some_and(|end| end == "tmp"));
-        // A file that was renamed meanwhile has no length.
-        temporary.filter_map(|file| Some(file.metadata().ok()?.len())).max().unwrap_or(0)
     }
 
     /// Number of snapshots that it has installed from a leader.
@@ -314,28 +244,11 @@ impl Node {
         }
     }
 
-    pub fn role(&self) -> Role {
-        self.live().consensus.status().role
-    }
-
     /// Ends it like a crash: without a shutdown.
     pub fn kill(&mut self) {
         let before = self.fatal.lock().unwrap().len();
         self.running.take().expect("it runs").end();
         assert_eq!(self.fatal.lock().unwrap()[before..], [""; 0], "a stop is no fault");
-    }
-
-    /// Stops its threads, as SIGSTOP would.
-    pub fn freeze(&self) -> Frozen {
-        let (release, hold) = mpsc::channel::<()>();
-        let (entered, holding) = mpsc::channel::<()>();
-        self.spawn(async move {
-            entered.send(()).unwrap();
-            // Ends when the sender is dropped.
-            let _ = hold.recv();
-        });
-        holding.recv().unwrap();
-        Frozen { _release: release }
     }
 
     pub fn write(&self, name: &str, data: &str) -> Result<Committed, store::Error> {

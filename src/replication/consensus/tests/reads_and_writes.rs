@@ -53,38 +53,10 @@ fn proposals_are_committed_rejected_or_deduplicated_through_leader_and_follower(
         assert!(matches!(node.propose(huge), Err(Error::TooLarge { .. })));
         let large = put(4000 + position as u128, "large", &"x".repeat(TRANSACTION_BYTES_MAX - 1000));
         node.propose(large).unwrap();
+        let delete = vec![Change::Delete { key: key(&name) }];
+        node.propose(transaction(5000 + position as u128, Origin::Node("n".into()), Vec::new(), delete)).unwrap();
     }
     cluster.settle();
-}
-
-#[test]
-fn concurrent_writes_are_batched_into_fewer_log_entries() {
-    let cluster = Cluster::new(3);
-    let leader = cluster.wait_leader();
-    let before = cluster.nodes[leader].live().consensus.status().last_log;
-    let mut writing = Vec::new();
-    for position in 0..3 {
-        for client in 0..32 {
-            let consensus = cluster.nodes[position].live().consensus.clone();
-            writing.push(cluster.nodes[position].spawn(async move {
-                for round in 0..5 {
-                    let id = (u128::from(position as u32) << 64) | (client << 32) | round;
-                    consensus
-                        .propose(put(id + (1 << 100), &format!("w{position}-{client}"), &round.to_string()), soon())
-                        .await
-                        .unwrap();
-                }
-            }));
-        }
-    }
-    cluster.nodes[leader].block_on(|_| async move {
-        for task in writing {
-            task.await.unwrap();
-        }
-    });
-    assert_eq!(cluster.settle().revision().0, 480);
-    let entries = cluster.nodes[leader].live().consensus.status().last_log - before;
-    assert!(entries < 240, "480 transactions took {entries} entries");
 }
 
 #[test]
@@ -118,26 +90,6 @@ fn usage_is_recorded_and_read_through_any_master() {
         let response = node.block_on(|consensus| async move { consensus.usage(request, soon()).await }).unwrap();
         assert_eq!(response.nodes, [usage, usage, None, usage]);
     }
-}
-
-#[test]
-fn fenced_write_is_rejected_from_another_term_or_master() {
-    let cluster = Cluster::new(3);
-    let leader = cluster.wait_leader();
-    let token = cluster.nodes[leader].token().unwrap();
-    let fenced = |id, token| {
-        let mut write = put(id, "fenced", "1");
-        write.origin = Origin::Leader(token);
-        write
-    };
-    cluster.nodes[leader].propose(fenced(1, token)).unwrap();
-    let follower = cluster.followers()[0];
-    let elsewhere = cluster.nodes[follower].propose(fenced(2, token)).unwrap_err();
-    assert_eq!(elsewhere, Error::Refused(Refusal::Fenced(token)));
-    let old = state::Token(token.0 - 1);
-    assert_eq!(cluster.nodes[leader].propose(fenced(3, old)).unwrap_err(), Error::Refused(Refusal::Fenced(old)));
-    let change = vec![Change::Delete { key: key("fenced") }];
-    cluster.nodes[follower].propose(transaction(4, Origin::Node("n".into()), Vec::new(), change)).unwrap();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Masters whose disk goes back in time or is damaged, clones, and a master that is merely slow.
+//! Masters whose disk goes back in time or is damaged, and clones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use testkit::until;
 use super::cluster::{Cluster, Node, key};
 use crate::network::message::Process;
 use crate::rollback::{Halt, Mark, Report};
-use crate::{Error, MemberStatus, Remains, Timers};
+use crate::{Error, MemberStatus, Remains};
 
 fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -84,58 +84,6 @@ fn assert_healthy(cluster: &Cluster, name: &str) {
         assert_eq!((halt_of(node), node.fatal.lock().unwrap().clone()), (None, Vec::new()), "master {}", node.id);
     }
     cluster.settle();
-}
-
-#[test]
-fn a_rolled_back_follower_is_refilled_from_the_log_or_a_snapshot() {
-    for snapshot_every in [10_000, 20] {
-        let mut cluster = Cluster::with_snapshots(3, snapshot_every);
-        let follower = cluster.followers()[0];
-        take_snapshot(&mut cluster, follower);
-        write(&cluster, follower, "a", 80);
-        let purges = snapshot_every == 20;
-        until("the logs are purged", || !purges || cluster.running().all(|node| node.log_on_disk().0 > 40));
-        cluster.nodes[follower].kill();
-        restore(&cluster.nodes[follower]);
-        cluster.start(follower);
-        write(&cluster, follower, "b", 1);
-        assert_healthy(&cluster, "a");
-        assert_eq!(cluster.nodes[follower].snapshots_installed() > 0, purges);
-    }
-}
-
-#[test]
-fn a_rolled_back_master_does_not_vote_until_it_has_caught_up() {
-    let (a, b, c) = (0, 1, 2);
-    let mut cluster = Cluster::new(3);
-    take_snapshot(&mut cluster, b);
-    write(&cluster, b, "witnessed", 1);
-    wait_witnessed(&cluster, c, b);
-    cluster.nodes[c].kill();
-    write(&cluster, a, "only-on-a", 1);
-    cluster.nodes[a].kill();
-    cluster.nodes[b].kill();
-    restore(&cluster.nodes[b]);
-    cluster.start(b);
-    cluster.start(c);
-    until("c knows that b was rolled back", || view(&cluster, c, b).rolled_back);
-    until("c says why there is no leader", || {
-        cluster.nodes[c].live().consensus.missing_quorum().is_some_and(|reason| reason.contains("rolled back"))
-    });
-    let candidate = report(&cluster, c, b).position;
-    let supports = |cluster: &Cluster| {
-        let (term, last) = (candidate.progress.term + 1, candidate.last);
-        cluster.nodes[b].block_on(|node| async move { node.inner().monitor.supports(term, last) })
-    };
-    assert!(!supports(&cluster));
-
-    cluster.nodes[c].kill();
-    cluster.nodes[b].kill();
-    cluster.start(b);
-    assert!(cluster.nodes[b].live().consensus.status().rolled_back && !supports(&cluster), "after its restart");
-    cluster.start(c);
-    cluster.start(a);
-    assert_healthy(&cluster, "only-on-a");
 }
 
 #[test]
@@ -302,19 +250,6 @@ fn a_second_process_of_a_running_master_is_refused() {
     assert!(refusal.contains("clone") && refusal.contains(&address), "{refusal}");
     cluster.nodes[1].kill();
     assert_eq!(check(&cluster), Ok(()), "a restart");
-}
-
-#[test]
-fn sole_voter_stays_leader_after_a_pause_longer_than_the_quorum_lease() {
-    let cluster = Cluster::new(1);
-    let node = &cluster.nodes[0];
-    let token = until("it leads", || node.token());
-    let frozen = node.freeze();
-    // The fault itself: a pause that is longer than the lease of a quorum.
-    std::thread::sleep(Timers::default().grace() * 3 / 2);
-    drop(frozen);
-    write(&cluster, 0, "a", 2);
-    assert_eq!(node.token(), Some(token));
 }
 
 #[test]

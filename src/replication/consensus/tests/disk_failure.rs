@@ -1,0 +1,27 @@
+//! An error of the real disk.
+
+use std::time::Duration;
+
+use store::Proposer;
+
+use super::cluster::{Cluster, put, wait_until};
+
+#[test]
+fn disk_failure_stops_the_master() {
+    let cluster = Cluster::new(1);
+    cluster.wait_leader();
+    let node = &cluster.nodes[0];
+    node.break_disk();
+    let consensus = node.live().consensus.clone();
+    let writing = node.spawn(async move {
+        for id in 1.. {
+            let big = put(id, "big", &format!("{id}-{}", "x".repeat(1 << 20)));
+            let soon = tokio::time::Instant::now() + Duration::from_secs(2);
+            if consensus.propose(big, soon).await.is_err() {
+                return;
+            }
+        }
+    });
+    wait_until("the process has to end", || !node.fatal.lock().unwrap().is_empty());
+    node.block_on(|_| writing).unwrap();
+}
