@@ -186,13 +186,18 @@ impl World {
         Ok(())
     }
 
-    /// How long the slowest link needs for the log and the state of the largest disk.
+    /// How long the slowest link needs for the log and the state of the largest disk. In one round trip a link carries at
+    /// most one chunk of a snapshot, or the buffer of a socket; plans make both much smaller than they are.
     fn time_to_copy_a_disk(&self) -> u64 {
         let size =
             |machine: &Machine| Family::all().map(|family| machine.disk().lock().durable().bytes_of(family)).sum();
-        let bytes: usize = self.machines.iter().map(size).max().unwrap_or(0);
-        let throttles = self.faults.active.iter().filter(|fault| fault.action == Action::Throttle);
-        let slowest = throttles.map(|fault| fault.value.div_ceil(8).max(1)).min();
-        slowest.map_or(0, |bytes_per_ms| bytes as u64 / bytes_per_ms)
+        let bytes = self.machines.iter().map(size).max().map_or(0, |bytes: usize| bytes as u64);
+        let round_trips = bytes / self.settings.snapshot_chunk_bytes.min(self.settings.socket_bytes).max(1);
+        let times = self.faults.active.iter().map(|fault| match fault.action {
+            Action::Throttle => bytes / fault.value.div_ceil(8).max(1),
+            Action::Delay => round_trips * fault.value,
+            _ => 0,
+        });
+        times.max().unwrap_or(0)
     }
 }
