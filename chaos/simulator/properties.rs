@@ -81,6 +81,7 @@ impl World {
                 let own = machine.status()?.rolled_back;
                 members(&|member| if member.id == machine.id { own } else { member.rolled_back })?
             }
+            Property::Differing => members(&|member| member.state_differs)?,
             Property::Moved => members(&|member| member.moved_to.is_some())?,
             Property::Outdated => {
                 let own = machine.status()?.outdated_address.map(|_| machine.id);

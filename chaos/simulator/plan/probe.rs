@@ -37,6 +37,7 @@ named! {
         Members = "members",
         Voters = "voters",
         RolledBack = "rolled-back",
+        Differing = "differing",
         Moved = "moved",
         Outdated = "outdated",
         Revision = "revision",

@@ -58,7 +58,7 @@ pub struct MemberStatus {
     /// The damage that it has found in its own data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<Damage>,
-    /// In the last comparison its state differed from that of this master.
+    /// Its state differed from that of this master in the last comparison, or in one that no quorum has decided since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub state_differs: bool,
 }
@@ -162,7 +162,7 @@ pub fn status(inner: &Inner) -> Status {
                 diverged: condition.diverged,
                 refused_clone: condition.refused_clone,
                 damage: inner.damage(*id),
-                state_differs: round.differing.contains(id),
+                state_differs: inner.findings.differs(*id),
             }
         })
         .collect();

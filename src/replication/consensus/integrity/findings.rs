@@ -32,6 +32,8 @@ struct State {
     disputed_for: u32,
     /// A quorum at an earlier entry does not end the dispute.
     disputed_at: u64,
+    /// The masters that have last contradicted this one.
+    disputed_by: BTreeSet<u64>,
     /// By master, as each has last reported it.
     damage: BTreeMap<u64, Damage>,
 }
@@ -43,6 +45,9 @@ impl Findings {
         let is_contradicted = round.differing.len() >= round.agreeing.len().max(1);
         if is_contradicted && state.disputed_for == 0 {
             state.disputed_at = round.differs_at;
+        }
+        if is_contradicted {
+            state.disputed_by.clone_from(&round.differing);
         }
         state.disputed_for = match round.verdict {
             Some((index, true)) if index >= state.disputed_at => 0,
@@ -56,6 +61,12 @@ impl Findings {
     /// Whether as many masters have lately contradicted this one as agreed with it, and no quorum has confirmed it since.
     pub fn is_disputed(&self) -> bool {
         self.state().disputed_for > 0
+    }
+
+    /// Whether a master had another digest in the last round, or is the other side of a dispute, also if it is down.
+    pub fn differs(&self, id: u64) -> bool {
+        let state = self.state();
+        state.round.differing.contains(&id) || state.disputed_for > 0 && state.disputed_by.contains(&id)
     }
 
     /// The last round.
@@ -94,9 +105,11 @@ mod tests {
         };
         assert!(!is_disputed_after(&[1, 4], &[2], None));
         assert!(is_disputed_after(&[1], &[2], None) && is_disputed_after(&[1], &[], None));
+        assert!(findings.differs(2) && !findings.differs(3), "the other side is still reported");
         assert!(is_disputed_after(&[1, 3], &[], Some((6, true))), "the third knows only the time before");
         assert!(!is_disputed_after(&[1, 3], &[2], Some((7, true))));
         assert!(is_disputed_after(&[1], &[2], None));
         assert_eq!((0..100).filter(|_| is_disputed_after(&[1], &[], None)).count(), DISPUTE_ROUNDS as usize - 1);
+        assert!(!findings.differs(2));
     }
 }
