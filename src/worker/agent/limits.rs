@@ -22,9 +22,9 @@ pub(crate) const ANNOUNCEMENT_DEADLINE: Duration = Duration::from_secs(3);
 /// How long a planned shutdown waits for a status of the Node to be written: enough for a change of leader.
 pub(crate) const SHUTDOWN_NODE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// How much longer than their grace period it waits for pods: they leave their Services first, which takes up to 5 s, and
+/// How much longer than their grace period it waits for pods: they leave their Services first, which takes up to 20 s, and
 /// a container gets 2 s after a preStop hook that has used up the grace period.
-pub(crate) const SHUTDOWN_STOP_MARGIN: Duration = Duration::from_secs(10);
+pub(crate) const SHUTDOWN_STOP_MARGIN: Duration = Duration::from_secs(25);
 
 /// How long it then waits for their volumes to be unmounted and their statuses to be written. Without a quorum, as when a
 /// whole cluster is shut down, all of it is lost.

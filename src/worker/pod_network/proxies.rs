@@ -49,7 +49,7 @@ pub(crate) struct Backend<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     Quiet,
-    /// A direct client kept sending.
+    /// A direct client may still be sending.
     InUse,
 }
 
@@ -67,8 +67,11 @@ impl Backend<'_> {
         if let Ok(quiet) = tokio::time::timeout_at(began + WAIT_MAX, self.until_quiet(&proxies)).await {
             return quiet.map(|()| Ended::Quiet);
         }
-        self.until_quiet(&exposed(view, &proxies)).await?;
-        Ok(if is_in_use(&self.clients().await?, &proxies) { Ended::InUse } else { Ended::Quiet })
+        let exposed = exposed(view, &proxies);
+        if !exposed.is_empty() {
+            self.until_quiet(&exposed).await?;
+        }
+        Ok(if exposed == proxies { Ended::Quiet } else { Ended::InUse })
     }
 
     async fn until_quiet(&self, proxies: &BTreeSet<Ipv4Addr>) -> Result<(), Error> {
