@@ -83,7 +83,7 @@ impl Draft {
 
     /// Whether a batch of similar objects may grow by one more.
     pub fn has_room_for_another(&self) -> bool {
-        self.objects().next_back().is_none_or(|last| self.has_room_for(last))
+        self.objects().next_back().map_or(self.changes.len() < BATCH_OBJECTS_MAX, |last| self.has_room_for(last))
     }
 
     /// The objects that it writes.
