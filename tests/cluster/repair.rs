@@ -234,7 +234,7 @@ fn damaged_clone_exits_with_3_and_keeps_its_data() {
     assert_eq!(running.wait().code(), Some(3), "{}", running.log());
     assert!(running.log().contains("is a clone"), "{}", running.log());
     assert!(database_files(&data) == damaged && !data.join("damaged-1").exists());
-    assert!(!masters.status().contains("is damaged"), "{}", masters.status());
+    masters.wait_until_sound();
 }
 
 #[test]

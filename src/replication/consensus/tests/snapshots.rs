@@ -14,6 +14,9 @@ fn snapshot_corrupted_on_disk_is_rebuilt() {
         let behind = cluster.followers()[0];
         cluster.nodes[behind].kill();
         let leader = cluster.wait_leader();
+        // So that the snapshot has several chunks.
+        let large = ["x", "y", "z"].map(|name| (name, name.repeat(900_000)));
+        large.iter().for_each(|(name, data)| drop(cluster.nodes[leader].write(name, data).unwrap()));
         let mut round = 0;
         wait_until("the log no longer reaches back", || {
             round += 1;
@@ -25,6 +28,7 @@ fn snapshot_corrupted_on_disk_is_rebuilt() {
         cluster.start(behind);
         assert_eq!(cluster.nodes[behind].read("last"), Some("1".into()), "damaged at {place:?}");
         assert_ne!(cluster.nodes[behind].snapshots_installed(), 0);
+        assert!(large.into_iter().all(|(name, data)| cluster.nodes[behind].read(name) == Some(data.into())));
         for node in &cluster.nodes {
             assert!(node.fatal.lock().unwrap().is_empty(), "damaged at {place:?}: {:?}", node.fatal);
         }
