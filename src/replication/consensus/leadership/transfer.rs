@@ -43,10 +43,11 @@ pub async fn run(inner: &Arc<Inner>, successor: Option<u64>, deadline: Instant) 
     let result = timeout_at(deadline, ask_followers(inner, &voters, tenure.since)).await;
     pause_heartbeats(inner, false);
     match result {
-        Ok(successor) => {
+        Ok(Some(successor)) => {
             info!(successor, "leadership transferred");
             Ok(())
         }
+        Ok(None) => Err(Error::Unavailable("Raft has stopped during the transfer of leadership".into())),
         Err(_) => Err(Error::Unavailable("timed out waiting for another master to become the leader".into())),
     }
 }
@@ -81,10 +82,10 @@ fn pause_heartbeats(inner: &Inner, paused: bool) {
 }
 
 /// Asks one follower after the other, those with the most complete log first, until another master leads; returns its
-/// id.
+/// id, or `None` if openraft stops first, as it does after a storage error.
 ///
 /// This master runs until then, also after it has lost leadership: its vote counts, and perhaps it has the longest log.
-async fn ask_followers(inner: &Inner, voters: &[u64], since: Instant) -> u64 {
+async fn ask_followers(inner: &Inner, voters: &[u64], since: Instant) -> Option<u64> {
     let mut metrics = inner.raft.metrics();
     let mut turn = 0;
     // A leader younger than the election timeout rejects all candidates, but loses leadership to them all the same:
@@ -93,8 +94,9 @@ async fn ask_followers(inner: &Inner, voters: &[u64], since: Instant) -> u64 {
     loop {
         let seen = metrics.borrow_and_update().clone();
         if let Some(successor) = seen.current_leader.filter(|leader| *leader != inner.id) {
-            return successor;
+            return Some(successor);
         }
+        metrics.has_changed().ok()?;
         if seen.state == ServerState::Leader {
             if seen.current_term != term {
                 (term, settled) = (seen.current_term, Instant::now() + inner.timers.election_max);
@@ -107,7 +109,7 @@ async fn ask_followers(inner: &Inner, voters: &[u64], since: Instant) -> u64 {
             }
         }
         // No follower has the whole log yet, or an election is under way.
-        let _ = metrics.changed().await;
+        metrics.changed().await.ok()?;
     }
 }
 
