@@ -200,11 +200,12 @@ fn fourth_repair_within_an_hour_is_postponed_and_reported() {
     flip_bit_in_manifest(&masters.places[2]);
     let (data, file) = (masters.places[2].dir.join("data"), masters.places[2].dir.join("repair.json"));
     let damaged = database_files(&data);
+    // Edited as text, because it has numbers of 128 bits.
+    let record = std::fs::read_to_string(&file).unwrap();
     let set_repairs = |minutes_ago: [u64; 3]| {
         let at = |minutes| base::clock::now() - Duration::from_mins(minutes);
-        let mut record: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        record["repairs"] = json!(minutes_ago.map(|minutes| json!({"at": at(minutes), "reason": "earlier damage"})));
-        std::fs::write(&file, record.to_string()).unwrap();
+        let repairs = json!(minutes_ago.map(|minutes| json!({"at": at(minutes), "reason": "earlier damage"})));
+        std::fs::write(&file, record.replace(r#""repairs": []"#, &format!(r#""repairs": {repairs}"#))).unwrap();
     };
     set_repairs([30, 20, 10]);
     masters.running[2] = masters.places[2].start();
