@@ -67,11 +67,15 @@ pub struct World {
     conditions: Vec<Condition>,
     /// Whether masters look for each other at both of their addresses.
     tries_both_addresses: bool,
+    /// How many machines the steps of the plan can lead to.
+    planned_machines: usize,
 }
 
 impl World {
     pub fn new(plan: &Plan) -> Self {
         let has = |action| plan.steps.iter().any(|step| step.action == action);
+        let added =
+            plan.steps.iter().filter(|step| matches!(step.action, Action::Add | Action::Replace | Action::Clone));
         Self {
             settings: plan.settings,
             machines: Vec::new(),
@@ -92,6 +96,7 @@ impl World {
             must_detect_clone: false,
             conditions: Vec::new(),
             tries_both_addresses: has(Action::Move) && plan.settings.other_masters > 0,
+            planned_machines: (plan.settings.masters as usize + added.count()).min(MACHINES_MAX),
         }
     }
 
@@ -199,7 +204,9 @@ impl World {
     }
 
     fn start(&mut self, number: usize) -> Checked {
-        let others = (0..self.machines.len()).filter(|other| self.tries_both_addresses && *other != number);
+        // Also those that join later: one that moves before it has received the log cannot announce its address.
+        let others = (0..self.machines.len().max(self.planned_machines))
+            .filter(|other| self.tries_both_addresses && *other != number);
         let addresses = others.flat_map(|other| [false, true].map(|moved| machine::address(other, moved))).collect();
         trace::note(Some(number), format_args!("starts"));
         self.machines[number].start(addresses, self.authority.as_ref())
