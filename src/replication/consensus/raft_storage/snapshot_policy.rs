@@ -49,7 +49,9 @@ impl Intervals {
     /// `needed` is the index after which a follower needs it, and the size of that follower's snapshot.
     fn add(&mut self, before: u64, (snapshot, bytes): (u64, u64), needed: Option<(u64, u64)>, limits: &Limits) -> u64 {
         self.0.push_back((snapshot, bytes));
-        let usual = before.max(snapshot.saturating_sub(limits.snapshot_every));
+        // After a power cut the state can be behind the snapshot file. A purge beyond it would wait for entries that
+        // openraft does not apply while it purges.
+        let usual = before.min(snapshot).max(snapshot.saturating_sub(limits.snapshot_every));
         let bytes_after = |index| self.0.iter().filter(|(last, _)| *last > index).map(|(_, bytes)| bytes).sum::<u64>();
         let kept = needed.filter(|(index, size)| bytes_after(*index) <= 2 * limits.log_bytes.max(*size));
         let upto = kept.map_or(usual, |(index, _)| index.min(usual));
@@ -160,6 +162,11 @@ mod tests {
         assert_eq!([purged(160, 260, Some((160, 5))), purged(260, 360, Some((160, 5)))], [160, 160]);
         assert_eq!(purged(360, 460, Some((160, 1_500))), 160, "a larger snapshot takes longer");
         assert_eq!(purged(460, 560, Some((160, 1_500))), 460);
+    }
+
+    #[test]
+    fn log_is_not_purged_beyond_the_state_if_the_snapshot_file_is_ahead_of_it() {
+        assert_eq!(Intervals::default().add(76, (75, 900), None, &Limits::default()), 75);
     }
 
     #[test]
