@@ -43,7 +43,7 @@ struct View {
     /// One set of voters, or the old and the new one during a change.
     configs: Vec<BTreeSet<u64>>,
     names: BTreeMap<u64, String>,
-    /// Members that answer and lack at most a few entries.
+    /// Members that answer, know all members and lack at most a few entries.
     caught_up: BTreeSet<u64>,
     /// Members that answer.
     alive: BTreeSet<u64>,
@@ -177,9 +177,11 @@ fn view(inner: &Inner, metrics: &Metrics) -> View {
     let alive: BTreeSet<u64> =
         membership.nodes().map(|(id, _)| *id).filter(|id| *id == inner.id || inner.peers.is_alive(*id)).collect();
     let matched = |id: &u64| metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
+    // A master connects only to the members that it knows.
+    let needed = last.saturating_sub(LAG_MAX).max(metrics.membership_config.log_id().map_or(0, |id| id.index));
     let caught_up = alive
         .iter()
-        .filter(|id| **id == inner.id || matched(id).is_some_and(|matched| matched.index + LAG_MAX >= last))
+        .filter(|id| **id == inner.id || matched(id).is_some_and(|matched| matched.index >= needed))
         .filter(|id| !inner.monitor.condition(**id).rolled_back)
         .copied()
         .collect();
