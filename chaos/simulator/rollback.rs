@@ -28,6 +28,8 @@ pub struct Rollback {
     committed: u64,
     /// Its present process has reported that it was rolled back.
     was_detected: bool,
+    /// Its last status has said so.
+    is_reported: bool,
     /// It is the result of a repair, so the master must know of it from its start.
     is_repair: bool,
 }
@@ -65,8 +67,15 @@ impl World {
         let applied = self.logs.applied.len() as u64 - 1;
         let disk = self.logs.disk(master);
         let committed = disk.last().map_or(0, |last| last.index.min(applied));
-        self.rollback =
-            Some(Rollback { master, vote: disk.vote, last: disk.last(), committed, was_detected: false, is_repair });
+        self.rollback = Some(Rollback {
+            master,
+            vote: disk.vote,
+            last: disk.last(),
+            committed,
+            was_detected: false,
+            is_reported: false,
+            is_repair,
+        });
         self.machines[number].disk().lock().restore(image);
         self.logs.restore(master, image)?;
         // Later copies are of a history that has not happened.
@@ -81,7 +90,8 @@ impl World {
         let disk = self.logs.disk(rollback.master);
         let reports = machine.status().map(|status| status.rolled_back);
         rollback.was_detected &= reports.is_some();
-        if reports == Some(true) {
+        rollback.is_reported = reports == Some(true);
+        if rollback.is_reported {
             rollback.was_detected = true;
             self.reached.insert(Path::RolledBack);
         }
@@ -103,7 +113,8 @@ impl World {
         if has_regained || !has_voted && !follows_earlier_leader {
             return Ok(());
         }
-        if !self.machines[master as usize - 1].status().is_some_and(|status| status.rolled_back) {
+        // A write can still reach the disk in a power cut, when its process has ended.
+        if !self.machines[master as usize - 1].status().map_or(rollback.is_reported, |status| status.rolled_back) {
             if !rollback.was_detected && !rollback.is_repair {
                 return Err(Ending::Excused(format!("the rollback of m{master} was not detected")));
             }
