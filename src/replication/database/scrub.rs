@@ -6,6 +6,9 @@ use crate::engine::Family;
 use crate::error::Error;
 use crate::storage::{Storage, row_key};
 
+/// RocksDB also reads the blocks before and after a page. With one large row in each, that would triple the reads.
+const PAGE_ITEMS_MIN: usize = 4;
+
 /// Consecutive keys of a column family, with their values.
 #[derive(Debug, Default)]
 pub struct Page {
@@ -18,8 +21,8 @@ pub struct Page {
 }
 
 impl Storage {
-    /// Reads about `bytes_max` bytes after the key `after`, or from the beginning if that is empty. `None` if a
-    /// snapshot has replaced the rows meanwhile.
+    /// Reads about `bytes_max` bytes, or a few large rows, after the key `after`, or from the beginning if that is
+    /// empty. `None` if a snapshot has replaced the rows meanwhile.
     ///
     /// # Errors
     /// [`Error::Damaged`] or [`Error::Disk`].
@@ -33,11 +36,30 @@ impl Storage {
             let Some(key) = key.strip_prefix(&prefix[..]) else { break };
             page.bytes += key.len() + value.len();
             page.items.push((key.to_vec(), value.into_vec()));
-            if page.bytes >= bytes_max {
+            if page.bytes >= bytes_max && page.items.len() >= PAGE_ITEMS_MIN {
                 page.is_last = false;
                 break;
             }
         }
         Ok((generation() == before).then_some(page))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Batch, Durability, Table};
+
+    #[test]
+    fn page_of_large_rows_has_several_and_the_next_page_has_the_rest() {
+        let folder = tempfile::tempdir().unwrap();
+        let (storage, mut batch) = (Storage::open(folder.path()).unwrap(), Batch::new());
+        for key in 1..=6 {
+            batch.put(Table::Objects, vec![key], vec![0; 1_000]);
+        }
+        storage.write(&batch, Durability::Synced).unwrap();
+        let read = |after: &[u8]| storage.read_page(Family::Rows(Table::Objects), after, 100).unwrap().unwrap();
+        let pages = [read(&[]), read(&[4])].map(|page| (page.items.len(), page.is_last));
+        assert_eq!(pages, [(4, false), (2, true)]);
     }
 }
