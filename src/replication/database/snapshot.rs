@@ -14,8 +14,6 @@ use crate::paced::PacedFile;
 const MAGIC: &[u8; 8] = b"BARQSNP\x01";
 const PREFIX: &str = "snapshot-";
 const TEMPORARY: &str = ".tmp";
-/// The newest, and the one before it for a reader that is slow.
-const KEPT: usize = 2;
 /// Length that marks the end record; the number of records follows it.
 const END: u32 = u32::MAX;
 /// Longest record; the row of an object is a tenth of it at most.
@@ -79,7 +77,8 @@ impl Snapshots {
         self.files.open(path).map_err(|error| Error::from_io(path, "opening", &error))
     }
 
-    /// Makes a temporary file the newest snapshot: checks it, syncs it, renames it, and removes all but the last two.
+    /// Makes a temporary file the newest snapshot: checks it, syncs it, renames it, and removes the others.
+    /// Whoever has one of them open can read on.
     ///
     /// # Errors
     /// [`Error::Damaged`] when a checksum or the end is wrong; [`Error::Disk`].
@@ -91,7 +90,7 @@ impl Snapshots {
         file.sync()
             .and_then(|()| self.files.rename(temporary, &path))
             .map_err(|error| Error::from_io(&path, "syncing a snapshot", &error))?;
-        self.remove_but(KEPT)?;
+        self.remove_but(1)?;
         Ok(path)
     }
 

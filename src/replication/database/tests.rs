@@ -447,7 +447,7 @@ fn snapshots_survive_reopening_and_truncated_or_corrupted_ones_are_rejected() {
         let records: Vec<_> = snapshot::Reader::open(&file, &path).unwrap().map(Result::unwrap).collect();
         assert_eq!(records, [vec![tag; 3], vec![], vec![tag; 100_000]]);
     }
-    assert_eq!(fs::read_dir(folder.path().join("snapshots")).unwrap().count(), 2, "old ones are removed");
+    assert_eq!(fs::read_dir(folder.path().join("snapshots")).unwrap().count(), 1, "old ones are removed");
 
     let good = fs::read(write(&storage, 9)).unwrap();
     let mut flipped = good.clone();
@@ -459,7 +459,7 @@ fn snapshots_survive_reopening_and_truncated_or_corrupted_ones_are_rejected() {
         assert!(matches!(&error, Error::Damaged { .. }), "{error}");
     }
     storage = reopen(storage);
-    assert_eq!(fs::read_dir(folder.path().join("snapshots")).unwrap().count(), 2, "temporary files are gone");
+    assert_eq!(fs::read_dir(folder.path().join("snapshots")).unwrap().count(), 1, "temporary files are gone");
     drop(storage);
 }
 

@@ -57,8 +57,7 @@ fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<SnapshotFile, 
     for row in state.rows() {
         writer.write(&codec::encode("a snapshot row", &row?)?)?;
     }
-    let path = storage.snapshots().commit(&writer.finish()?)?;
-    Ok(SnapshotFile::open(storage.snapshots(), path)?)
+    Ok(SnapshotFile::commit(storage.snapshots(), writer.finish()?)?)
 }
 
 /// Reads the metadata of a snapshot.

@@ -43,6 +43,13 @@ impl SnapshotFile {
         Ok(Self { snapshots: snapshots.clone(), file, path, size, offset: 0, temporary: false, pending: None })
     }
 
+    /// Makes a temporary file the newest snapshot. It is opened first, because the next snapshot removes it. Blocks.
+    pub fn commit(snapshots: &Snapshots, temporary: PathBuf) -> Result<Self, database::Error> {
+        let mut file = Self::open(snapshots, temporary)?;
+        file.path = snapshots.commit(&file.path)?;
+        Ok(file)
+    }
+
     /// Path of the file.
     pub fn path(&self) -> &Path {
         &self.path

@@ -205,8 +205,10 @@ impl Node {
 
     /// Flips one bit of its newest snapshot, `from_start` bytes behind the start of the file or in its middle.
     pub fn damage_snapshot(&self, from_start: Option<usize>) {
-        let path = self.live().storage.snapshots().latest().unwrap().expect("a snapshot");
-        let mut bytes = std::fs::read(&path).unwrap();
+        let latest = || self.live().storage.snapshots().latest().unwrap().expect("a snapshot");
+        // A newer snapshot may replace it meanwhile.
+        let read = |path: std::path::PathBuf| std::fs::read(&path).ok().map(|bytes| (path, bytes));
+        let (path, mut bytes) = read(latest()).or_else(|| read(latest())).expect("a readable snapshot");
         let at = from_start.unwrap_or(bytes.len() / 2);
         bytes[at] ^= 1;
         std::fs::write(path, bytes).unwrap();
