@@ -89,6 +89,7 @@ impl World {
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
             let is_late = now() > deadline
+                && now() > deadline + world.round_trips_to_copy_a_disk() * 2 * world.settings.link_delay
                 && (!is_led_from_outside || now() > deadline + 2 * world.time_to_copy_a_disk())
                 && !waiting.is_empty();
             if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
@@ -186,18 +187,25 @@ impl World {
         Ok(())
     }
 
-    /// How long the slowest link needs for the log and the state of the largest disk. In one round trip a link carries at
-    /// most one chunk of a snapshot, or the buffer of a socket; plans make both much smaller than they are.
+    /// How long the slowest link needs for the log and the state of the largest disk.
     fn time_to_copy_a_disk(&self) -> u64 {
-        let size =
-            |machine: &Machine| Family::all().map(|family| machine.disk().lock().durable().bytes_of(family)).sum();
-        let bytes = self.machines.iter().map(size).max().map_or(0, |bytes: usize| bytes as u64);
-        let round_trips = bytes / self.settings.snapshot_chunk_bytes.min(self.settings.socket_bytes).max(1);
         let times = self.faults.active.iter().map(|fault| match fault.action {
-            Action::Throttle => bytes / fault.value.div_ceil(8).max(1),
-            Action::Delay => round_trips * fault.value,
+            Action::Throttle => self.largest_disk_bytes() / fault.value.div_ceil(8).max(1),
+            Action::Delay => self.round_trips_to_copy_a_disk() * fault.value,
             _ => 0,
         });
         times.max().unwrap_or(0)
+    }
+
+    /// In one round trip a link carries at most one chunk of a snapshot, or the buffer of a socket. Plans make both much
+    /// smaller than they are in a master.
+    fn round_trips_to_copy_a_disk(&self) -> u64 {
+        self.largest_disk_bytes() / self.settings.snapshot_chunk_bytes.min(self.settings.socket_bytes).max(1)
+    }
+
+    fn largest_disk_bytes(&self) -> u64 {
+        let size =
+            |machine: &Machine| Family::all().map(|family| machine.disk().lock().durable().bytes_of(family)).sum();
+        self.machines.iter().map(size).max().map_or(0, |bytes: usize| bytes as u64)
     }
 }
