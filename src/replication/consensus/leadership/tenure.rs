@@ -229,6 +229,7 @@ async fn wait_for_check(inner: &Inner, metrics: &mut watch::Receiver<Metrics>, i
 /// be elected again, with new replication tasks.
 async fn step_down(inner: &Inner, vote: Vote, reason: &str) {
     warn!(master = inner.id, %vote, reason, "stepping down as leader");
+    inner.followers.set_given_up(Some(vote));
     adopt_term(inner, vote.leader_id().get_term() + 1).await;
 }
 
@@ -243,6 +244,7 @@ fn is_only_voter(metrics: &Metrics) -> bool {
 
 /// Commits the first entry of a tenure and returns its fencing token.
 async fn begin(inner: &Inner, vote: Vote) -> Result<Token, End> {
+    inner.followers.set_given_up(None);
     let command = Command::lead(inner.replica.current().level(), inner.id, inner.incarnation);
     let payload = Payload::new(command).map_err(|error| {
         warn!(%error, "failed to encode the leader's first log entry");

@@ -16,7 +16,11 @@ const CHUNK_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The followers of this master in its latest term as the leader.
 #[derive(Default)]
-pub struct Followers(Mutex<Term>);
+pub struct Followers {
+    term: Mutex<Term>,
+    /// The vote that this master has given up. openraft learns of that only once the next vote is on disk.
+    given_up: Mutex<Option<Vote>>,
+}
 
 #[derive(Default)]
 struct Term {
@@ -96,12 +100,22 @@ impl Followers {
     /// Of the followers that are catching up from a snapshot: the lowest index after which one needs the log, and the
     /// size of its snapshot.
     pub fn catching_up(&self) -> Option<(u64, u64)> {
-        let term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
         let needs = |follower: &Follower| {
             let snapshot = follower.transfer(CATCH_UP_PAUSE_MAX)?;
             Some((snapshot.last_index.max(follower.acknowledged.map_or(0, |entry| entry.index)), snapshot.bytes))
         };
         term.followers.values().filter_map(needs).min()
+    }
+
+    /// Records that this master steps down as the leader with this vote, or with `None` that it begins a tenure.
+    pub fn set_given_up(&self, vote: Option<Vote>) {
+        *self.given_up.lock().unwrap_or_else(PoisonError::into_inner) = vote;
+    }
+
+    /// Whether this master has stepped down as the leader with this vote.
+    pub fn is_given_up(&self, vote: Vote) -> bool {
+        *self.given_up.lock().unwrap_or_else(PoisonError::into_inner) == Some(vote)
     }
 
     /// What is known of a follower.
@@ -116,7 +130,7 @@ impl Followers {
 
     /// Calls `work` with the follower; for an earlier term with one that is not kept.
     fn with<T>(&self, id: u64, vote: Vote, work: impl FnOnce(&mut Follower) -> T) -> T {
-        let mut term: MutexGuard<'_, Term> = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut term: MutexGuard<'_, Term> = self.term.lock().unwrap_or_else(PoisonError::into_inner);
         let number = vote.leader_id().get_term();
         if number > term.number {
             *term = Term { number, followers: HashMap::new() };
