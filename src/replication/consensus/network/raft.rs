@@ -32,6 +32,7 @@ use super::snapshot_sender::SnapshotSender;
 use crate::Member;
 use crate::counters::{Counters, count};
 use crate::integrity::Findings;
+use crate::leadership::election::adopt_term;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::Appended;
 use crate::rollback::{Mark, Monitor};
@@ -147,6 +148,17 @@ impl RaftPeer {
         self.network.followers.acknowledge(self.target, vote, last, asked);
         let mark = Mark { term: vote.leader_id().get_term(), committed: last.min(committed) };
         self.network.monitor.record_progress(self.target, mark);
+    }
+
+    /// Ends this master's leadership if the peer is in a later term, before openraft's replication task learns of that. The
+    /// task ends at once, and openraft's core fails fatally if it then still sends it a snapshot, as it does after a purge.
+    async fn yield_to(&self, own: Vote, other: Vote) {
+        let term = other.leader_id().get_term();
+        if term > own.leader_id().get_term()
+            && let Some(raft) = self.network.monitor.handles().map(|handles| handles.raft.clone())
+        {
+            adopt_term(&raft, term).await;
+        }
     }
 
     /// Begins to send the peer what it has lost. After a failure its next conflict begins another attempt.
@@ -292,7 +304,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
                 return Err(unavailable("the peer has lost entries that it acknowledged"));
             }
             AppendEntriesResponse::Conflict => self.acknowledge(vote, None, None, began),
-            AppendEntriesResponse::HigherVote(_) => {}
+            AppendEntriesResponse::HigherVote(other) => self.yield_to(vote, other).await,
         }
         Ok(answer)
     }
@@ -314,6 +326,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         if answer == vote {
             self.acknowledge(vote, last, last, Instant::now());
         }
+        self.yield_to(vote, answer).await;
         Ok(SnapshotResponse::new(answer))
     }
 
