@@ -26,7 +26,7 @@ use crate::counters::count;
 use crate::network::peer::Peer;
 use crate::network::{PreVote, Request, Response};
 use crate::quorum::is_quorum;
-use crate::types::{LogId, Metrics, NO_MASTER, Raft, Vote};
+use crate::types::{LogId, Metrics, NO_MASTER, Vote};
 
 /// Rounds of elections that a master leaves to others when it abstains.
 const ABSTAINED_ELECTIONS: u32 = 5;
@@ -112,7 +112,7 @@ pub async fn run(inner: Arc<Inner>) {
                 // A master with a newer term but an older log may have failed in an election; its term must not keep
                 // the others from leading.
                 PreVoteOutcome::Behind(term) => {
-                    adopt_term(&inner.raft, term).await;
+                    adopt_term(&inner, term).await;
                     pre_vote(&inner).await == PreVoteOutcome::Granted
                 }
             },
@@ -143,9 +143,9 @@ async fn restore_term(inner: &Inner) {
         (seen.current_term, seen.state)
     };
     if term < lost {
-        adopt_term(&inner.raft, lost).await;
+        adopt_term(inner, lost).await;
     } else if term == lost && state == ServerState::Leader {
-        adopt_term(&inner.raft, lost + 1).await;
+        adopt_term(inner, lost + 1).await;
     }
 }
 
@@ -234,9 +234,8 @@ async fn wait_for_outcome(inner: &Inner, until: Instant) -> bool {
 /// Adopts a term as a follower, by a vote for a master that does not exist. Candidates then use the next term; a leader
 /// that has won this one is followed all the same. Refused while an entry is being appended; the caller tries again
 /// later.
-pub async fn adopt_term(raft: &Raft, term: u64) {
-    let last = raft.data_metrics().borrow().last_log;
-    if let Err(error) = raft.vote(VoteRequest::new(Vote::new(term, NO_MASTER), last)).await {
+pub async fn adopt_term(inner: &Inner, term: u64) {
+    if let Err(error) = inner.raft.vote(VoteRequest::new(Vote::new(term, NO_MASTER), inner.last_log_id())).await {
         debug!(%error, "openraft has stopped");
     }
 }

@@ -230,7 +230,7 @@ async fn wait_for_check(inner: &Inner, metrics: &mut watch::Receiver<Metrics>, i
 async fn step_down(inner: &Inner, vote: Vote, reason: &str) {
     warn!(master = inner.id, %vote, reason, "stepping down as leader");
     inner.followers.set_given_up(Some(vote));
-    adopt_term(&inner.raft, vote.leader_id().get_term() + 1).await;
+    adopt_term(inner, vote.leader_id().get_term() + 1).await;
 }
 
 fn leads(metrics: &Metrics) -> Option<Vote> {

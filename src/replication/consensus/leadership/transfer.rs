@@ -65,7 +65,7 @@ pub async fn step_aside(inner: &Arc<Inner>, successor: Option<u64>) -> Result<()
             // the way.
             while own.is_some() && inner.tenure().map(|tenure| tenure.token) == own && !inner.stopping.is_stopping() {
                 let term = inner.raft.metrics().borrow().current_term;
-                adopt_term(&inner.raft, term + 1).await;
+                adopt_term(&inner, term + 1).await;
                 tokio::time::sleep(inner.timers.heartbeat).await;
             }
         }

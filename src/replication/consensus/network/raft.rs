@@ -17,7 +17,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::{CommittedLeaderId, RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
@@ -32,11 +32,10 @@ use super::snapshot_sender::SnapshotSender;
 use crate::Member;
 use crate::counters::{Counters, count};
 use crate::integrity::Findings;
-use crate::leadership::election::adopt_term;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::Appended;
 use crate::rollback::{Mark, Monitor};
-use crate::types::{LogId, TypeConfig, Vote};
+use crate::types::{LogId, NO_MASTER, TypeConfig, Vote};
 
 /// How long an append that only carries a commit index waits for the leader's own fsync of that entry.
 const OWN_SYNC_WAIT: Duration = Duration::from_millis(5);
@@ -150,14 +149,19 @@ impl RaftPeer {
         self.network.monitor.record_progress(self.target, mark);
     }
 
-    /// Ends this master's leadership if the peer is in a later term, before openraft's replication task learns of that. The
-    /// task ends at once, and openraft's core fails fatally if it then still sends it a snapshot, as it does after a purge.
+    /// Gives openraft's core the peer's vote of a later term, before the replication task does. That task then ends at
+    /// once, and a core that still leads fails fatally if it sends the task a snapshot, as it does after a purge. A leader
+    /// that is younger than the election timeout refuses, and learns of the vote from the task.
     async fn yield_to(&self, own: Vote, other: Vote) {
         let term = other.leader_id().get_term();
         if term > own.leader_id().get_term()
             && let Some(raft) = self.network.monitor.handles().map(|handles| handles.raft.clone())
         {
-            adopt_term(&raft, term).await;
+            let master = other.leader_id().voted_for().filter(|id| *id != self.network.id).unwrap_or(NO_MASTER);
+            // The response goes nowhere, and the log of a real candidate is still compared when it asks.
+            let last = LogId::new(CommittedLeaderId::new(term, master), 0);
+            // An error means that openraft has stopped.
+            let _ = raft.vote(VoteRequest::new(Vote::new(term, master), Some(last))).await;
         }
     }
 
@@ -369,7 +373,6 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
 #[cfg(test)]
 mod tests {
     use AppendEntriesResponse::{Conflict, PartialSuccess, Success};
-    use openraft::CommittedLeaderId;
 
     use super::*;
 
