@@ -50,7 +50,7 @@ pub async fn inflict(
         let needs_tables = kind == FileKind::Table && (attempt > 0 || fleet.files(host, kind)?.is_empty());
         if needs_tables || fleet.repairs(host)? >= REPAIRS_MAX {
             fleet.stop(host).await?;
-            fleet.clear_repairs(host)?;
+            fleet.delete_repair_record(host)?;
             fleet.launch(host)?;
             fleet.ready(host).await?;
         }

@@ -1,14 +1,14 @@
 //! The files and logs of masters: bits are flipped in them, and they record repairs.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use harness::Error;
 use rand::Rng;
 use rand::rngs::StdRng;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Fleet, name_of};
 
@@ -110,18 +110,7 @@ impl Fleet {
         Ok(self.repair_record(host)?.and_then(|record| record["repairs"].as_array().map(Vec::len)).unwrap_or(0))
     }
 
-    /// Clears the repairs that a stopped master has recorded, so that its next one is not postponed.
-    ///
-    /// # Errors
-    /// [`Error::System`] when its record cannot be changed.
-    pub fn clear_repairs(&self, host: usize) -> Result<(), Error> {
-        let Some(mut record) = self.repair_record(host)? else { return Ok(()) };
-        record["repairs"] = json!([]);
-        let write = |mut file: File| file.write_all(record.to_string().as_bytes()).and_then(|()| file.sync_all());
-        File::create(self.dir(host).join(REPAIR_FILE)).and_then(write).map_err(Error::system("clear the repairs"))
-    }
-
-    /// Deletes what a stopped master needs for its repair.
+    /// Deletes what a stopped master needs for its repair, and the count of its repairs.
     ///
     /// # Errors
     /// [`Error::System`] when it has no such file.
