@@ -79,6 +79,8 @@ impl World {
             _ => {}
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
+        // The time that the quorum's own leader needs for a snapshot, if it has had to send one.
+        let mut snapshot_time = 0;
         self.restore_append_limit();
         self.run_until(u64::MAX, |world| {
             if world.heal_quorum(&mut quorum, &order)? {
@@ -88,8 +90,11 @@ impl World {
             let waiting = probes.waiting(world, &quorum);
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
-            let is_late = now() > deadline
-                && now() > deadline + world.round_trips_to_copy_a_disk() * 2 * world.settings.link_delay
+            let purged = world.logs.disk(world.leader() as u64 + 1).purged;
+            if !is_led_from_outside && quorum.iter().any(|id| world.logs.disk(*id).last() < purged) {
+                snapshot_time = world.round_trips_to_copy_a_disk() * 2 * world.settings.link_delay;
+            }
+            let is_late = now() > deadline + snapshot_time
                 && (!is_led_from_outside || now() > deadline + 2 * world.time_to_copy_a_disk())
                 && !waiting.is_empty();
             if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
