@@ -45,7 +45,8 @@ pub fn serve(detail: Detail) -> io::Result<()> {
     std::thread::spawn(|| {
         let times = std::iter::repeat_with(|| (now(), std::thread::sleep(STEP_DEADLINE)).0);
         times.take_while(|before| *before != now()).for_each(drop);
-        eprintln!("the simulation made no progress at {} ms", plan_time());
+        // `eprintln!` would panic if the parent has died, and the run would go on for ever.
+        let _ = writeln!(io::stderr(), "the simulation made no progress at {} ms", plan_time());
         std::process::exit(1);
     });
     Ok(serde_json::to_writer(io::stdout(), &crate::run::run(&plan, detail))?)
