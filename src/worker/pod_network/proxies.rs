@@ -63,22 +63,7 @@ impl Backend<'_> {
             return Ok(Ended::Quiet);
         }
         tracing::debug!(address = %self.address, ?proxies, "delaying pod termination for direct clients");
-        tokio::time::sleep_until(began + WAIT_MIN).await;
-        if let Ok(quiet) = tokio::time::timeout_at(began + WAIT_MAX, self.until_quiet(&proxies)).await {
-            return quiet.map(|()| Ended::Quiet);
-        }
-        let exposed = exposed(view, &proxies);
-        if !exposed.is_empty() {
-            self.until_quiet(&exposed).await?;
-        }
-        Ok(if exposed == proxies { Ended::Quiet } else { Ended::InUse })
-    }
-
-    async fn until_quiet(&self, proxies: &BTreeSet<Ipv4Addr>) -> Result<(), Error> {
-        while is_in_use(&self.clients().await?, proxies) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        wait_until_quiet(began, &proxies, || exposed(view, &proxies), || self.clients()).await
     }
 
     /// The clients that have recently connected to the pod's own address.
@@ -110,6 +95,34 @@ impl Backend<'_> {
         let is_wanted = move |connection: &Connection| serves(&ports, connection.server.port());
         self.routed.router.clients(self.address, is_wanted, CLIENTS_MAX).await
     }
+}
+
+/// Polls the pod's `clients` until its proxies are quiet. After [`WAIT_MAX`] only the `exposed` ones count.
+async fn wait_until_quiet<F: Future<Output = Result<Vec<(Connection, Duration)>, Error>>>(
+    began: Instant,
+    proxies: &BTreeSet<Ipv4Addr>,
+    exposed: impl FnOnce() -> BTreeSet<Ipv4Addr>,
+    clients: impl Fn() -> F,
+) -> Result<Ended, Error> {
+    tokio::time::sleep_until(began + WAIT_MIN).await;
+    if let Ok(quiet) = tokio::time::timeout_at(began + WAIT_MAX, poll_until_quiet(proxies, &clients)).await {
+        return quiet.map(|()| Ended::Quiet);
+    }
+    let exposed = exposed();
+    if !exposed.is_empty() {
+        poll_until_quiet(&exposed, &clients).await?;
+    }
+    Ok(if exposed == *proxies { Ended::Quiet } else { Ended::InUse })
+}
+
+async fn poll_until_quiet<F: Future<Output = Result<Vec<(Connection, Duration)>, Error>>>(
+    proxies: &BTreeSet<Ipv4Addr>,
+    clients: impl Fn() -> F,
+) -> Result<(), Error> {
+    while is_in_use(&clients().await?, proxies) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// What a client of a pod is.
@@ -219,6 +232,25 @@ mod tests {
         };
         let clients = ["10.1.2.1", "10.1.2.2", "10.1.2.3", "10.1.2.4"].map(ip).into();
         assert_eq!(exposed(&view, &clients), ["10.1.2.1", "10.1.2.2"].map(ip).into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_exposed_proxy_that_keeps_sending_delays_a_pod_beyond_five_seconds() {
+        let (proxy, server) = (ip("10.1.2.7"), SocketAddrV4::new(ip("10.1.1.9"), 8080));
+        let (connection, proxies) = (Connection { client: SocketAddrV4::new(proxy, 40_000), server }, [proxy].into());
+        for (is_exposed, sends_for, expected) in [
+            (false, 0, (Ended::Quiet, 3_000)),
+            (false, 12, (Ended::InUse, 5_000)),
+            (true, 0, (Ended::Quiet, 3_000)),
+            (true, 12, (Ended::Quiet, 13_500)),
+        ] {
+            let began = Instant::now();
+            let last_sent = began + Duration::from_secs(sends_for);
+            let clients = || std::future::ready(Ok(vec![(connection, last_sent.elapsed())]));
+            let exposed = || is_exposed.then_some(proxy).into_iter().collect();
+            let ended = tokio::time::timeout(INGRESS_WAIT_MAX, wait_until_quiet(began, &proxies, exposed, clients));
+            assert_eq!((ended.await.unwrap().unwrap(), began.elapsed().as_millis()), expected, "{is_exposed}");
+        }
     }
 
     #[test]
