@@ -19,6 +19,8 @@ use crate::world::World;
 
 /// Interval in which masters store what they need for a repair, unless the members have changed.
 const STORE_EVERY: u64 = 3_000;
+/// For how long a master that is gone for good still disputes the state of the others.
+const DISPUTE_EXPIRY: u64 = 65_000;
 
 /// A master that was damaged, until it is refilled.
 pub struct Damaged {
@@ -104,13 +106,17 @@ impl World {
     pub fn watch_damage(&mut self) {
         self.store_last_known();
         let leader = self.leader();
+        let has_regained_entries = self.has_regained_entries();
         let Some(damaged) = &mut self.damaged else { return };
-        let differs = |own: Status| own.agreed_at.is_none() && own.members.iter().any(|other| other.state_differs);
-        damaged.was_disputed |= self.machines[leader].status().is_some_and(differs);
-        let is_refilled = damaged.is_emptied && self.rollback.is_none();
+        damaged.was_disputed |= self.machines[leader].status().is_some_and(is_disputed);
+        // It may never return to its term: that of an election of which no other master has heard.
+        let is_refilled = damaged.is_emptied && has_regained_entries;
         let is_retired = self.machines[damaged.master as usize - 1].is_retired;
         if is_refilled || is_retired {
             self.reached.extend((!is_retired).then_some(Path::Repair));
+            if damaged.by == Action::Diverge && !damaged.is_emptied {
+                self.disputed_until = now() + DISPUTE_EXPIRY;
+            }
             self.damaged = None;
             self.copies.iter_mut().for_each(|copies| copies.clear());
         }
@@ -128,12 +134,16 @@ impl World {
         Ok(())
     }
 
-    /// Ends a run that is stuck because the leader's state is disputed, and the master that could decide needs a snapshot.
+    /// Ends a run in which the leader's state is disputed, and no third master can decide without a snapshot.
     pub fn check_dispute(&mut self) -> Checked {
         let (leader, masters) = (self.leader(), self.usable());
-        let is_disputed = self.damaged.as_ref().is_some_and(|it| it.was_disputed && !it.is_emptied);
+        let was_disputed = self.damaged.as_ref().is_some_and(|it| it.was_disputed && !it.is_emptied);
         let purged = self.logs.disk(leader as u64 + 1).purged;
-        if is_disputed && masters.into_iter().any(|master| self.logs.disk(master).last() < purged) {
+        let are_two = self.masters().filter(|machine| !self.is_removed(machine.id)).count() == 2;
+        if was_disputed && are_two && self.machines[leader].status().is_some_and(is_disputed) {
+            return Err(Ending::Excused("two states differ, and there is no third master".into()));
+        }
+        if was_disputed && masters.into_iter().any(|master| self.logs.disk(master).last() < purged) {
             return Err(Ending::Excused("two states differ, and the third master needs a snapshot".into()));
         }
         Ok(())
@@ -158,6 +168,11 @@ impl World {
             }
         }
     }
+}
+
+/// Whether a master has seen a state that differs from its own, and no majority.
+fn is_disputed(own: Status) -> bool {
+    own.agreed_at.is_none() && own.members.iter().any(|other| other.state_differs)
 }
 
 /// The record of the last applied entry without its digest; `None` unless it has one.

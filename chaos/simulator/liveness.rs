@@ -86,13 +86,13 @@ impl World {
             if world.heal_quorum(&mut quorum, &order)? {
                 since = now();
             }
-            let deadline = since + QUORUM_DEADLINE;
+            let deadline = since.max(world.disputed_until) + QUORUM_DEADLINE;
             let waiting = probes.waiting(world, &quorum);
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
             let purged = world.logs.disk(world.leader() as u64 + 1).purged;
             if !is_led_from_outside && quorum.iter().any(|id| world.logs.disk(*id).last() < purged) {
-                snapshot_time = world.round_trips_to_copy_a_disk() * 2 * world.settings.link_delay;
+                snapshot_time = world.time_of_chunks();
             }
             let is_late = now() > deadline + snapshot_time
                 && (!is_led_from_outside || now() > deadline + 2 * world.time_to_copy_a_disk())
@@ -160,7 +160,8 @@ impl World {
         self.faults.healed.clear();
         self.apply_faults();
         self.clients.iter().for_each(|clients| clients.lock().are_stopped = true);
-        let deadline = CONVERGENCE_DEADLINE + 4 * self.time_to_copy_a_disk();
+        let deadline = CONVERGENCE_DEADLINE + 4 * self.time_to_copy_a_disk() + self.time_of_chunks();
+        let deadline = deadline + self.disputed_until.saturating_sub(now());
         let (mut probes, mut behind) = (Probes::default(), Vec::new());
         let has_converged = self.run_until(deadline, |world| {
             let members: BTreeSet<u64> =
@@ -200,6 +201,11 @@ impl World {
             _ => 0,
         });
         times.max().unwrap_or(0)
+    }
+
+    /// How long the round trips of a snapshot take on a link without faults.
+    fn time_of_chunks(&self) -> u64 {
+        self.round_trips_to_copy_a_disk() * 2 * self.settings.link_delay
     }
 
     /// In one round trip a link carries at most one chunk of a snapshot, or the buffer of a socket. Plans make both much

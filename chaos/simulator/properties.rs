@@ -5,6 +5,7 @@ use std::fmt;
 
 use consensus::MemberStatus;
 
+use crate::invariants::recovery;
 use crate::machine::Master;
 use crate::plan::{Property, Target};
 use crate::world::World;
@@ -68,6 +69,10 @@ impl World {
             Some(Value::Masters(members.iter().filter(|member| is_chosen(member)).map(|member| member.id).collect()))
         };
         let text = |text: Option<String>| Value::Text(text.unwrap_or_else(|| "none".into()));
+        let addresses = |address: fn(MemberStatus) -> Option<String>| {
+            let found: Vec<String> = machine.status()?.members.into_iter().filter_map(address).collect();
+            Some(text((!found.is_empty()).then(|| found.join(","))))
+        };
         Some(match property {
             Property::Role => Value::Text(format!("{:?}", machine.status()?.role).to_lowercase()),
             Property::Leader => Value::Masters(machine.status()?.leader.into_iter().collect()),
@@ -82,6 +87,9 @@ impl World {
                 members(&|member| if member.id == machine.id { own } else { member.rolled_back })?
             }
             Property::Differing => members(&|member| member.state_differs)?,
+            Property::Diverged => members(&|member| member.diverged)?,
+            Property::Addresses => addresses(|member| Some(member.peer))?,
+            Property::RefusedClones => addresses(|member| member.refused_clone)?,
             Property::Moved => members(&|member| member.moved_to.is_some())?,
             Property::Outdated => {
                 let own = machine.status()?.outdated_address.map(|_| machine.id);
@@ -91,6 +99,9 @@ impl World {
                 })?
             }
             Property::Revision => Value::Number(machine.with_master(|master| master.replica.shared().revision().0)?),
+            Property::StoredRevision => {
+                Value::Number(recovery::read(machine.disk().lock().durable()).ok()?.state.revision().0)
+            }
             Property::Lag => Value::Number(machine.status()?.members.iter().filter_map(|member| member.lag).max()?),
             Property::Installs => machine.with_master(|master| counter(master, "snapshots_installed"))??,
             Property::Pipelined => machine.with_master(|master| counter(master, "pipelined_appends"))??,

@@ -61,7 +61,7 @@ impl World {
         Ok(true)
     }
 
-    /// Replaces the content of a disk whose process has ended.
+    /// Restores a disk, and follows its master until it has regained what it lost.
     pub fn put_back(&mut self, number: usize, image: &Image, is_repair: bool) -> Checked {
         let master = self.machines[number].id;
         let applied = self.logs.applied.len() as u64 - 1;
@@ -76,8 +76,13 @@ impl World {
             is_reported: false,
             is_repair,
         });
+        self.restore_disk(number, image)
+    }
+
+    /// Replaces the content of a disk whose process has ended. No violation that follows from it is excused.
+    pub fn restore_disk(&mut self, number: usize, image: &Image) -> Checked {
         self.machines[number].disk().lock().restore(image);
-        self.logs.restore(master, image)?;
+        self.logs.restore(self.machines[number].id, image)?;
         // Later copies are of a history that has not happened.
         self.copies.iter_mut().for_each(|copies| copies.clear());
         Ok(())
@@ -100,6 +105,14 @@ impl World {
             trace::note(Some(machine.number), format_args!("is no longer behind its rollback"));
             self.rollback = None;
         }
+    }
+
+    /// Whether no master lacks entries that it has lost, or reports a rollback.
+    pub fn has_regained_entries(&mut self) -> bool {
+        self.rollback.as_ref().is_none_or(|rollback| {
+            let status = self.machines[rollback.master as usize - 1].status();
+            status.is_some_and(|own| !own.rolled_back) && self.logs.disk(rollback.master).last() >= rollback.last
+        })
     }
 
     /// Checks a durable write of a master, which had this vote and last entry before it.

@@ -12,7 +12,7 @@ use crate::disk::Image;
 use crate::expectations::{Probes, Totals, longest_outage};
 use crate::invariants::state::Reference;
 use crate::liveness::quorum_lost;
-use crate::machine::{CLUSTER, Machine};
+use crate::machine::{CLUSTER, Machine, Master};
 use crate::operator::Request;
 use crate::outcome::{Checked, Outcome, Path, ensure, violation};
 use crate::plan::Plan;
@@ -71,6 +71,11 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     let installs = std::mem::take(&mut world.script).installs;
     let (elections, outage) = ((world.logs.leaders.len() - terms) as u64, longest_outage(&clients.lock().history));
     let totals = Totals { elections, installs, outage };
+    if !plan.settings.checks_invariants() {
+        check_same_state(world)?;
+        collect_paths(world);
+        return totals.check(world, &plan.expectations);
+    }
 
     let liveness = world.check_quorum_serves().and_then(|()| world.check_convergence());
     if liveness.as_ref().is_err_and(|ending| *ending == quorum_lost()) {
@@ -126,6 +131,14 @@ fn check_safety(world: &World, clients: &Shared<Clients>) -> Checked {
     let mut history = std::mem::take(&mut clients.lock().history);
     history.watches.push(world.reference.watching.clone());
     check_history(&history)
+}
+
+/// Checks that the masters which still run have applied the same changes.
+fn check_same_state(world: &World) -> Checked {
+    let summary = |master: &Master| (master.replica.shared().revision(), master.replica.shared().chain());
+    let states: Vec<_> = world.machines.iter().filter_map(|machine| machine.with_master(summary)).collect();
+    ensure!(states.windows(2).all(|pair| pair[0] == pair[1]), "states-differ", "the masters end with {states:?}");
+    Ok(())
 }
 
 /// A log has at most two intervals between snapshots, and what is kept for a follower that gets a snapshot. Entries that

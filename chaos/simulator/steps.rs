@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consensus::Status;
+
 use crate::clients;
 use crate::disk::Image;
 use crate::faults::Fault;
 use crate::invariants::recovery;
 use crate::operator::Request;
-use crate::outcome::{Checked, Path};
+use crate::outcome::{Checked, Path, violation};
 use crate::plan::{Action, Moment, Step, Target};
 use crate::shared::{now, plan_time};
 use crate::trace;
@@ -20,6 +22,8 @@ pub struct Script {
     timed: Vec<(Step, Option<usize>)>,
     /// Those that wait for their trigger.
     armed: Vec<Step>,
+    /// What `copy-disk` has last copied of each machine.
+    copies: BTreeMap<usize, Image>,
     /// Whether faults end when their time is over.
     is_running: bool,
     /// Snapshots that were installed meanwhile.
@@ -150,6 +154,16 @@ impl World {
             Action::PowerCut => self.end_process(number, true)?,
             Action::Stop => machine.stop(),
             Action::RollBack => return self.roll_back(number, step.value),
+            Action::CopyDisk => {
+                self.script.copies.insert(number, machine.disk().lock().durable().without_cache());
+            }
+            Action::RestoreDisk => {
+                let image = self.script.copies.get(&number).map(Image::without_cache);
+                let image =
+                    image.ok_or_else(|| violation("simulator", "`restore-disk` needs an earlier `copy-disk`"))?;
+                self.end_process(number, true)?;
+                self.restore_disk(number, &image)?;
+            }
             // An operator waits for a join before doing any of these.
             Action::Move | Action::Clone | Action::Remove if is_joining => return Ok(false),
             // Nothing is promised about these.
@@ -189,7 +203,9 @@ impl World {
         let (id, name, image) = (original.id, original.name.clone(), original.disk().lock().durable().without_cache());
         let has_clone = self.machines.iter().any(|machine| is_clone(machine) && !machine.is_retired);
         if self.machines.len() < MACHINES_MAX && !has_clone {
-            self.must_detect_clone = self.faults.active.is_empty() && original.status().is_some();
+            // Until a new master has received the log, its disk does not say where it runs.
+            let is_member = |own: Status| own.members.iter().any(|member| member.id == id);
+            self.must_detect_clone = self.faults.active.is_empty() && original.status().is_some_and(is_member);
             let clone = self.add_machine(image);
             (clone.id, clone.name) = (id, name);
         }

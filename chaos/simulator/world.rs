@@ -58,6 +58,8 @@ pub struct World {
     pub reference: Reference,
     pub rollback: Option<Rollback>,
     pub damaged: Option<Damaged>,
+    /// Until then a retired master whose state differed may keep the leader from sending snapshots.
+    pub disputed_until: u64,
     /// Earlier contents of all disks with their times, if the plan rolls one back.
     pub copies: Option<VecDeque<(u64, Vec<Image>)>>,
     pub reached: BTreeSet<Path>,
@@ -90,6 +92,7 @@ impl World {
             reference: Reference::new(plan.settings.has_control_plane().then(Cluster::default)),
             rollback: None,
             damaged: None,
+            disputed_until: 0,
             copies: has(Action::RollBack).then(VecDeque::new),
             reached: BTreeSet::new(),
             random: random_stream(plan.settings.schedule, "world"),
@@ -251,6 +254,9 @@ impl World {
                     self.reach(moment, number);
                 }
                 disk::Event::Returned(mutations) => self.logs.record_return(id, &mutations)?,
+                disk::Event::Durable(mutations) if !self.settings.checks_invariants() => {
+                    self.logs.record_unchecked_write(id, &mutations)?;
+                }
                 disk::Event::Durable(mutations) => {
                     trace::hash((number, mutations.iter().map(|(_, mutation)| mutation.size()).sum::<usize>()));
                     let before = (self.logs.disk(id).vote, self.logs.disk(id).last());
@@ -269,6 +275,9 @@ impl World {
     }
 
     fn observe_master(&mut self, number: usize, has_started: bool) -> Checked {
+        if !self.settings.checks_invariants() {
+            return Ok(());
+        }
         let original = &self.machines[self.machines[number].id as usize - 1];
         let must_be_refused = self.must_detect_clone && !self.tries_both_addresses && original.process.is_some();
         let may_differ = self.may_differ(self.machines[number].id);
@@ -310,12 +319,15 @@ impl World {
     fn observe_exit(&mut self, number: usize, exit: Exit) -> Checked {
         let machine = &self.machines[number];
         trace::note(Some(number), format_args!("exits: {exit:?}"));
-        self.script.exits.insert(number, format!("{exit:?}"));
+        let reason = if let Exit::Halted(error) = &exit { format!("Halted({error})") } else { format!("{exit:?}") };
+        self.script.exits.insert(number, reason);
         let has_failed = machine.disk().lock().has_failed;
         let (is_expected, is_final) = match &exit {
             Exit::Stopped => (true, false),
             Exit::Failed(reason) => (has_failed && reason.contains(disk::INJECTED_ERROR), false),
             Exit::Removed => (self.is_removed(machine.id), true),
+            // Such a plan shows what happens when an operator insists on starting a clone.
+            Exit::Halted(_) if !self.settings.checks_invariants() => (true, !is_clone(machine)),
             Exit::Halted(error) => (is_clone(machine) && matches!(error, consensus::Error::Cloned(_)), true),
             Exit::Damaged(_) | Exit::Cleared(_) | Exit::NotRepaired => (self.is_damaged(machine.id), false),
         };

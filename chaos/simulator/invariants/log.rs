@@ -161,6 +161,14 @@ impl Logs {
         Ok(())
     }
 
+    /// Records a write that has become durable, in a run without invariants.
+    pub fn record_unchecked_write(&mut self, master: u64, mutations: &Mutations) -> Checked {
+        let disk = self.disks.entry(master).or_default();
+        mutations.iter().try_for_each(|(family, mutation)| disk.change(*family, mutation))?;
+        self.leaders.extend(disk.vote.won.then_some((disk.vote.term, disk.vote.master)));
+        Ok(())
+    }
+
     /// Records a write that has become durable.
     pub fn record_write(&mut self, master: u64, mutations: &Mutations) -> Checked {
         let machine = Some(master as usize - 1);

@@ -35,7 +35,8 @@ pub fn check(master: u64, image: &Image, reference: &Reference, committed: &[ins
     Ok(())
 }
 
-fn read(image: &Image) -> Result<Remains, consensus::Error> {
+/// What a rebuild finds on a disk.
+pub fn read(image: &Image) -> Result<Remains, consensus::Error> {
     Remains::read(&disk::open(&scratch_disk(image))?)
 }
 

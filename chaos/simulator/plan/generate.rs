@@ -259,8 +259,9 @@ mod tests {
             let moments: BTreeSet<Moment> = steps.iter().filter_map(|step| Some(step.trigger?.moment)).collect();
             (actions.len(), moments.len())
         };
-        assert_eq!(kinds(generate_with_nodes), (Action::ALL.len(), Moment::ALL.len()));
-        // All but the two for nodes.
-        assert_eq!(kinds(generate), (Action::ALL.len() - 2, Moment::ALL.len()));
+        // `copy-disk` and `restore-disk` are for handwritten plans.
+        assert_eq!(kinds(generate_with_nodes), (Action::ALL.len() - 2, Moment::ALL.len()));
+        // Also without the two for nodes.
+        assert_eq!(kinds(generate), (Action::ALL.len() - 4, Moment::ALL.len()));
     }
 }

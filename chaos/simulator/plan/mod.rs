@@ -86,6 +86,9 @@ pub struct Settings {
     pub sync_spread: u64,
     /// With 0, masters are not configured with the addresses to which the others may move.
     pub other_masters: u64,
+    /// With 0, the invariants of log and state are not checked, and the run ends with its steps. For plans that break
+    /// the assumptions of Raft on purpose.
+    pub invariants: u64,
     /// Nodes with agents. With any, the masters run registry, scheduler and controllers.
     pub nodes: u64,
     /// What each node offers, in thousandths of a core.
@@ -125,6 +128,7 @@ impl Default for Settings {
             sync_time: 2,
             sync_spread: 0,
             other_masters: 1,
+            invariants: 1,
             nodes: 0,
             node_cpu: 2_000,
             node_grace: 4_000,
@@ -146,6 +150,10 @@ impl Default for Settings {
 impl Settings {
     pub fn has_control_plane(&self) -> bool {
         self.nodes > 0
+    }
+
+    pub fn checks_invariants(&self) -> bool {
+        self.invariants > 0
     }
 
     pub fn limits(&self) -> consensus::Limits {
@@ -251,6 +259,8 @@ named! {
         HangDisk = "hang-disk",
         FailDisk = "fail-disk",
         RollBack = "roll-back",
+        CopyDisk = "copy-disk",
+        RestoreDisk = "restore-disk",
         DamageSnapshot = "damage-snapshot",
         LoseSnapshot = "lose-snapshot",
         LoseRow = "lose-row",
@@ -286,11 +296,11 @@ impl Action {
             Self::Idle => (0, None, true),
             // The value is the number of a node.
             Self::KillNode | Self::Drain => (0, Some(""), true),
-            Self::Clone | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
+            Self::Clone | Self::CopyDisk | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
             Self::LoseRow | Self::CorruptDisk | Self::Diverge => (1, None, false),
             Self::Remove | Self::Replace | Self::Recover => (1, None, false),
             Self::Kill | Self::PowerCut | Self::Stop | Self::Freeze | Self::PauseVm | Self::Move => (1, None, true),
-            Self::HangDisk | Self::FailDisk => (1, None, true),
+            Self::HangDisk | Self::FailDisk | Self::RestoreDisk => (1, None, true),
             Self::ClockAhead | Self::ClockBehind => (1, Some("s"), true),
             Self::SlowDisk | Self::RollBack => (1, Some("ms"), true),
             Self::WriteObject | Self::WriteEvent => (1, Some("kB"), false),

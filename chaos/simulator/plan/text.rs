@@ -38,6 +38,9 @@ impl Settings {
         if ![1, state::level::LEVEL.into()].contains(&settings.level) {
             return Err(format!("level must be 1 or {}", state::level::LEVEL));
         }
+        if !settings.checks_invariants() && (settings.clients, settings.nodes, settings.level) != (0, 0, 1) {
+            return Err("`invariants 0` needs an earlier `clients 0`, no nodes and level 1".into());
+        }
         if [
             socket_bytes,
             snapshot_every,

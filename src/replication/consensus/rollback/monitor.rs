@@ -303,12 +303,6 @@ impl Monitor {
         self.halt.subscribe()
     }
 
-    /// Whether the record is queued for the disk as it is now.
-    #[cfg(test)]
-    pub fn is_saved(&self) -> bool {
-        self.saved.try_lock().is_ok_and(|saved| *saved == self.ledger().record)
-    }
-
     /// The present position of this master; records its tenure on the way.
     fn position(&self, handles: &Handles) -> Position {
         let span = self.span();

@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Starts another master, which is not yet in the cluster.
-    pub fn add(&mut self) -> usize {
+    fn add(&mut self) -> usize {
         let id = self.nodes.len() as u64 + 1;
         let dir = self.folder.path().join(format!("m{id}"));
         let [port] = base::ports::for_process().unwrap();
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Starts another master and adds it to the cluster, through the last one.
-    pub fn join(&mut self) -> usize {
+    fn join(&mut self) {
         let through = self.nodes.len() - 1;
         let position = self.add();
         let (id, member) = (self.nodes[position].id, self.nodes[position].member());
@@ -96,7 +96,6 @@ impl Cluster {
             let member = member.clone();
             self.nodes[through].block_on(|node| async move { node.add_member(id, member).await.is_ok() })
         });
-        position
     }
 
     pub fn start(&mut self, position: usize) {
@@ -167,11 +166,6 @@ impl Cluster {
 
     pub fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.running.is_some())
-    }
-
-    pub fn voters(&self, position: usize) -> Vec<u64> {
-        let members = self.nodes[position].live().consensus.status().members;
-        members.iter().filter(|member| member.voter).map(|member| member.id).collect()
     }
 
     /// Waits until all running masters hold the same state, and checks that they do.

@@ -1,4 +1,4 @@
-//! Masters whose disk goes back in time or is damaged, and clones.
+//! Forged reports of rollbacks and clones, and damaged files. The simulator's plans cover real rollbacks and clones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use database::Storage;
 use testkit::until;
 
-use super::cluster::{Cluster, Node, key};
+use super::cluster::{Cluster, Node};
 use crate::network::message::Process;
 use crate::rollback::{Halt, Mark, Report};
-use crate::{Error, MemberStatus, Remains};
+use crate::{Error, MemberStatus};
 
 fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -28,23 +28,14 @@ fn copy_of(node: &Node) -> PathBuf {
     node.dir.with_extension("copy")
 }
 
-/// Copies the folder of a master, which is restarted for that.
-fn take_snapshot(cluster: &mut Cluster, position: usize) {
-    cluster.nodes[position].kill();
-    copy_folder(&cluster.nodes[position].dir, &copy_of(&cluster.nodes[position]));
-    cluster.start(position);
-}
-
 /// Puts the copy back, while the master does not run.
 fn restore(node: &Node) {
     fs::remove_dir_all(&node.dir).unwrap();
     copy_folder(&copy_of(node), &node.dir);
 }
 
-fn write(cluster: &Cluster, position: usize, name: &str, times: usize) {
-    for _ in 0..times {
-        until("a write is acknowledged", || cluster.nodes[position].write(name, "1"));
-    }
+fn write(cluster: &Cluster, name: &str) {
+    until("a write is acknowledged", || cluster.nodes[0].write(name, "1"));
 }
 
 /// What one master says of another one.
@@ -63,15 +54,6 @@ fn deliver(cluster: &Cluster, from: usize, to: usize, report: Report) {
     cluster.nodes[to].block_on(|node| async move { node.inner().monitor.receive(from, report).await });
 }
 
-/// Waits until `witness` has stored how far another master has come by now.
-fn wait_witnessed(cluster: &Cluster, witness: usize, other: usize) {
-    let applied = cluster.nodes[other].live().consensus.status().last_applied;
-    until("its progress is seen", || {
-        report(cluster, witness, other).seen.committed.is_some_and(|id| id.index >= applied)
-    });
-    until("its progress is stored", || cluster.nodes[witness].live().consensus.inner().monitor.is_saved());
-}
-
 fn halt_of(node: &Node) -> Option<Halt> {
     node.live().consensus.inner().monitor.halted().borrow().clone()
 }
@@ -86,50 +68,11 @@ fn assert_healthy(cluster: &Cluster, name: &str) {
     cluster.settle();
 }
 
-#[test]
-fn cluster_loses_no_write_when_two_of_three_masters_are_rolled_back() {
-    let mut cluster = Cluster::new(3);
-    for position in [0, 1] {
-        take_snapshot(&mut cluster, position);
-    }
-    write(&cluster, 2, "a", 3);
-    for position in [0, 1] {
-        assert_eq!(cluster.nodes[position].read("a"), Some("1".into()));
-        wait_witnessed(&cluster, 2, position);
-    }
-    for position in [0, 1] {
-        cluster.nodes[position].kill();
-    }
-    for position in [0, 1] {
-        restore(&cluster.nodes[position]);
-        cluster.start(position);
-    }
-    assert_healthy(&cluster, "a");
-}
-
-#[test]
-fn cluster_continues_from_the_newest_log_when_all_masters_are_rolled_back() {
-    let mut cluster = Cluster::new(3);
-    for position in 0..3 {
-        write(&cluster, position, &format!("before-{position}"), 1);
-        take_snapshot(&mut cluster, position);
-    }
-    write(&cluster, 0, "lost", 1);
-    for node in &mut cluster.nodes {
-        node.kill();
-        restore(node);
-    }
-    for position in (0..3).rev() {
-        cluster.start(position);
-    }
-    assert_healthy(&cluster, "before-2");
-}
-
 /// As after a resume with its memory: it leads, and is told of a term and an entry that it does not have.
 #[test]
 fn a_rolled_back_leader_gives_up_its_term() {
     let cluster = Cluster::new(3);
-    write(&cluster, 0, "a", 1);
+    write(&cluster, "a");
     for terms_ahead in [0, 5] {
         let mut positions = (0..3).cycle();
         let (leader, own) = until("a leader", || {
@@ -152,7 +95,7 @@ fn a_rolled_back_leader_gives_up_its_term() {
 #[test]
 fn different_entries_with_the_same_log_id_mark_a_master_as_diverged() {
     let cluster = Cluster::new(3);
-    write(&cluster, 0, "a", 1);
+    write(&cluster, "a");
     until("the difference is found", || {
         let mut forged = report(&cluster, 1, 0);
         forged.samples.iter_mut().flatten().for_each(|sample| sample.checksum ^= 1);
@@ -160,81 +103,6 @@ fn different_entries_with_the_same_log_id_mark_a_master_as_diverged() {
         view(&cluster, 0, 1).diverged
     });
     until("the other one is told", || view(&cluster, 1, 0).diverged);
-}
-
-#[test]
-fn diverged_master_with_the_only_copy_of_committed_entries_halts_and_keeps_them() {
-    // Few later writes leave the others behind it; after many, their logs no longer reach back to its entries.
-    for (snapshot_every, later) in [(10_000, 1), (20, 80)] {
-        let (a, b, c) = (0, 1, 2);
-        let mut cluster = Cluster::with_snapshots(3, snapshot_every);
-        cluster.nodes[c].kill();
-        take_snapshot(&mut cluster, b);
-        write(&cluster, a, "acknowledged", 8);
-        cluster.nodes[a].kill();
-        cluster.nodes[b].kill();
-        restore(&cluster.nodes[b]);
-        cluster.start(b);
-        cluster.start(c);
-        write(&cluster, b, "later", later);
-        cluster.start(a);
-        until("a stops", || halt_of(&cluster.nodes[a]));
-        let error = cluster.nodes[a].block_on(|node| async move { node.halted().await }).to_string();
-        assert!(error.contains("barque master rebuild --config FILE --lost m2 --lost m3"), "{error}");
-        until("the others know", || view(&cluster, b, a).diverged);
-        cluster.nodes[a].kill();
-        assert_healthy(&cluster, "later");
-        let state = Remains::read(&Storage::open(&cluster.nodes[a].dir).unwrap()).unwrap().state;
-        assert!(state.get(&key("acknowledged")).is_some() && state.get(&key("later")).is_none());
-    }
-}
-
-#[test]
-fn first_master_restored_to_before_the_joins_stops_no_other_master() {
-    let mut cluster = Cluster::new(1);
-    take_snapshot(&mut cluster, 0);
-    cluster.join();
-    cluster.join();
-    until("all vote", || {
-        (0..3).all(|position| {
-            cluster.voters(position).len() == 3 && !cluster.nodes[position].live().consensus.status().changing
-        })
-    });
-    cluster.nodes[0].kill();
-    write(&cluster, 1, "a", 1);
-    restore(&cluster.nodes[0]);
-    cluster.start(0);
-    // It elects itself at once, unless the others reach it first.
-    until("it stops or catches up", || {
-        halt_of(&cluster.nodes[0]).is_some() || cluster.nodes[0].live().replica.current().get(&key("a")).is_some()
-    });
-    cluster.nodes[0].kill();
-    assert_healthy(&cluster, "a");
-}
-
-#[test]
-fn cloned_master_cannot_start_until_the_original_has_stopped() {
-    for masters in [1, 3] {
-        let mut cluster = Cluster::new(masters);
-        write(&cluster, 0, "a", 1);
-        take_snapshot(&mut cluster, 0);
-        let clone = cluster.add();
-        cluster.nodes[clone].kill();
-        (cluster.nodes[clone].id, cluster.nodes[clone].dir) = (cluster.nodes[0].id, copy_of(&cluster.nodes[0]));
-        let (original, elsewhere) = (cluster.nodes[0].member().peer, cluster.nodes[clone].member().peer);
-        let refused = cluster.try_start(clone);
-        assert!(matches!(&refused, Err(Error::Cloned(reason)) if reason.contains(&original)), "{refused:?}");
-        for position in 0..clone {
-            until("all know of the clone", || view(&cluster, position, 0).refused_clone.as_ref() == Some(&elsewhere));
-            assert_eq!(view(&cluster, position, 0).peer, original);
-        }
-        assert_healthy(&cluster, "a");
-
-        cluster.nodes[0].kill();
-        cluster.start(clone);
-        until("it has moved", || view(&cluster, clone, 0).peer == elsewhere);
-        assert_healthy(&cluster, "a");
-    }
 }
 
 /// A clone with the configuration of the original does not look for it: the others refuse its connections.
