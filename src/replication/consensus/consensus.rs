@@ -188,7 +188,7 @@ impl Consensus {
             durability: Arc::clone(&durability),
             log: log.appended(),
             counters: Arc::clone(&counters),
-            backoff: options.timers.heartbeat,
+            heartbeat: options.timers.heartbeat,
             snapshot_chunk_bytes: options.limits.snapshot_chunk_bytes,
             append_deadline: options.timers.grace(),
             monitor: Arc::clone(&monitor),

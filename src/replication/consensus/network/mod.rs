@@ -4,6 +4,7 @@ pub mod followers;
 pub mod frame;
 pub mod handler;
 pub mod link;
+mod match_search;
 pub mod message;
 pub mod pace;
 pub mod peer;

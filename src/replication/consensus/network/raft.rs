@@ -17,12 +17,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{CommittedLeaderId, RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::{CommittedLeaderId, RPCTypes, RaftLogReader, RaftNetwork, RaftNetworkFactory, Snapshot};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::followers::Followers;
 use super::link::{CallError, PendingResponse};
+use super::match_search::MatchSearch;
 use super::message::{Request, Response};
 use super::pace::Pace;
 use super::peer::{Peer, Peers};
@@ -52,8 +53,8 @@ pub struct Network {
     pub durability: Arc<Durability>,
     pub log: Arc<Appended>,
     pub counters: Arc<Counters>,
-    /// Delay before an unreachable peer is tried again.
-    pub backoff: Duration,
+    /// Interval between heartbeats, and the delay before an unreachable peer is tried again.
+    pub heartbeat: Duration,
     pub snapshot_chunk_bytes: u64,
     /// Deadline for the response to an append.
     pub append_deadline: Duration,
@@ -74,6 +75,12 @@ pub struct RaftPeer {
     replicating: Option<Vote>,
     pipeline: Pipeline,
     pace: Pace,
+    /// `None` until openraft first asks to send entries.
+    search: Option<MatchSearch>,
+    /// The entry that the search last asked about. Retries for a peer that is down must not read the disk.
+    probed: Option<LogId>,
+    /// When the peer last responded to an append.
+    answered: Instant,
 }
 
 /// An append whose response is pending.
@@ -115,20 +122,45 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &Member) -> RaftPeer {
         let peer = self.peers.get(target, &node.peer);
         let (pipeline, pace) = (Pipeline::default(), Pace::default());
-        RaftPeer { network: self.clone(), target, peer, sent: None, replicating: None, pipeline, pace }
+        RaftPeer {
+            network: self.clone(),
+            target,
+            peer,
+            sent: None,
+            replicating: None,
+            pipeline,
+            pace,
+            search: None,
+            answered: Instant::now(),
+            probed: None,
+        }
     }
 }
 
 /// The error for a peer that openraft must not count, and tries again later.
 fn unavailable<E: std::error::Error>(reason: &str) -> Failure<E> {
-    RPCError::Unreachable(Unreachable::new(&std::io::Error::other(reason.to_owned())))
+    RPCError::Unreachable(unreachable(reason))
+}
+
+fn unreachable(reason: &str) -> Unreachable {
+    Unreachable::new(&std::io::Error::other(reason.to_owned()))
 }
 
 impl Network {
     /// Checks that a message with this vote may be sent to a peer (see `rollback`).
     pub fn check(&self, target: u64, vote: Vote) -> Result<(), &'static str> {
+        // The peer would take each message for a sign of a leader, and vote for no other.
+        if self.followers.is_given_up(vote) {
+            return Err("this master has stepped down");
+        }
         let may_send = !self.monitor.is_cut_off(target) && self.monitor.may_lead(vote.leader_id().get_term());
         if may_send { Ok(()) } else { Err("the peer has diverged, or this master was rolled back") }
+    }
+
+    /// `None` if the entry has been purged or cannot be read.
+    async fn log_id_at(&self, index: u64) -> Option<LogId> {
+        let entries = self.monitor.handles()?.log.clone().limited_get_log_entries(index, index + 1).await.ok()?;
+        entries.first().map(|entry| entry.log_id).filter(|id| id.index == index)
     }
 }
 
@@ -150,18 +182,22 @@ impl RaftPeer {
     }
 
     /// Gives openraft's core the peer's vote of a later term, before the replication task does. That task then ends at
-    /// once, and a core that still leads fails fatally if it sends the task a snapshot, as it does after a purge. A leader
-    /// that is younger than the election timeout refuses, and learns of the vote from the task.
-    async fn yield_to(&self, own: Vote, other: Vote) {
+    /// once, and a core that still leads fails fatally if it sends the task a snapshot, as it does after a purge.
+    ///
+    /// # Errors
+    /// A leader refuses while it is younger than the election timeout. The task must then try again, as if the response
+    /// had been lost.
+    async fn yield_to(&self, own: Vote, other: Vote) -> Result<(), Unreachable> {
         let term = other.leader_id().get_term();
-        if term > own.leader_id().get_term()
-            && let Some(raft) = self.network.monitor.handles().map(|handles| handles.raft.clone())
-        {
-            let master = other.leader_id().voted_for().filter(|id| *id != self.network.id).unwrap_or(NO_MASTER);
-            // The response goes nowhere, and the log of a real candidate is still compared when it asks.
-            let last = LogId::new(CommittedLeaderId::new(term, master), 0);
+        let handles = self.network.monitor.handles().filter(|_| term > own.leader_id().get_term());
+        let Some(raft) = handles.map(|handles| handles.raft.clone()) else { return Ok(()) };
+        let master = other.leader_id().voted_for().filter(|id| *id != self.network.id).unwrap_or(NO_MASTER);
+        // The response goes nowhere, and the log of a real candidate is still compared when it asks.
+        let last = LogId::new(CommittedLeaderId::new(term, master), 0);
+        match raft.vote(VoteRequest::new(Vote::new(term, master), Some(last))).await {
+            Ok(answer) if answer.vote == own => Err(unreachable("the peer is in a later term")),
             // An error means that openraft has stopped.
-            let _ = raft.vote(VoteRequest::new(Vote::new(term, master), Some(last))).await;
+            _ => Ok(()),
         }
     }
 
@@ -229,19 +265,56 @@ impl RaftPeer {
             None => Err(RPCError::Network(NetworkError::new(&super::frame::invalid("mismatched response")))),
         }
     }
-}
 
-impl RaftNetwork<TypeConfig> for RaftPeer {
-    async fn append_entries(
+    /// Answers an append without sending it, if the peer already has its first entry.
+    async fn skip_known_entries(
+        &mut self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<Option<AppendEntriesResponse<u64>>, Failure<RaftError<u64>>> {
+        let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return Ok(None) };
+        let (vote, leader_commit) = (rpc.vote, rpc.leader_commit);
+        let probe = |prev_log_id| AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit };
+        let acknowledged = |peer: &Self| peer.network.followers.get(peer.target, vote).acknowledged;
+        if self.search.is_none() {
+            self.probed = leader_commit.filter(|_| acknowledged(self).is_none());
+            self.search = Some(MatchSearch::new(self.probed.map(|entry| entry.index)));
+        }
+        while let Some(index) = self.search.and_then(|search| search.next(last.index)) {
+            if self.probed.is_none_or(|entry| entry.index != index) {
+                self.probed = self.network.log_id_at(index).await;
+            }
+            let Some(entry) = self.probed else { break };
+            let answer = self.append(probe(Some(entry))).await?;
+            if matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                return Ok(Some(answer));
+            }
+            self.search.iter_mut().for_each(|search| search.record(answer != AppendEntriesResponse::Conflict));
+        }
+        let known = acknowledged(self);
+        // A peer that is being refilled has lost what it acknowledged.
+        if known <= rpc.prev_log_id || self.check::<RaftError<u64>>(vote).is_err() {
+            return Ok(None);
+        }
+        // openraft reads all entries that are skipped, and sends no heartbeat meanwhile.
+        if self.answered.elapsed() >= self.network.heartbeat {
+            match self.append(probe(known)).await? {
+                AppendEntriesResponse::Success => self.network.followers.record_progress(self.target, vote),
+                answer => return Ok(Some(answer)),
+            }
+        }
+        Ok(Some(translate_response(AppendEntriesResponse::Success, known, Some(last))))
+    }
+
+    /// Sends an append, unless the pipeline or an abandoned append has done so, and records the response. Cancel safe.
+    async fn append(
         &mut self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
-        let (vote, prev, is_heartbeat, began) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty(), Instant::now());
-        self.check(vote).inspect_err(|_: &Failure<RaftError<u64>>| {
+        self.check(rpc.vote).inspect_err(|_: &Failure<RaftError<u64>>| {
             self.sent = None;
             self.pipeline.clear();
         })?;
+        let (vote, prev, is_heartbeat, began) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty(), Instant::now());
         let asked = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         if self.replicating != Some(vote) {
             self.pipeline.clear();
@@ -300,6 +373,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
             _ => None,
         };
         let answer = translate_response(self.answer(answer)?, last, asked);
+        self.answered = Instant::now();
         match answer {
             AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed, began),
             AppendEntriesResponse::PartialSuccess(part) => self.acknowledge(vote, part, committed, began),
@@ -308,9 +382,22 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
                 return Err(unavailable("the peer has lost entries that it acknowledged"));
             }
             AppendEntriesResponse::Conflict => self.acknowledge(vote, None, None, began),
-            AppendEntriesResponse::HigherVote(other) => self.yield_to(vote, other).await,
+            AppendEntriesResponse::HigherVote(other) => self.yield_to(vote, other).await?,
         }
         Ok(answer)
+    }
+}
+
+impl RaftNetwork<TypeConfig> for RaftPeer {
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
+        match self.skip_known_entries(&rpc).await? {
+            Some(answer) => Ok(answer),
+            None => self.append(rpc).await,
+        }
     }
 
     async fn full_snapshot(
@@ -326,11 +413,11 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
             sent = sender.send(snapshot) => sent,
             closed = cancel => return Err(closed.into()),
         };
-        let answer = sent.map_err(|reason| Unreachable::new(&std::io::Error::other(reason)))?;
+        let answer = sent.map_err(|reason| unreachable(&reason))?;
         if answer == vote {
             self.acknowledge(vote, last, last, Instant::now());
         }
-        self.yield_to(vote, answer).await;
+        self.yield_to(vote, answer).await?;
         Ok(SnapshotResponse::new(answer))
     }
 
@@ -361,7 +448,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     /// A peer that is not connected costs nothing to try, and must be found at once when it is back. One that refuses is
     /// sent its entries each time.
     fn backoff(&self) -> Backoff {
-        let (peer, shortest, mut refusals) = (Arc::downgrade(&self.peer), self.network.backoff, 0_u32);
+        let (peer, shortest, mut refusals) = (Arc::downgrade(&self.peer), self.network.heartbeat, 0_u32);
         Backoff::new(std::iter::repeat_with(move || {
             let is_connected = peer.upgrade().is_some_and(|peer| peer.connected_since().is_some());
             refusals = if is_connected { refusals.saturating_add(1) } else { 0 };

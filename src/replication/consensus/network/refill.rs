@@ -76,6 +76,7 @@ impl Refill<'_> {
     /// Whether the follower has `prev`, and has taken the entries. They name no commit index, so that it does not take
     /// itself for caught up too early.
     async fn append(&self, prev: Option<LogId>, entries: Vec<Entry>) -> Result<bool, Failure> {
+        self.sender.network.check(self.sender.target, self.sender.vote)?;
         let append = AppendEntriesRequest { vote: self.sender.vote, prev_log_id: prev, entries, leader_commit: None };
         let request = Request::AppendEntries(append);
         match self.sender.peer.send(&request, Instant::now() + APPEND_DEADLINE).await?.response().await? {

@@ -90,10 +90,6 @@ impl SnapshotSender<'_> {
         let (request, mut attempts) = (Request::InstallSnapshot(chunk), 1);
         loop {
             self.network.check(self.target, self.vote)?;
-            // The follower would take each chunk for a sign of a leader, and vote for no other.
-            if self.network.followers.is_given_up(self.vote) {
-                return Err("this master has stepped down".into());
-            }
             // The follower would side with this master, and the two would outvote one that may be right.
             if self.network.findings.is_disputed() {
                 return Err("the state of this master differs from that of another".into());
