@@ -4,8 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use tracing::info;
 
+use crate::Member;
 use crate::network::Peers;
 use crate::types::Raft;
 
@@ -18,18 +22,21 @@ pub async fn run(own: u64, raft: Raft, peers: Arc<Peers>, addresses: Vec<String>
     loop {
         tokio::time::sleep(SEARCH_EVERY).await;
         let members = raft.metrics().borrow().membership_config.clone();
-        for (id, member) in members.membership().nodes().filter(|(id, _)| **id != own) {
-            if peers.is_alive(*id) {
-                continue;
-            }
-            let tried = peers.moved_to(*id).unwrap_or_else(|| member.peer.clone());
-            for address in addresses.iter().filter(|address| **address != tried) {
-                if peers.reach(*id, address).await.is_ok() {
-                    info!(master = %member.name, %address, "found master at a new address");
-                    peers.moved(*id, address);
-                    break;
-                }
-            }
+        let silent = members.membership().nodes().filter(|(id, _)| **id != own && !peers.is_alive(**id));
+        join_all(silent.map(|(id, member)| look_for(&peers, *id, member, &addresses))).await;
+    }
+}
+
+/// Tries all addresses at once, because each one of a dead machine takes until its deadline.
+async fn look_for(peers: &Peers, id: u64, member: &Member, addresses: &[String]) {
+    let tried = peers.moved_to(id).unwrap_or_else(|| member.peer.clone());
+    let reach = |address| async move { peers.reach(id, address).await.map(|_| address) };
+    let mut attempts: FuturesUnordered<_> =
+        addresses.iter().map(String::as_str).filter(|address| *address != tried).map(reach).collect();
+    while let Some(attempt) = attempts.next().await {
+        if let Ok(address) = attempt {
+            info!(master = %member.name, %address, "found master at a new address");
+            return peers.moved(id, address);
         }
     }
 }
