@@ -342,8 +342,11 @@ async fn update_address(inner: &Inner, id: u64, from: &Member, to: Member) -> Re
         verify_address(inner, id, &to.peer).await?;
     }
     let _turn = inner.membership_change.lock().await;
-    if member_in_log(inner, id).as_ref() == Some(&to) {
-        return Ok(());
+    match member_in_log(inner, id) {
+        Some(known) if known == to => return Ok(()),
+        Some(_) => {}
+        // It was taken out while this change waited for its turn, and would be added again.
+        None => return Err(Error::Refused(removal::REMOVED.into())),
     }
     info!(id, name = %to.name, from = %from.peer, to = %to.peer, api = %to.api, "changing the address of a master");
     change(inner, ChangeMembers::SetNodes(BTreeMap::from([(id, to)]))).await
@@ -429,6 +432,10 @@ fn member_in_log(inner: &Inner, id: u64) -> Option<Member> {
 /// One membership change; the next one waits until it is applied here (see `durability`). Voters that are replaced are
 /// removed.
 async fn change(inner: &Inner, step: ChangeMembers<u64, Member>) -> Result<(), Error> {
+    // A leader that has completed its own removal stays in office for a moment, and openraft would take the change.
+    if member_in_log(inner, inner.id).is_none() {
+        return Err(Error::Unavailable("this master is no longer a member".into()));
+    }
     let changed = timeout(CHANGE_DEADLINE, inner.raft.change_membership(step, false)).await;
     match changed {
         Ok(Ok(_)) => Ok(()),
