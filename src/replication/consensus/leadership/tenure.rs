@@ -6,7 +6,8 @@
 //! own quorum and needs no lease, however slow it is.
 //!
 //! The index of the `Lead` entry is the fencing token. A leader also steps down when the followers make no progress
-//! towards that entry, and when it cannot apply what a quorum of followers has stored, because its own disk hangs.
+//! towards that entry, and when it cannot apply what a quorum of followers has stored, because its own disk hangs or is
+//! much slower than theirs.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -32,6 +33,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 const QUORUM_LOST_MAX: u32 = 4;
 /// Longest wait for the first entry of a tenure while no follower makes progress: well above several syncs of a slow disk.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(5);
+/// A write to the disk is slow from this fraction of the longest stall on.
+const SLOW_WRITE_DIVISOR: u32 = 8;
 
 /// Leadership, as far as this master can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,20 +66,26 @@ struct Stall {
     applied: u64,
     checked: Instant,
     time: Duration,
+    /// Time in which they were ahead during slow writes, less half of all other time. A disk that is always slow holds
+    /// them up as a hung one does, although no single write takes too long.
+    slow_time: Duration,
 }
 
 impl Stall {
     fn new(now: Instant) -> Self {
-        Self { applied: 0, checked: now, time: Duration::ZERO }
+        Self { applied: 0, checked: now, time: Duration::ZERO, slow_time: Duration::ZERO }
     }
 
     /// `stored` is the last entry that the followers have. Time in which this process did not run does not
     /// count.
-    fn update(&mut self, applied: u64, stored: Option<u64>, now: Instant) -> Duration {
+    fn update(&mut self, applied: u64, stored: Option<u64>, is_write_slow: bool, now: Instant) -> Duration {
         let passed = now.saturating_duration_since(self.checked).min(2 * CHECK_EVERY);
         let is_stuck = applied == self.applied && stored > Some(applied);
-        *self = Self { applied, checked: now, time: if is_stuck { self.time + passed } else { Duration::ZERO } };
-        self.time
+        let time = if is_stuck { self.time + passed } else { Duration::ZERO };
+        let slow_time =
+            if is_stuck && is_write_slow { self.slow_time + passed } else { self.slow_time.saturating_sub(passed / 2) };
+        *self = Self { applied, checked: now, time, slow_time };
+        time.max(slow_time)
     }
 
     /// Whether the others should go on without this leader. Once its disk is known to stall, one follower that is ahead
@@ -93,7 +102,8 @@ impl Stall {
             _ => reached_by_quorum(members.membership().get_joint_config(), acknowledged),
         };
         let applied = *inner.applied.borrow();
-        self.update(applied, stored, Instant::now()) >= inner.timers.stall()
+        let is_write_slow = inner.durability.write_time() >= inner.timers.stall() / SLOW_WRITE_DIVISOR;
+        self.update(applied, stored, is_write_slow, Instant::now()) >= inner.timers.stall()
     }
 }
 
@@ -352,11 +362,25 @@ mod tests {
     async fn stall_grows_only_while_the_followers_are_ahead_and_nothing_is_applied() {
         let start = Instant::now();
         let mut stall = Stall::new(start);
-        let mut at = |ms, applied, stored| stall.update(applied, stored, start + Duration::from_millis(ms)).as_millis();
+        let mut at =
+            |ms, applied, stored| stall.update(applied, stored, false, start + Duration::from_millis(ms)).as_millis();
         assert_eq!([at(50, 7, Some(7)), at(100, 7, Some(7))], [0, 0], "nothing to apply");
         assert_eq!(at(150, 7, None), 0, "without the leader there is no quorum");
         assert_eq!([at(200, 7, Some(8)), at(250, 7, Some(9))], [50, 100]);
         assert_eq!(at(9_000, 7, Some(9)), 200, "the process was frozen");
         assert_eq!(at(9_050, 8, Some(9)), 0);
+    }
+
+    #[tokio::test]
+    async fn slow_writes_add_up_across_entries_and_are_forgotten_half_as_fast() {
+        let start = Instant::now();
+        let mut stall = Stall::new(start);
+        let mut at = |ms, applied, stored, is_slow| {
+            stall.update(applied, Some(stored), is_slow, start + Duration::from_millis(ms)).as_millis()
+        };
+        assert_eq!([at(100, 0, 1, true), at(200, 0, 1, true), at(300, 1, 2, false)], [100, 200, 150]);
+        assert_eq!(at(400, 1, 2, true), 250);
+        assert_eq!(at(500, 2, 2, true), 200, "the followers are as slow");
+        assert_eq!([600, 700, 800, 900].map(|ms| at(ms, 2, 2, false)), [150, 100, 50, 0]);
     }
 }
