@@ -20,6 +20,8 @@ use crate::network::{Request, Response};
 const COMPARE_EVERY: Duration = Duration::from_millis(500);
 /// Comparisons in a row that a master must win: a restart or a new connection reaches the masters at different times.
 const COMPARISONS: u32 = 4;
+/// For how long a master that has interrupted a snapshot or a large request lets others finish. A snapshot renews it.
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The follower that is connected to the most voters, if those are a majority and more than the leader's. Each count
 /// includes the master itself. Pure.
@@ -30,18 +32,57 @@ fn better_leader(voters: usize, own: usize, followers: impl Iterator<Item = (u64
         .map(|(id, _)| id)
 }
 
+/// The voters, as the leader sees them.
+struct Links {
+    voters: BTreeSet<u64>,
+    connected: BTreeSet<u64>,
+    /// Those that are receiving a snapshot.
+    receivers: BTreeSet<u64>,
+    /// Those to which a large request is on its way.
+    busy: BTreeSet<u64>,
+}
+
+impl Links {
+    fn occupied(&self) -> BTreeSet<u64> {
+        &self.receivers | &self.busy
+    }
+}
+
+/// The count of connections that a successor must exceed, and the candidates; `None` if the leader stays. Pure.
+///
+/// A new leader would begin snapshots and large requests again. That is worth it if this one has no majority without
+/// their receivers, unless it `is_patient`: the data itself may be what saturates the link of each leader.
+fn contest(links: &Links, is_patient: bool) -> Option<(usize, BTreeSet<u64>)> {
+    let (Links { voters, connected, receivers, .. }, occupied) = (links, links.occupied());
+    let (free, unserved) = (connected.difference(&occupied).count(), &(voters - connected) - &occupied);
+    if !is_patient && !occupied.is_empty() && !unserved.is_empty() && 2 * free <= voters.len() {
+        // A successor with fewer connections would hand over again once the data has arrived.
+        return Some((free.max(connected.len().saturating_sub(1)), unserved));
+    }
+    (receivers.is_empty() && connected.len() < voters.len()).then(|| (connected.len(), voters.clone()))
+}
+
 /// Compares the connections of the leader with those of its followers, until it is dropped.
 pub async fn run(inner: Arc<Inner>) {
     let mut best: Option<(u64, u32)> = None;
+    let mut patient_until = Instant::now();
     loop {
         tokio::time::sleep(COMPARE_EVERY).await;
-        let winner = match inner.tenure() {
-            Some(tenure) => compare(&inner, &tenure).await,
-            None => None,
+        let Some(tenure) = inner.tenure() else {
+            best = None;
+            continue;
         };
+        let (links, is_patient) = (links(&inner, &tenure), Instant::now() < patient_until);
+        if is_patient && !links.receivers.is_empty() {
+            patient_until = Instant::now() + PATIENCE;
+        }
+        let winner = compare(&inner, &tenure, &links, is_patient).await;
         best = winner.map(|id| (id, 1 + best.filter(|(before, _)| *before == id).map_or(0, |(_, wins)| wins)));
         if let Some((successor, _)) = best.take_if(|(_, wins)| *wins >= COMPARISONS) {
             warn!(successor, connected = ?connected_voters(&inner), "transferring leadership to a master that is connected to more voters");
+            if !links.occupied().is_empty() {
+                patient_until = Instant::now() + PATIENCE;
+            }
             inner.abstain();
             if let Err(error) = transfer::step_aside(&inner, Some(successor)).await {
                 debug!(%error, "stepped down without a known successor");
@@ -56,21 +97,27 @@ pub fn connected_voters(inner: &Inner) -> BTreeSet<u64> {
     members.membership().voter_ids().filter(|id| *id == inner.id || inner.peers.is_well_connected(*id)).collect()
 }
 
-async fn compare(inner: &Inner, tenure: &Tenure) -> Option<u64> {
-    let members = inner.raft.metrics().borrow().membership_config.clone();
-    let (voters, own) = (members.membership().voter_ids().collect::<BTreeSet<u64>>(), connected_voters(inner).len());
-    // Pings wait behind the chunks, and a new leader would begin the snapshot again.
-    let is_sending_snapshot = voters.iter().any(|id| inner.followers.get(*id, tenure.vote).is_receiving_snapshot());
-    if own == voters.len() || is_sending_snapshot {
-        return None;
+fn links(inner: &Inner, tenure: &Tenure) -> Links {
+    let voters: BTreeSet<u64> = inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect();
+    let is_receiving = |id: &u64| inner.followers.get(*id, tenure.vote).is_receiving_snapshot();
+    let is_busy = |id: &u64| inner.peers.last_keepalive(*id).is_some_and(|at| at.elapsed() < inner.timers.grace());
+    Links {
+        connected: connected_voters(inner),
+        receivers: voters.iter().copied().filter(is_receiving).collect(),
+        busy: voters.iter().copied().filter(is_busy).collect(),
+        voters,
     }
+}
+
+async fn compare(inner: &Inner, tenure: &Tenure, links: &Links, is_patient: bool) -> Option<u64> {
+    let (own, candidates) = contest(links, is_patient)?;
     let last = inner.last_log_id().map_or(0, |last| last.index);
     let can_lead = |id: &u64| {
         let acknowledged = inner.followers.get(*id, tenure.vote).acknowledged;
         acknowledged.is_some_and(|entry| entry.index + LAG_MAX >= last) && !inner.monitor.condition(*id).rolled_back
     };
-    let voters = &voters;
-    let asked = voters.iter().copied().filter(can_lead).map(|id| async move {
+    let voters = &links.voters;
+    let asked = candidates.into_iter().filter(can_lead).map(|id| async move {
         // An older release would close the connection.
         let peer = inner.peer(id).filter(|peer| peer.features().is_some_and(|features| features.connectivity))?;
         match peer.call(&Request::ConnectedVoters, Instant::now() + inner.timers.grace()).await {
@@ -84,6 +131,21 @@ async fn compare(inner: &Inner, tenure: &Tenure) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn occupied_links_do_not_count_for_a_leader_without_a_majority_unless_it_is_patient() {
+        let contest = |connected: &[u64], receivers: &[u64], busy: &[u64], is_patient| {
+            let [connected, receivers, busy] = [connected, receivers, busy].map(|ids| ids.iter().copied().collect());
+            contest(&Links { voters: [1, 2, 3].into(), connected, receivers, busy }, is_patient)
+        };
+        assert_eq!(contest(&[1, 2, 3], &[], &[2, 3], false), None);
+        assert_eq!(contest(&[1, 2], &[], &[], false), Some((2, [1, 2, 3].into())));
+        assert_eq!(contest(&[1, 2], &[3], &[], false), None, "pings wait behind the chunks");
+        assert_eq!(contest(&[1, 3], &[3], &[], false), Some((1, [2].into())));
+        assert_eq!(contest(&[1, 3], &[], &[3], false), Some((1, [2].into())));
+        assert_eq!(contest(&[1, 3], &[3], &[], true), None);
+        assert_eq!(contest(&[1, 3], &[], &[3], true), Some((2, [1, 2, 3].into())));
+    }
 
     #[test]
     fn leadership_moves_only_to_a_master_with_more_connections_and_a_majority() {
