@@ -171,6 +171,7 @@ impl Consensus {
             writer.clone(),
             Arc::clone(&durability),
             applied.clone(),
+            monitor.save_before_vote(),
         );
         let caller = Caller {
             cluster: options.cluster.clone(),

@@ -86,6 +86,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             if let Err(reason) = inner.monitor.check_leader(from, vote, chunk.meta.last_log_id.into_iter()) {
                 return Response::Unavailable(reason.into());
             }
+            inner.monitor.record_progress(from, Mark { term: vote.leader_id().get_term(), committed: None });
             let answer = inner.raft.install_snapshot(chunk).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote == vote) {
                 inner.contact.record_message();

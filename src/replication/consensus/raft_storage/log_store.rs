@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use database::Storage;
+use futures::future::BoxFuture;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::{Notify, watch};
@@ -21,6 +22,9 @@ use crate::{Limits, codec};
 
 /// Memory of an entry beside its payload.
 const ENTRY_OVERHEAD: usize = 200;
+
+/// Queues the writes that must be on disk whenever the next vote is.
+pub type BeforeVote = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The log. Clones are readers of the same log.
 #[derive(Clone)]
@@ -40,6 +44,7 @@ pub struct LogStore {
     /// What this reader last read for replication. It serves one follower in one term, and reads the same again for each
     /// attempt while that follower is down.
     last_read: Vec<Entry>,
+    before_vote: BeforeVote,
 }
 
 /// The newest entries of the log, for readers that follow it. Does not keep the data folder open.
@@ -92,6 +97,7 @@ impl LogStore {
         writer: Writer,
         durability: Arc<Durability>,
         applied: watch::Receiver<u64>,
+        before_vote: BeforeVote,
     ) -> Self {
         Self {
             id,
@@ -104,6 +110,7 @@ impl LogStore {
             leads: None,
             applied,
             last_read: Vec::new(),
+            before_vote,
         }
     }
 
@@ -286,6 +293,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), DiskError> {
         let bytes = write_record("the vote", vote)?;
+        (self.before_vote)().await;
         self.writer.complete(|done| Job::Vote(bytes, done)).await?;
         let own = vote.is_committed() && vote.leader_id().voted_for() == Some(self.id);
         self.leads = own.then(|| vote.leader_id().get_term());

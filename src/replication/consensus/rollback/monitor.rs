@@ -15,9 +15,9 @@ use tracing::{info, warn};
 use super::ledger::{Condition, Ledger, Record};
 use super::record;
 use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
-use crate::raft_storage::log_store::LogStore;
+use crate::raft_storage::log_store::{BeforeVote, LogStore};
 use crate::raft_storage::writer::{Job, Writer};
-use crate::types::{LogId, NO_MASTER, Raft, Vote};
+use crate::types::{LogId, Raft, Vote};
 use crate::{Error, Options};
 
 /// Interval in which the record is stored if it has changed.
@@ -87,12 +87,21 @@ impl Monitor {
 
     /// Gives access to openraft, whose metrics must already show what is on disk.
     pub fn attach(&self, handles: &Arc<Handles>) {
-        // The record is not synced with the vote, so after a power cut only the vote may show how far its candidate came.
-        let vote = handles.raft.metrics().borrow().vote;
-        if let Some(candidate) = vote.leader_id().voted_for().filter(|id| ![self.id, NO_MASTER].contains(id)) {
-            self.record_progress(candidate, Mark { term: vote.leader_id().get_term(), committed: None });
-        }
         self.handles.get_or_init(|| Arc::downgrade(handles));
+    }
+
+    /// Lets the sync of each vote cover the record. After a power cut a voter must still know the terms of its
+    /// candidates, and a winner those of its voters: otherwise one that was rolled back could vote twice in a term.
+    pub fn save_before_vote(self: &Arc<Self>) -> BeforeVote {
+        let monitor = Arc::clone(self);
+        Arc::new(move || {
+            let monitor = Arc::clone(&monitor);
+            Box::pin(async move {
+                if let Some(handles) = monitor.handles() {
+                    monitor.save(&handles).await;
+                }
+            })
+        })
     }
 
     /// The handles; `None` once this master stops.

@@ -10,7 +10,7 @@ use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, StorageError};
 use super::cluster::PATIENCE;
 use crate::counters::Counters;
 use crate::raft_storage::durability::Durability;
-use crate::raft_storage::log_store::LogStore;
+use crate::raft_storage::log_store::{BeforeVote, LogStore};
 use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::state_machine::{Applied, StateMachine};
 use crate::raft_storage::writer::{Writer, WriterContext};
@@ -56,7 +56,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
         .unwrap();
         // The suite purges entries that it has not applied.
         let applied = tokio::sync::watch::channel(u64::MAX).1;
-        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, applied), machine))
+        let before_vote: BeforeVote = Arc::new(|| Box::pin(async {}));
+        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, applied, before_vote), machine))
     }
 }
 
