@@ -17,13 +17,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{CommittedLeaderId, RPCTypes, RaftLogReader, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::{CommittedLeaderId, RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::followers::Followers;
 use super::link::{CallError, PendingResponse};
-use super::match_search::MatchSearch;
+use super::match_search::Skipping;
 use super::message::{Request, Response};
 use super::pace::Pace;
 use super::peer::{Peer, Peers};
@@ -43,7 +43,7 @@ const OWN_SYNC_WAIT: Duration = Duration::from_millis(5);
 /// The delay before a peer that refuses appends is tried again doubles at most so often.
 const BACKOFF_DOUBLINGS: u32 = 3;
 
-type Failure<E> = RPCError<u64, Member, E>;
+pub(super) type Failure<E> = RPCError<u64, Member, E>;
 
 /// Gives openraft its connections.
 #[derive(Clone)]
@@ -66,8 +66,8 @@ pub struct Network {
 
 /// The connection to one peer, as openraft uses it.
 pub struct RaftPeer {
-    network: Network,
-    target: u64,
+    pub(super) network: Network,
+    pub(super) target: u64,
     peer: Arc<Peer>,
     /// The append whose response is pending.
     sent: Option<Sent>,
@@ -75,12 +75,7 @@ pub struct RaftPeer {
     replicating: Option<Vote>,
     pipeline: Pipeline,
     pace: Pace,
-    /// `None` until openraft first asks to send entries.
-    search: Option<MatchSearch>,
-    /// The entry that the search last asked about. Retries for a peer that is down must not read the disk.
-    probed: Option<LogId>,
-    /// When the peer last responded to an append.
-    answered: Instant,
+    pub(super) skipping: Skipping,
 }
 
 /// An append whose response is pending.
@@ -103,7 +98,7 @@ impl Sent {
 }
 
 /// Translates the response to an append that ended with `sent` for one that begins alike and ends with `asked`. Pure.
-fn translate_response(
+pub(super) fn translate_response(
     answer: AppendEntriesResponse<u64>,
     sent: Option<LogId>,
     asked: Option<LogId>,
@@ -130,9 +125,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             replicating: None,
             pipeline,
             pace,
-            search: None,
-            answered: Instant::now(),
-            probed: None,
+            skipping: Skipping::new(),
         }
     }
 }
@@ -156,17 +149,11 @@ impl Network {
         let may_send = !self.monitor.is_cut_off(target) && self.monitor.may_lead(vote.leader_id().get_term());
         if may_send { Ok(()) } else { Err("the peer has diverged, or this master was rolled back") }
     }
-
-    /// `None` if the entry has been purged or cannot be read.
-    async fn log_id_at(&self, index: u64) -> Option<LogId> {
-        let entries = self.monitor.handles()?.log.clone().limited_get_log_entries(index, index + 1).await.ok()?;
-        entries.first().map(|entry| entry.log_id).filter(|id| id.index == index)
-    }
 }
 
 impl RaftPeer {
     /// Checks that openraft may send a message with this vote.
-    fn check<E: std::error::Error>(&self, vote: Vote) -> Result<(), Failure<E>> {
+    pub(super) fn check<E: std::error::Error>(&self, vote: Vote) -> Result<(), Failure<E>> {
         self.network.check(self.target, vote).map_err(unavailable)?;
         if self.network.followers.get(self.target, vote).refilling {
             return Err(unavailable("lost entries are being resent to the peer"));
@@ -266,47 +253,8 @@ impl RaftPeer {
         }
     }
 
-    /// Answers an append without sending it, if the peer already has its first entry.
-    async fn skip_known_entries(
-        &mut self,
-        rpc: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<Option<AppendEntriesResponse<u64>>, Failure<RaftError<u64>>> {
-        let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return Ok(None) };
-        let (vote, leader_commit) = (rpc.vote, rpc.leader_commit);
-        let probe = |prev_log_id| AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit };
-        let acknowledged = |peer: &Self| peer.network.followers.get(peer.target, vote).acknowledged;
-        if self.search.is_none() {
-            self.probed = leader_commit.filter(|_| acknowledged(self).is_none());
-            self.search = Some(MatchSearch::new(self.probed.map(|entry| entry.index)));
-        }
-        while let Some(index) = self.search.and_then(|search| search.next(last.index)) {
-            if self.probed.is_none_or(|entry| entry.index != index) {
-                self.probed = self.network.log_id_at(index).await;
-            }
-            let Some(entry) = self.probed else { break };
-            let answer = self.append(probe(Some(entry))).await?;
-            if matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-                return Ok(Some(answer));
-            }
-            self.search.iter_mut().for_each(|search| search.record(answer != AppendEntriesResponse::Conflict));
-        }
-        let known = acknowledged(self);
-        // A peer that is being refilled has lost what it acknowledged.
-        if known <= rpc.prev_log_id || self.check::<RaftError<u64>>(vote).is_err() {
-            return Ok(None);
-        }
-        // openraft reads all entries that are skipped, and sends no heartbeat meanwhile.
-        if self.answered.elapsed() >= self.network.heartbeat {
-            match self.append(probe(known)).await? {
-                AppendEntriesResponse::Success => self.network.followers.record_progress(self.target, vote),
-                answer => return Ok(Some(answer)),
-            }
-        }
-        Ok(Some(translate_response(AppendEntriesResponse::Success, known, Some(last))))
-    }
-
     /// Sends an append, unless the pipeline or an abandoned append has done so, and records the response. Cancel safe.
-    async fn append(
+    pub(super) async fn append(
         &mut self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<u64>, Failure<RaftError<u64>>> {
@@ -373,7 +321,7 @@ impl RaftPeer {
             _ => None,
         };
         let answer = translate_response(self.answer(answer)?, last, asked);
-        self.answered = Instant::now();
+        self.skipping.record_response();
         match answer {
             AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed, began),
             AppendEntriesResponse::PartialSuccess(part) => self.acknowledge(vote, part, committed, began),

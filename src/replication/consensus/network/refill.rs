@@ -11,6 +11,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::RaftLogStorage;
 use tokio::time::Instant;
 
+use super::match_search::MatchSearch;
 use super::message::{Request, Response};
 use super::snapshot_sender::SnapshotSender;
 use crate::rollback::Handles;
@@ -49,14 +50,13 @@ impl Refill<'_> {
     /// none.
     async fn find_match(&self, target: LogId) -> Result<Option<LogId>, Failure> {
         let purged = self.handles.log.clone().get_log_state().await?.last_purged_log_id;
-        let mut back = 0_u64;
-        while let Some(index) = target.index.checked_sub(back).filter(|index| Some(*index) > purged.map(|id| id.index))
-        {
+        let mut search = MatchSearch::new(Some(target.index));
+        while let Some(index) = search.next(purged) {
             let candidate = self.read(index, index + 1).await?.first().map(|entry| entry.log_id);
             if self.append(candidate, Vec::new()).await? {
                 return Ok(candidate);
             }
-            back = 2 * back + 1;
+            search.record(false);
         }
         if self.append(purged, Vec::new()).await? { Ok(purged) } else { self.send_snapshot().await }
     }
