@@ -23,6 +23,30 @@ const COMPARISONS: u32 = 4;
 /// For how long a master that has interrupted a snapshot or a large request lets others finish. A snapshot renews it.
 const PATIENCE: Duration = Duration::from_secs(600);
 
+/// The time in which a leader does not interrupt snapshots and large requests. Pure: time is passed in.
+#[derive(Default)]
+struct Patience {
+    until: Option<Instant>,
+}
+
+impl Patience {
+    /// Whether it lasts. A snapshot that is under way renews it.
+    fn check(&mut self, links: &Links, now: Instant) -> bool {
+        let lasts = self.until.is_some_and(|until| now < until);
+        if lasts && !links.receivers.is_empty() {
+            self.until = Some(now + PATIENCE);
+        }
+        lasts
+    }
+
+    /// It begins if the transfer of leadership interrupts anything.
+    fn record_transfer(&mut self, links: &Links, now: Instant) {
+        if !links.occupied().is_empty() {
+            self.until = Some(now + PATIENCE);
+        }
+    }
+}
+
 /// The follower that is connected to the most voters, if those are a majority and more than the leader's. Each count
 /// includes the master itself. Pure.
 fn better_leader(voters: usize, own: usize, followers: impl Iterator<Item = (u64, usize)>) -> Option<u64> {
@@ -65,24 +89,20 @@ fn contest(links: &Links, is_patient: bool) -> Option<(usize, BTreeSet<u64>)> {
 /// Compares the connections of the leader with those of its followers, until it is dropped.
 pub async fn run(inner: Arc<Inner>) {
     let mut best: Option<(u64, u32)> = None;
-    let mut patient_until = Instant::now();
+    let mut patience = Patience::default();
     loop {
         tokio::time::sleep(COMPARE_EVERY).await;
         let Some(tenure) = inner.tenure() else {
             best = None;
             continue;
         };
-        let (links, is_patient) = (links(&inner, &tenure), Instant::now() < patient_until);
-        if is_patient && !links.receivers.is_empty() {
-            patient_until = Instant::now() + PATIENCE;
-        }
+        let links = links(&inner, &tenure);
+        let is_patient = patience.check(&links, Instant::now());
         let winner = compare(&inner, &tenure, &links, is_patient).await;
         best = winner.map(|id| (id, 1 + best.filter(|(before, _)| *before == id).map_or(0, |(_, wins)| wins)));
         if let Some((successor, _)) = best.take_if(|(_, wins)| *wins >= COMPARISONS) {
             warn!(successor, connected = ?connected_voters(&inner), "transferring leadership to a master that is connected to more voters");
-            if !links.occupied().is_empty() {
-                patient_until = Instant::now() + PATIENCE;
-            }
+            patience.record_transfer(&links, Instant::now());
             inner.abstain();
             if let Err(error) = transfer::step_aside(&inner, Some(successor)).await {
                 debug!(%error, "stepped down without a known successor");
@@ -145,6 +165,22 @@ mod tests {
         assert_eq!(contest(&[1, 3], &[], &[3], false), Some((1, [2].into())));
         assert_eq!(contest(&[1, 3], &[3], &[], true), None);
         assert_eq!(contest(&[1, 3], &[], &[3], true), Some((2, [1, 2, 3].into())));
+    }
+
+    #[test]
+    fn patience_begins_with_an_interruption_and_only_a_snapshot_renews_it() {
+        let links = |receivers: &[u64], busy: &[u64]| {
+            let [receivers, busy] = [receivers, busy].map(|ids| ids.iter().copied().collect());
+            Links { voters: [1, 2, 3].into(), connected: [1, 3].into(), receivers, busy }
+        };
+        let (idle, snapshot, request) = (links(&[], &[]), links(&[3], &[]), links(&[], &[3]));
+        let (start, mut patience) = (Instant::now(), Patience::default());
+        let after = |tenths| start + PATIENCE * tenths / 10;
+        patience.record_transfer(&idle, start);
+        assert!(!patience.check(&snapshot, after(1)) && !patience.check(&snapshot, after(2)));
+        patience.record_transfer(&request, after(2));
+        assert!(patience.check(&snapshot, after(11)) && patience.check(&request, after(20)));
+        assert!(!patience.check(&snapshot, after(21)));
     }
 
     #[test]
