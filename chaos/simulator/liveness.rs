@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::clients::write_event;
 use crate::machine::Machine;
 use crate::outcome::{Checked, Ending, ensure};
-use crate::plan::{Action, Settings};
+use crate::plan::Action;
 use crate::shared::{Shared, now};
 use crate::trace;
 use crate::world::World;
@@ -79,9 +79,7 @@ impl World {
             _ => {}
         }
         let (mut quorum, mut probes, mut since) = (BTreeSet::new(), Probes::default(), now());
-        // The time that the quorum's own leader needs for a snapshot, if it has had to send one.
-        let mut snapshot_time = 0;
-        self.restore_append_limit();
+        self.restore_message_limits();
         self.run_until(u64::MAX, |world| {
             if world.heal_quorum(&mut quorum, &order)? {
                 since = now();
@@ -90,11 +88,7 @@ impl World {
             let waiting = probes.waiting(world, &quorum);
             world.clients.iter().for_each(|clients| clients.lock().are_stopped |= now() > since + LOAD_TIME);
             let is_led_from_outside = !quorum.contains(&(world.leader() as u64 + 1));
-            let purged = world.logs.disk(world.leader() as u64 + 1).purged;
-            if !is_led_from_outside && quorum.iter().any(|id| world.logs.disk(*id).last() < purged) {
-                snapshot_time = world.time_of_chunks();
-            }
-            let is_late = now() > deadline + snapshot_time
+            let is_late = now() > deadline
                 && (!is_led_from_outside || now() > deadline + 2 * world.time_to_copy_a_disk())
                 && !waiting.is_empty();
             if is_late && is_led_from_outside && quorum.len() > 2 && world.does_any_quorum_serve(&mut probes)? {
@@ -109,14 +103,12 @@ impl World {
         Ok(())
     }
 
-    /// Plans shrink the entries in one append to as few as two. That is a fault too: a distant follower then needs a round
+    /// Plans shrink appends, snapshot chunks and socket buffers. That is a fault too: a distant follower then needs a round
     /// trip for every two entries that it lacks.
-    fn restore_append_limit(&mut self) {
-        let entries = Settings::default().append_entries;
-        self.settings.append_entries = entries;
-        for machine in &mut self.machines {
-            machine.set_append_entries(entries);
-        }
+    fn restore_message_limits(&mut self) {
+        self.settings.restore_message_limits();
+        self.network.lock().restore_buffers();
+        self.machines.iter_mut().for_each(Machine::restore_message_limits);
     }
 
     /// Heals masters in this order until they are a quorum, also after a membership change. Returns whether it healed
@@ -160,7 +152,7 @@ impl World {
         self.faults.healed.clear();
         self.apply_faults();
         self.clients.iter().for_each(|clients| clients.lock().are_stopped = true);
-        let deadline = CONVERGENCE_DEADLINE + 4 * self.time_to_copy_a_disk() + self.time_of_chunks();
+        let deadline = CONVERGENCE_DEADLINE + 4 * self.time_to_copy_a_disk();
         let deadline = deadline + self.disputed_until.saturating_sub(now());
         let (mut probes, mut behind) = (Probes::default(), Vec::new());
         let has_converged = self.run_until(deadline, |world| {
@@ -203,13 +195,7 @@ impl World {
         times.max().unwrap_or(0)
     }
 
-    /// How long the round trips of a snapshot take on a link without faults.
-    fn time_of_chunks(&self) -> u64 {
-        self.round_trips_to_copy_a_disk() * 2 * self.settings.link_delay
-    }
-
-    /// In one round trip a link carries at most one chunk of a snapshot, or the buffer of a socket. Plans make both much
-    /// smaller than they are in a master.
+    /// In one round trip a link carries at most one chunk of a snapshot, or the buffer of a socket.
     fn round_trips_to_copy_a_disk(&self) -> u64 {
         self.largest_disk_bytes() / self.settings.snapshot_chunk_bytes.min(self.settings.socket_bytes).max(1)
     }

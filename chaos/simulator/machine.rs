@@ -219,10 +219,10 @@ impl Machine {
         }
     }
 
-    /// Changes the limit of its master, and of its later processes.
-    pub fn set_append_entries(&mut self, entries: u64) {
-        self.settings.append_entries = entries;
-        self.with_master(|master| master.consensus.set_append_entries(entries));
+    /// Changes the limits of its master, and of its later processes.
+    pub fn restore_message_limits(&mut self) {
+        self.settings.restore_message_limits();
+        self.with_master(|master| master.consensus.set_message_limits(self.settings.limits()));
     }
 
     /// Runs one millisecond. Returns whether the master has started in it, or why the process has to end.
@@ -238,8 +238,8 @@ impl Machine {
         });
         let Reports { started, exit } = std::mem::take(&mut *process.reports.lock());
         exit.map_or(Ok(()), Err)?;
-        // The limit may have changed while it was starting.
-        started.iter().for_each(|master| master.consensus.set_append_entries(self.settings.append_entries));
+        // The limits may have changed while it was starting.
+        started.iter().for_each(|master| master.consensus.set_message_limits(self.settings.limits()));
         Ok(started.map(|master| process.master = Some(master)).is_some())
     }
 

@@ -60,6 +60,7 @@ pub struct Network {
     machines: BTreeMap<String, usize>,
     listeners: BTreeMap<String, Backlog>,
     without_power: BTreeSet<usize>,
+    are_buffers_restored: bool,
 }
 
 impl Network {
@@ -72,7 +73,20 @@ impl Network {
             machines: BTreeMap::new(),
             listeners: BTreeMap::new(),
             without_power: BTreeSet::new(),
+            are_buffers_restored: false,
         }
+    }
+
+    /// Gives sockets at least their default buffers. Those of a delayed link stay small: that is part of its fault.
+    pub fn restore_buffers(&mut self) {
+        self.are_buffers_restored = true;
+    }
+
+    fn buffer_bytes(&self, connection: &Connection) -> usize {
+        let [one, other] = connection.ends.each_ref().map(|end| end.machine);
+        let is_delayed = || self.condition(one, other).slower_by + self.condition(other, one).slower_by > 0;
+        let least = if self.are_buffers_restored && !is_delayed() { Settings::default().socket_bytes } else { 0 };
+        self.settings.socket_bytes.max(least) as usize
     }
 
     pub fn set_condition(&mut self, from: usize, to: usize, condition: Condition) {

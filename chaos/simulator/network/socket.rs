@@ -102,7 +102,7 @@ struct Socket {
 impl Socket {
     fn with<T>(&self, call: impl FnOnce(&mut Connection, usize) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         let mut network = self.network.lock();
-        let capacity = network.settings.socket_bytes as usize;
+        let capacity = network.connections.get(&self.number).map_or(0, |connection| network.buffer_bytes(connection));
         call(network.connections.get_mut(&self.number).ok_or(io::ErrorKind::NotConnected)?, capacity)
     }
 }

@@ -156,6 +156,11 @@ impl Settings {
         self.invariants > 0
     }
 
+    pub fn restore_message_limits(&mut self) {
+        let default = Self::default();
+        (self.append_entries, self.snapshot_chunk_bytes) = (default.append_entries, default.snapshot_chunk_bytes);
+    }
+
     pub fn limits(&self) -> consensus::Limits {
         consensus::Limits {
             snapshot_every: self.snapshot_every,

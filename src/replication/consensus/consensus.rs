@@ -62,6 +62,8 @@ pub struct Inner {
     pub incarnation: u128,
     pub timers: Timers,
     pub limits: Limits,
+    /// Begins as [`Limits::snapshot_chunk_bytes`].
+    pub snapshot_chunk_bytes: Arc<AtomicU64>,
     pub raft: Raft,
     pub peers: Arc<Peers>,
     pub followers: Arc<Followers>,
@@ -183,6 +185,7 @@ impl Consensus {
             monitor: Arc::clone(&monitor),
         };
         let (peers, followers) = (Peers::new(caller, scope.stopping()), Arc::<Followers>::default());
+        let snapshot_chunk_bytes = Arc::new(AtomicU64::new(options.limits.snapshot_chunk_bytes));
         let network = Network {
             id: options.id,
             peers: Arc::clone(&peers),
@@ -190,7 +193,7 @@ impl Consensus {
             log: log.appended(),
             counters: Arc::clone(&counters),
             heartbeat: options.timers.heartbeat,
-            snapshot_chunk_bytes: options.limits.snapshot_chunk_bytes,
+            snapshot_chunk_bytes: Arc::clone(&snapshot_chunk_bytes),
             append_deadline: options.timers.grace(),
             monitor: Arc::clone(&monitor),
             findings: Arc::clone(&findings),
@@ -219,6 +222,7 @@ impl Consensus {
             incarnation: options.incarnation,
             timers: options.timers,
             limits: options.limits,
+            snapshot_chunk_bytes,
             raft,
             peers,
             followers,
@@ -421,9 +425,11 @@ impl Consensus {
         membership::remove_member(&self.inner, id, record, deadline).await
     }
 
-    /// Changes [`Limits::append_entries`], up to its default. The simulator restores it before it checks liveness.
-    pub fn set_append_entries(&self, entries: u64) {
-        self.inner.monitor.handles().iter().for_each(|handles| handles.log.set_append_entries(entries));
+    /// Changes [`Limits::append_entries`], up to its default, and [`Limits::snapshot_chunk_bytes`]. The simulator
+    /// restores them before it checks liveness.
+    pub fn set_message_limits(&self, limits: Limits) {
+        self.inner.monitor.handles().iter().for_each(|handles| handles.log.set_append_entries(limits.append_entries));
+        self.inner.snapshot_chunk_bytes.store(limits.snapshot_chunk_bytes, Ordering::Relaxed);
     }
 
     /// Reports whether the disk of this master is nearly full; other masters learn it from the answers to their pings.

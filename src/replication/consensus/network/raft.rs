@@ -5,6 +5,7 @@
 //! abandoned append is still awaited, and used as the response to the next one.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use base::Stopping;
@@ -55,7 +56,7 @@ pub struct Network {
     pub counters: Arc<Counters>,
     /// Interval between heartbeats, and the delay before an unreachable peer is tried again.
     pub heartbeat: Duration,
-    pub snapshot_chunk_bytes: u64,
+    pub snapshot_chunk_bytes: Arc<AtomicU64>,
     /// Deadline for the response to an append.
     pub append_deadline: Duration,
     pub monitor: Arc<Monitor>,

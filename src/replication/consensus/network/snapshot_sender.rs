@@ -3,6 +3,7 @@
 //! The whole file is checked first, so that damage of this master's disk never reaches another one. That is done only
 //! once the follower has answered an empty chunk: a follower that is down must cost next to nothing.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Snapshot;
@@ -66,7 +67,7 @@ impl SnapshotSender<'_> {
         let mut offset = 0;
         // Votes of one term for different masters are not ordered.
         while offset < file.size() && vote.partial_cmp(&self.vote) != Some(std::cmp::Ordering::Greater) {
-            let length = self.network.snapshot_chunk_bytes.min(file.size() - offset);
+            let length = self.network.snapshot_chunk_bytes.load(Ordering::Relaxed).min(file.size() - offset);
             let mut data = vec![0; usize::try_from(length).map_err(|error| error.to_string())?];
             file.read_exact(&mut data).await.map_err(|error| format!("failed to read {file:?}: {error}"))?;
             vote = self.send_chunk(&meta, offset, data, offset + length == file.size()).await?;
