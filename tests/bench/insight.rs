@@ -26,8 +26,6 @@ const TABS: usize = 10;
 const BADGE_PAUSE: Duration = Duration::from_millis(500);
 /// How long the masters' CPU time is measured, with tabs and without.
 const WINDOW: Duration = Duration::from_secs(30);
-/// How long masters must be idle before their CPU time is measured.
-const IDLE_WINDOW: Duration = Duration::from_secs(3);
 const PLAN_DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
@@ -52,20 +50,10 @@ pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     }
     let site = Site::start(Cluster::for_failover(&program, SHAPE)?, program, arguments.pods)?;
     site.answers(arguments.runs)?;
-    runtime.block_on(idle_masters(&site.cluster))?;
+    runtime.block_on(usage::idle_masters(&site.cluster))?;
     site.tabs()?;
     site.new_leader(arguments.runs)?;
     runtime.block_on(site.failover(arguments.runs))
-}
-
-/// The process ids of the masters, once they are idle.
-async fn idle_masters(cluster: &Cluster) -> Result<Vec<i32>, Error> {
-    let pids: Vec<i32> = cluster.masters()?.iter().map(|master| master.pid).collect();
-    // The nodes report their pods' events for a while after the pods are ready.
-    if !usage::wait_until_idle(&pids, IDLE_WINDOW, PATIENCE).await {
-        return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
-    }
-    Ok(pids)
 }
 
 fn deployment(name: &str, image: &str, memory: &str) -> Value {

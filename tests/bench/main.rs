@@ -27,6 +27,7 @@ mod tracker;
 mod usage;
 mod volumes;
 mod watches;
+mod writes;
 
 use std::process::ExitCode;
 
@@ -59,6 +60,8 @@ struct Cli {
 enum What {
     /// Creates, updates, gets, lists and watches, beside Kubernetes and etcd
     Requests(With<requests::Arguments>),
+    /// The write throughput of two builds, in short turns
+    Writes(writes::Arguments),
     /// Pods bound per second, and their CPU and memory, as a cluster fills; beside Kubernetes
     Scheduling(With<scheduling::Arguments>),
     /// The scheduler's decision alone, without a cluster
@@ -127,6 +130,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         }
         Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
+        Some(What::Writes(arguments)) => writes::measure(arguments),
         Some(What::Eviction(arguments)) => eviction::measure(arguments),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Footprint(arguments)) => footprint::measure(arguments),

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use harness::{Cluster, Error};
 use tokio::time::{Instant, sleep};
 
 /// The unit of CPU times in `/proc`, which is the same on all Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;
 /// Processes that together use fewer cores than this are idle.
 const IDLE_CORES: f64 = 0.25;
+/// How long masters must be idle before their CPU time is measured.
+const IDLE_WINDOW: Duration = Duration::from_secs(3);
+const IDLE_DEADLINE: Duration = Duration::from_secs(300);
 
 /// The CPU time of these processes so far, in seconds.
 pub fn cpu_seconds(pids: &[i32]) -> f64 {
@@ -51,6 +55,16 @@ pub async fn wait_until_idle(pids: &[i32], window: Duration, limit: Duration) ->
         }
     }
     false
+}
+
+/// The process ids of the masters, once they are idle.
+pub async fn idle_masters(cluster: &Cluster) -> Result<Vec<i32>, Error> {
+    let pids: Vec<i32> = cluster.masters()?.iter().map(|master| master.pid).collect();
+    // The nodes report their pods' events for a while after the pods are ready.
+    if !wait_until_idle(&pids, IDLE_WINDOW, IDLE_DEADLINE).await {
+        return Err(Error::Answer("the masters did not become idle: measure while nothing else runs".into()));
+    }
+    Ok(pids)
 }
 
 fn read(pid: i32, file: &str) -> String {

@@ -176,6 +176,8 @@ fn benchmarks_run_and_report_at_a_tiny_size() {
         arguments.extend(["--alone", "--runs", "1", "--out", out.path().to_str().unwrap()]);
         run("bench", &arguments);
     }
+    let program = harness::program_beside("barque").unwrap();
+    run("bench", &["writes", "--beside", program.to_str().unwrap(), "--writes", "20", "--runs", "1"]);
     let tables = std::fs::read_to_string(out.path().join("tables.md")).unwrap();
     let rows =
         ["| watch ", "| create, 5 ms apart ", "| anti-affinity ", "## Leader failure", "nodes die", "| simulated "];
