@@ -103,8 +103,8 @@ impl World {
         Ok(())
     }
 
-    /// Plans shrink appends, snapshot chunks and socket buffers. That is a fault too: a distant follower then needs a round
-    /// trip for every two entries that it lacks.
+    /// Plans shrink appends, snapshot chunks and socket buffers. That is a fault too: a distant follower then needs
+    /// hundreds of round trips to catch up.
     fn restore_message_limits(&mut self) {
         self.settings.restore_message_limits();
         self.network.lock().restore_buffers();

@@ -17,7 +17,7 @@ use super::record;
 use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
 use crate::raft_storage::log_store::{BeforeVote, LogStore};
 use crate::raft_storage::writer::{Job, Writer};
-use crate::types::{LogId, Raft, Vote};
+use crate::types::{LogId, NO_MASTER, Raft, Vote};
 use crate::{Error, Options};
 
 /// Interval in which the record is stored if it has changed.
@@ -87,6 +87,11 @@ impl Monitor {
 
     /// Gives access to openraft, whose metrics must already show what is on disk.
     pub fn attach(&self, handles: &Arc<Handles>) {
+        // A vote that was learned from a response is stored already, so granting it later does not store the record.
+        let vote = handles.raft.metrics().borrow().vote;
+        if let Some(candidate) = vote.leader_id().voted_for().filter(|id| ![self.id, NO_MASTER].contains(id)) {
+            self.record_progress(candidate, Mark { term: vote.leader_id().get_term(), committed: None });
+        }
         self.handles.get_or_init(|| Arc::downgrade(handles));
     }
 
