@@ -1,4 +1,4 @@
-//! Makes the calls of probes. An answer is `ok`, the `Debug` text of an error, or what is wrong with a success.
+//! Makes the calls of probes. An answer is `ok`, the `Debug` text of an error, what is wrong with a success, or a list of nodes.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use objects::Key;
 use serde_json::json;
-use state::{Committed, Origin, RequestId, Token, Transaction};
-use store::Proposer;
+use state::{Committed, Origin, Precondition, RequestId, Revision, Token, Transaction};
+use store::usage::{NodeUsage, UsageReport, UsageRequest};
+use store::{NodeHeartbeat, Proposer, RouterProbes};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{NAMESPACE, put};
@@ -17,6 +18,10 @@ use crate::operator::{self, Request};
 use crate::plan::Call;
 use crate::shared::Shared;
 use crate::world::{MACHINES_MAX, World};
+
+/// The uid of the nodes that calls speak for.
+pub const NODE_UID: &str = "probe";
+const USAGE: NodeUsage = NodeUsage { timestamp_ms: 1, window_ms: 2, cpu_nanocores: 3, memory_bytes: 4 };
 
 /// The writes of all calls. Each creates an object of its own.
 #[derive(Default)]
@@ -48,11 +53,26 @@ impl World {
         let answered = answer.clone();
         let has_begun = self.machines[number].spawn(|master| async move {
             let deadline = Instant::now() + Duration::from_millis(time);
+            let (client, node) = (Origin::Client("probe".into()), format!("m{}", number + 1));
             let outcome = match call {
-                Call::Write => write(&master, number, Origin::Client("probe".into()), &writes, deadline).await,
+                Call::Write => write(&master, number, client, 0, &writes, deadline).await,
+                Call::WriteBytes(bytes) => write(&master, number, client, bytes, &writes, deadline).await,
                 Call::FencedWrite(token) => {
-                    write(&master, number, Origin::Leader(Token(token)), &writes, deadline).await
+                    write(&master, number, Origin::Leader(Token(token)), 0, &writes, deadline).await
                 }
+                Call::RepeatOf(id) => repeat(&master, (id as usize).saturating_sub(1), &writes, deadline).await,
+                Call::Recreate => recreate(&master, number, &writes, deadline).await,
+                Call::Compact(revision) => master.consensus.compact(Revision(revision)).await.map_err(text),
+                Call::Heartbeat => heartbeat(&master, node, deadline).await,
+                Call::Suspect => {
+                    master.liveness.suspect("silent");
+                    Ok(())
+                }
+                Call::RecordUsage => {
+                    let report = UsageReport { node, usage: Some(USAGE), pods: Vec::new() };
+                    master.consensus.usage(UsageRequest::Record(report), deadline).await.map(drop).map_err(text)
+                }
+                Call::ReadUsage => read_usage(&master, deadline).await,
                 Call::Repeat => repeat(&master, number, &writes, deadline).await,
                 Call::Read => read(&master, &writes, deadline).await,
                 Call::Transfer => transfer(&master, deadline).await,
@@ -79,6 +99,7 @@ async fn write(
     master: &Master,
     number: usize,
     origin: Origin,
+    bytes: u64,
     writes: &Shared<Writes>,
     deadline: Instant,
 ) -> Result<(), String> {
@@ -89,12 +110,13 @@ async fn write(
     };
     let key = Key::new("configmaps", NAMESPACE, &format!("call-{value}"));
     let is_fenced = matches!(origin, Origin::Leader(_));
+    let data = if bytes == 0 { json!({}) } else { json!({"filler": "x".repeat(bytes as usize)}) };
     let transaction = Transaction {
         id: RequestId(base::random::u128()),
         origin,
         at_ms: base::clock::millis().cast_unsigned(),
-        preconditions: Vec::new(),
-        changes: vec![put(key.clone(), "ConfigMap", value, ("data", json!({})))],
+        preconditions: vec![Precondition::Absent(key.clone())],
+        changes: vec![put(key.clone(), "ConfigMap", value, ("data", data))],
     };
     let outcome = master.consensus.propose(transaction.clone(), deadline).await;
     let mut writes = writes.lock();
@@ -110,6 +132,27 @@ async fn repeat(master: &Master, number: usize, writes: &Shared<Writes>, deadlin
     let (transaction, first) = writes.lock().last.get(&number).cloned().ok_or("there is no write to repeat")?;
     let second = master.consensus.propose(transaction, deadline).await.map_err(text)?;
     if second == first { Ok(()) } else { Err(format!("{second:?} in place of {first:?}")) }
+}
+
+async fn recreate(master: &Master, number: usize, writes: &Shared<Writes>, deadline: Instant) -> Result<(), String> {
+    let (last, _) = writes.lock().last.get(&number).cloned().ok_or("there is no write to repeat")?;
+    let transaction = Transaction { id: RequestId(base::random::u128()), ..last };
+    master.consensus.propose(transaction, deadline).await.map(drop).map_err(text)
+}
+
+/// Answers with the nodes to probe, if there are any.
+async fn heartbeat(master: &Master, node: String, deadline: Instant) -> Result<(), String> {
+    let heartbeat = NodeHeartbeat { node, uid: NODE_UID.into(), probes: Some(RouterProbes::default()) };
+    let to_probe = master.consensus.heartbeat(heartbeat, deadline).await.map_err(text)?;
+    if to_probe.is_empty() { Ok(()) } else { Err(to_probe.join(",")) }
+}
+
+/// Answers with the nodes that have the recorded usage.
+async fn read_usage(master: &Master, deadline: Instant) -> Result<(), String> {
+    let names: Vec<String> = (1..=MACHINES_MAX).map(|id| format!("m{id}")).collect();
+    let found = master.consensus.usage(UsageRequest::Nodes(names.clone()), deadline).await.map_err(text)?;
+    let recorded = names.into_iter().zip(found.nodes).filter(|(_, usage)| *usage == Some(USAGE));
+    Err(recorded.map(|(name, _)| name).collect::<Vec<_>>().join(","))
 }
 
 async fn read(master: &Master, writes: &Shared<Writes>, deadline: Instant) -> Result<(), String> {

@@ -33,6 +33,7 @@ pub struct Master {
     pub consensus: Arc<Consensus>,
     pub replica: Arc<Replica>,
     pub store: Store,
+    pub liveness: Arc<Liveness>,
     /// `None` in a run without nodes.
     pub registry: Option<Arc<Registry>>,
     pub leadership: watch::Receiver<Leadership>,
@@ -295,9 +296,10 @@ async fn run(
         consensus.initialize().await?;
     }
     let store = Store::new(Arc::clone(&replica), Arc::clone(&consensus) as Arc<dyn Proposer>);
-    let tenures = control.map(|control| control.start(&consensus, &store, liveness));
+    let tenures = control.map(|control| control.start(&consensus, &store, Arc::clone(&liveness)));
     reports.lock().started = Some(Master {
         store,
+        liveness,
         registry: tenures.as_ref().map(|tenures| Arc::clone(&tenures.registry)),
         replica,
         leadership: consensus.leadership(),

@@ -5,6 +5,7 @@ use std::fmt;
 
 use consensus::MemberStatus;
 
+use crate::calls::NODE_UID;
 use crate::invariants::recovery;
 use crate::machine::Master;
 use crate::plan::{Property, Target};
@@ -101,6 +102,11 @@ impl World {
             Property::Revision => Value::Number(machine.with_master(|master| master.replica.shared().revision().0)?),
             Property::StoredRevision => {
                 Value::Number(recovery::read(machine.disk().lock().durable()).ok()?.state.revision().0)
+            }
+            Property::Compacted => Value::Number(machine.with_master(|master| master.replica.shared().compacted().0)?),
+            Property::Heartbeats => {
+                let liveness = machine.with_master(|master| master.liveness.clone())?;
+                members(&|member| liveness.has_heartbeat(&format!("m{}", member.id), NODE_UID))?
             }
             Property::Lag => Value::Number(machine.status()?.members.iter().filter_map(|member| member.lag).max()?),
             Property::Installs => machine.with_master(|master| counter(master, "snapshots_installed"))??,

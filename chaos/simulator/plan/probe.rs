@@ -45,6 +45,8 @@ named! {
         Outdated = "outdated",
         Revision = "revision",
         StoredRevision = "stored-revision",
+        Compacted = "compacted",
+        Heartbeats = "heartbeats",
         Lag = "lag",
         Installs = "installs",
         Pipelined = "pipelined",
@@ -66,6 +68,22 @@ pub enum Call {
     FencedWrite(u64),
     /// Proposes the last acknowledged write of this master again, under the same request id.
     Repeat,
+    /// The same with that of another master.
+    RepeatOf(u64),
+    /// Creates the object of this master's last acknowledged write again, under a new request id.
+    Recreate,
+    /// Creates an object with this many bytes of data.
+    WriteBytes(u64),
+    /// Compacts the history up to this revision.
+    Compact(u64),
+    /// Sends the heartbeat of the node that has this master's name.
+    Heartbeat,
+    /// Lets the master ask all nodes to probe the node `silent`.
+    Suspect,
+    /// Reports the usage of the node that has this master's name.
+    RecordUsage,
+    /// Reads the usage of all such nodes.
+    ReadUsage,
     /// A linearizable read of all that calls have written.
     Read,
     /// Transfers leadership.

@@ -98,6 +98,14 @@ impl fmt::Display for Call {
             Self::Read => out.write_str("read"),
             Self::Transfer => out.write_str("transfer"),
             Self::Add { id, name } => write!(out, "add m{id} as m{name}"),
+            Self::RepeatOf(id) => write!(out, "repeat-of m{id}"),
+            Self::Recreate => out.write_str("recreate"),
+            Self::WriteBytes(bytes) => write!(out, "write-bytes {bytes}"),
+            Self::Compact(revision) => write!(out, "compact {revision}"),
+            Self::Heartbeat => out.write_str("heartbeat"),
+            Self::Suspect => out.write_str("suspect"),
+            Self::RecordUsage => out.write_str("record-usage"),
+            Self::ReadUsage => out.write_str("read-usage"),
             Self::Remove(id) => write!(out, "remove m{id}"),
             Self::RecordRemoval(id) => write!(out, "record-removal m{id}"),
         }
@@ -238,7 +246,8 @@ impl Words<'_> {
     }
 
     fn call(&mut self) -> Result<Call, String> {
-        const CALLS: &str = "write, fenced-write, repeat, read, transfer, add, remove, record-removal";
+        const CALLS: &str = "write, fenced-write, repeat, read, transfer, add, remove, record-removal, repeat-of, recreate, \
+    write-bytes, compact, heartbeat, suspect, record-usage, read-usage";
         match self.0.next().unwrap_or_default() {
             "write" => Ok(Call::Write),
             "fenced-write" => self.number("").map(Call::FencedWrite),
@@ -246,6 +255,14 @@ impl Words<'_> {
             "read" => Ok(Call::Read),
             "transfer" => Ok(Call::Transfer),
             "add" => Ok(Call::Add { id: self.id()?, name: self.require("as")?.id()? }),
+            "repeat-of" => self.id().map(Call::RepeatOf),
+            "recreate" => Ok(Call::Recreate),
+            "write-bytes" => self.number("").map(Call::WriteBytes),
+            "compact" => self.number("").map(Call::Compact),
+            "heartbeat" => Ok(Call::Heartbeat),
+            "suspect" => Ok(Call::Suspect),
+            "record-usage" => Ok(Call::RecordUsage),
+            "read-usage" => Ok(Call::ReadUsage),
             "remove" => self.id().map(Call::Remove),
             "record-removal" => self.id().map(Call::RecordRemoval),
             word => Err(format!("`{word}` is not one of: {CALLS}")),

@@ -9,8 +9,8 @@ use database::{Closed, Storage};
 use identity::{Authority, ReloadableCert, tls};
 use objects::{Key, Object, kind};
 use serde_json::json;
-use state::{Change, Committed, Origin, Precondition, RequestId, State, Transaction};
-use store::{Liveness, Proposer, Replica, Store};
+use state::{Change, Committed, Origin, RequestId, State, Transaction};
+use store::{Proposer, Replica, Store};
 
 pub use testkit::until as wait_until;
 use tokio::net::TcpListener;
@@ -44,7 +44,6 @@ pub struct Running {
     pub consensus: Arc<Consensus>,
     pub replica: Arc<Replica>,
     pub store: Store,
-    pub liveness: Arc<Liveness>,
     storage: Storage,
     closed: Closed,
     runtime: Runtime,
@@ -135,11 +134,11 @@ impl Cluster {
             announced: Arc::new(|_| Ok(())),
             fatal: Arc::new(move |reason| fatal.lock().unwrap().push(reason)),
         };
-        let (liveness, closed) = (Arc::new(Liveness::default()), storage.closed());
-        let (consensus, replica) = runtime.block_on(Consensus::start(options, storage, Arc::clone(&liveness)))?;
+        let closed = storage.closed();
+        let (consensus, replica) = runtime.block_on(Consensus::start(options, storage, Arc::default()))?;
         let storage = consensus.inner().monitor.handles().expect("it runs").log.storage();
         let store = Store::new(Arc::clone(&replica), Arc::clone(&consensus) as Arc<dyn Proposer>);
-        node.running = Some(Running { consensus, replica, store, liveness, storage, closed, runtime });
+        node.running = Some(Running { consensus, replica, store, storage, closed, runtime });
         Ok(())
     }
 
@@ -294,14 +293,12 @@ pub fn object(name: &str, data: &str) -> Arc<Object> {
 }
 
 pub fn put(id: u128, name: &str, data: &str) -> Transaction {
-    transaction(
-        id,
-        Origin::Client("test".into()),
-        Vec::new(),
-        vec![Change::Put { key: key(name), object: object(name, data) }],
-    )
-}
-
-pub fn transaction(id: u128, origin: Origin, preconditions: Vec<Precondition>, changes: Vec<Change>) -> Transaction {
-    Transaction { id: RequestId(id), origin, at_ms: 1, preconditions, changes }
+    let changes = vec![Change::Put { key: key(name), object: object(name, data) }];
+    Transaction {
+        id: RequestId(id),
+        origin: Origin::Client("test".into()),
+        at_ms: 1,
+        preconditions: Vec::new(),
+        changes,
+    }
 }
