@@ -24,7 +24,7 @@ use scenario::{
 #[derive(Debug, Parser)]
 #[command(name = "chaos")]
 struct Cli {
-    /// What to do; the pod network, failover leases, five minutes of campaign, rollouts and the planted faults when absent.
+    /// What to do; the pod network, failover leases, a campaign of all faults, rollouts and the planted faults when absent.
     #[command(subcommand)]
     what: Option<What>,
 }
@@ -52,6 +52,9 @@ enum What {
         /// Leave out the faults that take long, or whose deadlines a busy machine could miss
         #[arg(long)]
         quick: bool,
+        /// Go on after the minutes until all faults have come equally often
+        #[arg(long)]
+        complete_round: bool,
         /// Average pause of each client between two operations; longer ones let several campaigns share a machine
         #[arg(long, default_value_t = campaign::PAUSE_MS, value_parser = clap::value_parser!(u64).range(1..=1_000))]
         pause_ms: u64,
@@ -255,16 +258,17 @@ fn network(what: Option<&What>) -> Result<bool, Error> {
 /// Whether every invariant held.
 async fn run(what: Option<What>) -> Result<bool, Error> {
     let Some(what) = what else {
-        let held = campaign(&Plan::new(minutes_long(5.0), drawn(None))?).await?
+        let held = campaign(&Plan { completes_round: true, ..Plan::new(minutes_long(1.0), drawn(None))? }).await?
             & rollout(3).await?
             & planted(None, None, None).await?
             & scenario::api_address::run(1, "", true).await?;
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
-        What::Campaign { minutes, seed, masters, other, only, quick, pause_ms, report } => {
+        What::Campaign { minutes, seed, masters, other, only, quick, complete_round, pause_ms, report } => {
             let mut plan = Plan::new(minutes_long(*minutes), drawn(*seed))?;
             (plan.masters, plan.pause) = (usize::from(*masters), Duration::from_millis(*pause_ms));
+            plan.completes_round = *complete_round;
             plan.page.clone_from(report);
             plan.other = other.clone().map(Program::barque);
             plan.faults.retain(|fault| only.is_empty() || only.iter().any(|part| fault.to_string().contains(part)));
@@ -322,7 +326,8 @@ async fn busy(minutes: f64, loops: usize) -> Result<bool, Error> {
 async fn campaign(plan: &Plan) -> Result<bool, Error> {
     let build = std::process::Command::new(&plan.program.path).arg("version").output();
     let build = String::from_utf8_lossy(&build.map_err(Error::system("run barque"))?.stdout).into_owned();
-    eprintln!("A campaign of {} minutes, seed {}, with {}", plan.lasting.as_secs_f64() / 60.0, plan.seed, build.trim());
+    let (minutes, least) = (plan.lasting.as_secs_f64() / 60.0, if plan.completes_round { "at least " } else { "" });
+    eprintln!("A campaign of {least}{minutes} minutes, seed {}, with {}", plan.seed, build.trim());
     let page =
         plan.page.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("barque-campaign-{}.html", plan.seed)));
     // Before the minutes of the campaign are spent.

@@ -80,6 +80,8 @@ pub struct Plan {
     pub other: Option<Program>,
     /// The faults to draw from; all of them come once before one comes twice.
     pub faults: Vec<Fault>,
+    /// Faults go on beyond [`Self::lasting`] until all have come equally often.
+    pub completes_round: bool,
     /// The average pause of a client between two operations.
     pub pause: Duration,
     /// A planted fault.
@@ -106,6 +108,7 @@ impl Plan {
             program,
             other: None,
             faults: Fault::ALL.to_vec(),
+            completes_round: false,
             pause: Duration::from_millis(PAUSE_MS),
             flaw: None,
             verbose: true,
@@ -256,7 +259,7 @@ impl Campaign<'_> {
     /// One fault after the other, until the time is over, one of them ends the epoch, or the history shows a planted bug.
     async fn disturb(&mut self, traffic: &Traffic) -> Result<Option<(Fault, Remains)>, Error> {
         let Self { plan, fleet, random, began, hand, log, timeline, leaders, .. } = self;
-        while began.elapsed() < plan.lasting {
+        while began.elapsed() < plan.lasting || plan.completes_round && !hand.is_empty() {
             let Some(fault) = hand.pop() else {
                 *hand = faults::shuffled(&plan.faults, random);
                 continue;
