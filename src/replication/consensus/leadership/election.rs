@@ -149,11 +149,11 @@ async fn restore_term(inner: &Inner) {
     }
 }
 
-/// Probes a leader that has fallen silent, for as long as openraft runs.
+/// Probes a leader that has fallen silent or is sending a long message, for as long as openraft runs.
 pub async fn probe_leader(inner: Arc<Inner>) {
     loop {
         tokio::time::sleep(inner.timers.heartbeat).await;
-        if inner.contact.last_message().elapsed() < inner.timers.election_max / 2 {
+        if inner.contact.last_complete_message().elapsed() < inner.timers.election_max / 2 {
             continue;
         }
         let Some(leader) = inner.leader_connected() else { continue };
@@ -163,8 +163,10 @@ pub async fn probe_leader(inner: Arc<Inner>) {
         let request = Request::PreVote(PreVote { term: 0, last_log_id: None });
         match leader.call(&request, asked + inner.timers.election_max).await {
             Ok(Response::PreVote(_, term)) if term <= known => inner.contact.record_probe(asked),
-            // Not when a newer leader was heard from meanwhile.
-            Ok(Response::PreVote(..)) if inner.contact.last_message() < asked => inner.contact.record_loss(),
+            // Not when a newer leader was heard from meanwhile. A master whose disk hangs refuses the probe.
+            Ok(Response::PreVote(..) | Response::Unavailable(_)) if inner.contact.last_complete_message() < asked => {
+                inner.contact.record_loss();
+            }
             _ => {}
         }
     }
@@ -202,11 +204,12 @@ impl Inner {
         Some(self.durability.write_time()).filter(|time| *time >= self.timers.stall())
     }
 
-    /// A large append takes longer on a slow link than the election timeout, and the heartbeats wait behind it.
+    /// A large append takes longer on a slow link than the election timeout, and the heartbeats wait behind it. The
+    /// kernel goes on sending it for a process that is frozen or has ended, to which this master has no connection.
     pub fn record_long_frame(&self, from: u64) {
         let leader = self.raft.metrics().borrow().current_leader;
-        if leader == Some(from) {
-            self.contact.record_message();
+        if leader == Some(from) && self.peer(from).is_some_and(|peer| peer.connected_since().is_some()) {
+            self.contact.record_part();
         }
     }
 

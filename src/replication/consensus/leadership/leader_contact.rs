@@ -18,8 +18,10 @@ pub struct LeaderContact {
 
 #[derive(Debug, Clone, Copy)]
 struct Last {
-    /// Last message of a leader.
+    /// Last message of a leader, or part of a long one.
     heard: Instant,
+    /// Last complete one.
+    complete: Instant,
     /// Time from which on its silence counts.
     counts: Instant,
     /// The leader is known to have lost leadership, so nothing extends the silence.
@@ -31,7 +33,7 @@ impl LeaderContact {
     pub fn new(grace: Duration) -> Self {
         let now = Instant::now();
         Self {
-            last: Mutex::new(Last { heard: now, counts: now, lost: false }),
+            last: Mutex::new(Last { heard: now, complete: now, counts: now, lost: false }),
             grace,
             pre_voting: AtomicBool::new(false),
             abstains_until: Mutex::new(now),
@@ -41,7 +43,15 @@ impl LeaderContact {
     /// Records a message of a leader, or a vote given to a candidate.
     pub fn record_message(&self) {
         let now = Instant::now();
-        *self.last() = Last { heard: now, counts: now, lost: false };
+        *self.last() = Last { heard: now, complete: now, counts: now, lost: false };
+    }
+
+    /// Records that a long message is arriving. It may have left a master that no longer leads.
+    pub fn record_part(&self) {
+        let (mut last, now) = (self.last(), Instant::now());
+        if !last.lost {
+            (last.heard, last.counts) = (now, now);
+        }
     }
 
     /// Records that the leader answered a probe at this time, though it sends no heartbeats: its processors may be
@@ -67,7 +77,12 @@ impl LeaderContact {
         }
     }
 
-    /// Time of the last message of a leader.
+    /// Time of the last complete message of a leader.
+    pub fn last_complete_message(&self) -> Instant {
+        self.last().complete
+    }
+
+    /// Time of the last message of a leader, or of the last part of a long one.
     pub fn last_message(&self) -> Instant {
         self.last().heard
     }
@@ -137,8 +152,12 @@ mod tests {
         contact.record_loss();
         contact.record_pause(ms(100));
         contact.record_probe(Instant::now());
+        contact.record_part();
         assert_eq!(silence(), ms(2_300), "nothing extends the silence after the loss of leadership");
         contact.record_message();
         assert_eq!((contact.last_message(), silence()), (Instant::now(), ms(0)));
+        tokio::time::advance(ms(5_000)).await;
+        contact.record_part();
+        assert_eq!((contact.last_complete_message().elapsed(), silence()), (ms(5_000), ms(0)));
     }
 }
