@@ -158,7 +158,8 @@ impl Settings {
 
     pub fn restore_message_limits(&mut self) {
         let default = Self::default();
-        (self.append_entries, self.snapshot_chunk_bytes) = (default.append_entries, default.snapshot_chunk_bytes);
+        (self.append_entries, self.append_bytes) = (default.append_entries, default.append_bytes);
+        self.snapshot_chunk_bytes = default.snapshot_chunk_bytes;
     }
 
     pub fn limits(&self) -> consensus::Limits {

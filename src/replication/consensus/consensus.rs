@@ -425,10 +425,10 @@ impl Consensus {
         membership::remove_member(&self.inner, id, record, deadline).await
     }
 
-    /// Changes [`Limits::append_entries`], up to its default, and [`Limits::snapshot_chunk_bytes`]. The simulator
-    /// restores them before it checks liveness.
+    /// Changes [`Limits::append_entries`], up to its default, [`Limits::append_bytes`] and
+    /// [`Limits::snapshot_chunk_bytes`]. The simulator restores them before it checks liveness.
     pub fn set_message_limits(&self, limits: Limits) {
-        self.inner.monitor.handles().iter().for_each(|handles| handles.log.set_append_entries(limits.append_entries));
+        self.inner.monitor.handles().iter().for_each(|handles| handles.log.set_append_limits(limits));
         self.inner.snapshot_chunk_bytes.store(limits.snapshot_chunk_bytes, Ordering::Relaxed);
     }
 

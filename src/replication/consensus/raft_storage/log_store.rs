@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use database::Storage;
@@ -33,6 +33,8 @@ pub struct LogStore {
     limits: Limits,
     /// Begins as [`Limits::append_entries`].
     append_entries: Arc<AtomicU64>,
+    /// Begins as [`Limits::append_bytes`].
+    append_bytes: Arc<AtomicUsize>,
     storage: Storage,
     writer: Writer,
     durability: Arc<Durability>,
@@ -103,6 +105,7 @@ impl LogStore {
             id,
             limits,
             append_entries: Arc::new(limits.append_entries.into()),
+            append_bytes: Arc::new(limits.append_bytes.into()),
             storage,
             writer,
             durability,
@@ -119,9 +122,10 @@ impl LogStore {
         self.storage.clone()
     }
 
-    /// Changes [`Limits::append_entries`] for all readers.
-    pub fn set_append_entries(&self, entries: u64) {
-        self.append_entries.store(entries.max(1), Ordering::Relaxed);
+    /// Changes [`Limits::append_entries`] and [`Limits::append_bytes`] for all readers.
+    pub fn set_append_limits(&self, limits: Limits) {
+        self.append_entries.store(limits.append_entries.max(1), Ordering::Relaxed);
+        self.append_bytes.store(limits.append_bytes, Ordering::Relaxed);
     }
 
     /// The newest entries.
@@ -259,7 +263,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let end = end.min(start.saturating_add(self.append_entries.load(Ordering::Relaxed)));
         let is_same = self.last_read.first().zip(self.last_read.last());
         if !is_same.is_some_and(|(first, last)| first.log_id.index == start && last.log_id.index < end) {
-            self.last_read = self.read(start..end, self.limits.append_bytes).await?;
+            self.last_read = self.read(start..end, self.append_bytes.load(Ordering::Relaxed)).await?;
         }
         Ok(self.last_read.clone())
     }
