@@ -258,7 +258,7 @@ fn network(what: Option<&What>) -> Result<bool, Error> {
 /// Whether every invariant held.
 async fn run(what: Option<What>) -> Result<bool, Error> {
     let Some(what) = what else {
-        let held = campaign(&Plan { completes_round: true, ..Plan::new(minutes_long(1.0), drawn(None))? }).await?
+        let held = campaign(&Plan { completes_round: true, ..Plan::new(minutes_long(2.0), drawn(None))? }).await?
             & rollout(3).await?
             & planted(None, None, None).await?
             & scenario::api_address::run(1, "", true).await?;
