@@ -145,6 +145,61 @@ fn founder_with_a_corrupted_manifest_keeps_its_files_aside_and_is_refilled_and_v
     create_objects(&masters.places[0], "later");
 }
 
+/// Where each record of a write-ahead log begins.
+fn record_offsets(bytes: &[u8]) -> Vec<usize> {
+    const BLOCK: usize = 32 << 10;
+    const HEADER: usize = 7;
+    let next = |at: &usize| {
+        let end = at + HEADER + usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
+        Some(if BLOCK - end % BLOCK < HEADER { end.next_multiple_of(BLOCK) } else { end })
+    };
+    std::iter::successors(Some(0), |at| next(at).filter(|at| at + HEADER <= bytes.len())).collect()
+}
+
+/// Alone, a master cannot tell such a truncation from writes that never happened.
+#[test]
+fn acknowledged_writes_survive_a_crash_and_damage_to_any_of_their_records_on_one_of_two_masters() {
+    let mut masters = Masters::start();
+    masters.running[2].kill();
+    let database = masters.places[1].dir.join("data/db");
+    let newest_wal = || {
+        let files = std::fs::read_dir(&database).expect("a folder").map(|entry| entry.expect("an entry").path());
+        files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a write-ahead log")
+    };
+    let (wal, caller) = (newest_wal(), masters.places[0].caller());
+    let before = std::fs::read(&wal).expect("a file").len();
+    for name in ["kept-first", "kept-last"] {
+        until(name, || matches!(caller.try_create(name, 10), Some((201 | 409, _))));
+    }
+    assert_eq!(count_objects(&masters.places[1]), OBJECTS + 2);
+    masters.running[1].kill();
+    masters.running[0].stop();
+    let copies = ["a-crashed", "b-crashed", "c-crashed"].map(|name| masters.folder.path().join(name));
+    masters.places.iter().zip(&copies).for_each(|(place, copy)| copy_folder(&place.dir, copy));
+
+    let bytes = std::fs::read(&wal).expect("a file");
+    let offsets: Vec<usize> = record_offsets(&bytes).into_iter().filter(|at| *at >= before).collect();
+    assert!(offsets.len() >= 2, "{offsets:?}");
+    let mut flipped = bytes.clone();
+    flipped[offsets[0] + 1] ^= 0x10;
+    let cuts = offsets.iter().map(|at| (format!("cut at {at}"), Some(&bytes[..*at])));
+    for (case, damaged) in cuts.chain([("flipped".into(), Some(&flipped[..])), ("removed".into(), None)]) {
+        for (place, copy) in masters.places.iter().zip(&copies) {
+            std::fs::remove_dir_all(&place.dir).expect("a folder");
+            copy_folder(copy, &place.dir);
+        }
+        damaged.map_or_else(|| std::fs::remove_file(&wal), |bytes| std::fs::write(&wal, bytes)).expect("a file");
+        // The only one that has the writes must be up before the others can elect a leader.
+        masters.running[0] = masters.places[0].start();
+        until("the first master", || caller.get("/livez").is_some());
+        (masters.running[1], masters.running[2]) = (masters.places[1].start(), masters.places[2].start());
+        for place in &masters.places {
+            assert_eq!(count_objects(place), OBJECTS + 2, "{case}");
+        }
+        masters.running.iter_mut().for_each(Running::kill);
+    }
+}
+
 #[test]
 fn master_whose_state_differs_from_the_majority_stops_and_is_repaired() {
     let mut masters = Masters::start();

@@ -301,6 +301,9 @@ fn corruption_is_rejected_and_reported_but_a_torn_log_tail_is_tolerated() {
     file.write_all(&record[..if room >= 207 { record.len() } else { 3 }]).unwrap();
     drop(file);
     stopped.serves();
+    let log = std::fs::read_to_string(stopped.place.log()).unwrap();
+    let report = log.lines().find(|line| line.contains("dropped a torn write"));
+    assert!(report.is_some_and(|line| line.contains("TORN-")), "{log}");
 }
 
 /// A folder of a local cluster, emptied whatever happens.

@@ -12,7 +12,7 @@ use testkit::{PATIENCE, until};
 
 use super::rolling::{Load, assert_cannot_return, follow, follower, replace, upgrade};
 use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, assert_intact, chain, level, run};
-use crate::deployed::BARQUE;
+use crate::deployed::{BARQUE, Place, Running, barque, kubectl};
 
 /// The program of an earlier release; `None` without `BARQUE_RELEASED`.
 fn program(release: Release, folder: &Path) -> Option<PathBuf> {
@@ -243,6 +243,36 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     assert_intact(&cluster, "barque_state_comparisons_total");
     let cluster = assert_cannot_return(cluster, &old, new);
     load.end(&cluster);
+}
+
+/// Its log entry is above that release's limit for a message, so only a lone master could commit it.
+#[test]
+fn oversized_event_that_release_0_3_0_accepted_replicates_after_the_upgrade() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_3_0, folder.path()), "BARQUE_RELEASED");
+    let [kubeconfig, token, manifest] = ["kubeconfig", "token", "event.json"].map(|name| folder.path().join(name));
+    let first = Place::make(folder.path(), "a", "127.0.0.1", None);
+    let mut running = Running::start(Command::new(old).args(first.arguments()), first.log());
+    first.ready(&mut running);
+    first.kubeconfig(&kubeconfig, &[&first.api]);
+    let component = "x".repeat(1_450_000);
+    let event = json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "large"},
+        "involvedObject": {"namespace": "default"}, "reportingComponent": component});
+    std::fs::write(&manifest, event.to_string()).expect("a file");
+    let create = format!("create --raw /api/v1/namespaces/default/events -f {}", manifest.display());
+    kubectl(&kubeconfig, &create).expect("that release accepts it");
+    running.stop();
+
+    let _upgraded = first.start_ready();
+    let create = ["token", "create", "--role", "master", "--kubeconfig", &kubeconfig.to_string_lossy()];
+    std::fs::write(&token, barque(&create)).expect("a file");
+    let second = Place::make(folder.path(), "b", "127.0.0.1", Some((&first.api, &token)));
+    let _joined = second.start_ready();
+    let caller = second.caller();
+    let (code, stored) = until("an answer", || {
+        caller.get("/api/v1/namespaces/default/events/large").filter(|(code, _)| [200, 404].contains(code))
+    });
+    assert!(code == 200 && stored.contains(&component), "{code}");
 }
 
 /// Lets a follower and an agent join again with the cluster's program, and waits until they alone have its `version`.

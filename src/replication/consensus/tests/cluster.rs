@@ -272,7 +272,7 @@ impl Drop for Node {
 
 impl Running {
     fn end(self) {
-        let Self { consensus, replica, store, storage, closed, runtime, .. } = self;
+        let Self { consensus, replica, store, storage, closed, runtime } = self;
         drop((consensus, replica, store, storage));
         runtime.shutdown_timeout(PATIENCE);
         assert!(closed.wait(PATIENCE), "the data folder must be released");

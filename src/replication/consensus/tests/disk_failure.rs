@@ -1,4 +1,4 @@
-//! An error of the real disk.
+//! An error of the real disk, and a panic of openraft: the master ends, with a message that names the cause.
 
 use std::time::Duration;
 
@@ -23,5 +23,17 @@ fn disk_failure_stops_the_master() {
         }
     });
     wait_until("the process has to end", || !node.fatal.lock().unwrap().is_empty());
+    let reason = node.fatal.lock().unwrap()[0].clone();
+    assert!(reason.contains("No such file or directory"), "{reason}");
     node.block_on(|_| writing).unwrap();
+}
+
+#[test]
+fn panic_of_openraft_stops_the_master() {
+    let cluster = Cluster::new(1);
+    let node = &cluster.nodes[cluster.wait_leader()];
+    node.live().consensus.inner().raft.external_request(|_| panic!("injected"));
+    wait_until("the process has to end", || !node.fatal.lock().unwrap().is_empty());
+    let reason = node.fatal.lock().unwrap()[0].clone();
+    assert!(reason.starts_with("openraft has stopped") && reason.contains("panicked"), "{reason}");
 }

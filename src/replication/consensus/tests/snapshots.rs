@@ -56,11 +56,20 @@ fn follower_whose_log_was_purged_beyond_its_state_catches_up() {
 
 /// Release 0.3.0 accepted entries that exceed its own limit for a message.
 #[test]
-fn entry_above_the_frame_limit_of_earlier_releases_replicates() {
-    let cluster = Cluster::new(3);
+fn entry_above_the_frame_limit_of_earlier_releases_replicates_by_log_and_by_snapshot() {
+    let mut cluster = Cluster::with_snapshots(3, 20);
+    let behind = cluster.followers()[0];
+    cluster.nodes[behind].kill();
     let payload = Payload::new(Command::Transact(vec![put(1, "large", &"x".repeat(5 << 20))])).unwrap();
     cluster.nodes[cluster.wait_leader()]
         .block_on(|node| async move { node.inner().raft.client_write(payload).await })
         .unwrap();
     assert!(cluster.running().all(|node| node.read("large").is_some()));
+    wait_until("the log no longer has the entry", || {
+        let leader = &cluster.nodes[cluster.wait_leader()];
+        leader.write("small", &base::random::uid()).is_ok() && leader.first_entry() > 40
+    });
+    cluster.start(behind);
+    assert!(cluster.nodes[behind].read("large").is_some());
+    assert_ne!(cluster.nodes[behind].snapshots_installed(), 0);
 }
