@@ -259,6 +259,10 @@ impl Campaign<'_> {
     /// One fault after the other, until the time is over, one of them ends the epoch, or the history shows a planted bug.
     async fn disturb(&mut self, traffic: &Traffic) -> Result<Option<(Fault, Remains)>, Error> {
         let Self { plan, fleet, random, began, hand, log, timeline, leaders, .. } = self;
+        // The first round begins even if the time is already over.
+        if timeline.faults.is_empty() {
+            *hand = faults::shuffled(&plan.faults, random);
+        }
         while began.elapsed() < plan.lasting || plan.completes_round && !hand.is_empty() {
             let Some(fault) = hand.pop() else {
                 *hand = faults::shuffled(&plan.faults, random);
