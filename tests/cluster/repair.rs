@@ -9,6 +9,7 @@ use std::time::Duration;
 use chaos::lose_row;
 use database::Storage;
 use serde_json::{Value, json};
+use testkit::rocksdb_log::fragments;
 
 use crate::deployed::{BARQUE, Place, Running, barque, kubectl, settle, until};
 use crate::startup::copy_folder;
@@ -145,40 +146,34 @@ fn founder_with_a_corrupted_manifest_keeps_its_files_aside_and_is_refilled_and_v
     create_objects(&masters.places[0], "later");
 }
 
-/// Where each record of a write-ahead log begins.
-fn record_offsets(bytes: &[u8]) -> Vec<usize> {
-    const BLOCK: usize = 32 << 10;
-    const HEADER: usize = 7;
-    let next = |at: &usize| {
-        let end = at + HEADER + usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
-        Some(if BLOCK - end % BLOCK < HEADER { end.next_multiple_of(BLOCK) } else { end })
-    };
-    std::iter::successors(Some(0), |at| next(at).filter(|at| at + HEADER <= bytes.len())).collect()
+fn newest_wal(place: &Place) -> PathBuf {
+    let files = std::fs::read_dir(place.dir.join("data/db")).expect("a folder");
+    let files = files.map(|entry| entry.expect("an entry").path());
+    files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a write-ahead log")
 }
 
-/// Alone, a master cannot tell such a truncation from writes that never happened.
+/// Both masters that have the writes crash, and the third has been down since before them.
 #[test]
 fn acknowledged_writes_survive_a_crash_and_damage_to_any_of_their_records_on_one_of_two_masters() {
     let mut masters = Masters::start();
     masters.running[2].kill();
-    let database = masters.places[1].dir.join("data/db");
-    let newest_wal = || {
-        let files = std::fs::read_dir(&database).expect("a folder").map(|entry| entry.expect("an entry").path());
-        files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a write-ahead log")
-    };
-    let (wal, caller) = (newest_wal(), masters.places[0].caller());
+    let (wal, caller) = (newest_wal(&masters.places[1]), masters.places[0].caller());
     let before = std::fs::read(&wal).expect("a file").len();
     for name in ["kept-first", "kept-last"] {
         until(name, || matches!(caller.try_create(name, 10), Some((201 | 409, _))));
     }
     assert_eq!(count_objects(&masters.places[1]), OBJECTS + 2);
-    masters.running[1].kill();
-    masters.running[0].stop();
+    // By its rows the intact master knows after the crash that the entries were committed.
+    let row = b"configmaps\0default\0kept-last";
+    until("the last row", || {
+        std::fs::read(newest_wal(&masters.places[0])).is_ok_and(|bytes| bytes.windows(row.len()).any(|key| key == row))
+    });
+    masters.running[..2].iter_mut().for_each(Running::kill);
     let copies = ["a-crashed", "b-crashed", "c-crashed"].map(|name| masters.folder.path().join(name));
     masters.places.iter().zip(&copies).for_each(|(place, copy)| copy_folder(&place.dir, copy));
 
     let bytes = std::fs::read(&wal).expect("a file");
-    let offsets: Vec<usize> = record_offsets(&bytes).into_iter().filter(|at| *at >= before).collect();
+    let offsets: Vec<usize> = fragments(&bytes).iter().map(|record| record.start).filter(|at| *at >= before).collect();
     assert!(offsets.len() >= 2, "{offsets:?}");
     let mut flipped = bytes.clone();
     flipped[offsets[0] + 1] ^= 0x10;
@@ -189,10 +184,19 @@ fn acknowledged_writes_survive_a_crash_and_damage_to_any_of_their_records_on_one
             copy_folder(copy, &place.dir);
         }
         damaged.map_or_else(|| std::fs::remove_file(&wal), |bytes| std::fs::write(&wal, bytes)).expect("a file");
-        // The only one that has the writes must be up before the others can elect a leader.
-        masters.running[0] = masters.places[0].start();
-        until("the first master", || caller.get("/livez").is_some());
-        (masters.running[1], masters.running[2]) = (masters.places[1].start(), masters.places[2].start());
+        let Masters { running, places, .. } = &mut masters;
+        if case.starts_with("cut") {
+            // A truncation looks like writes that never happened. Only the intact master can tell, so it must be reachable.
+            running[0] = places[0].start();
+            until("the intact master", || caller.get("/livez").is_some());
+            (running[1], running[2]) = (places[1].start(), places[2].start());
+        } else {
+            // The damaged master must not form a quorum with the stale one.
+            std::fs::remove_file(places[1].log()).expect("the log of earlier cases");
+            (running[2], running[1]) = (places[2].start(), places[1].start());
+            until("a decision", || running[1].log().contains("waits for its repair"));
+            running[0] = places[0].start();
+        }
         for place in &masters.places {
             assert_eq!(count_objects(place), OBJECTS + 2, "{case}");
         }

@@ -4,6 +4,7 @@ mod child_cost;
 mod namespaces;
 mod poll;
 pub mod precondition;
+pub mod rocksdb_log;
 
 pub use namespaces::unshare_mounts;
 pub use poll::{Observation, PATIENCE, TimedOut, Wait, until, until_async};

@@ -5,6 +5,8 @@ mod template;
 use std::fs;
 use std::ops::Range;
 
+use testkit::rocksdb_log::{HEADER, fragments};
+
 use self::template::{
     Image, Kind, TEMPLATE, Template, Write, load, open_with_engine, scratch, store, write_all, writes_held,
 };
@@ -13,8 +15,6 @@ use crate::engine::Family;
 use crate::{Batch, Durability, Error, Storage};
 
 const SECTOR: usize = 512;
-const BLOCK: usize = 32 << 10;
-const HEADER: usize = 7;
 
 #[derive(Debug, Clone, Copy)]
 enum Expected<'a> {
@@ -89,17 +89,6 @@ fn record_files(image: &Image) -> Vec<String> {
 /// The length in `SEEN` or `WAL`.
 fn recorded(image: &Image, file: &str) -> usize {
     String::from_utf8_lossy(&image[file]).split_whitespace().nth(1).unwrap().parse().unwrap()
-}
-
-/// Each physical record of an intact file, with its header.
-fn fragments(bytes: &[u8]) -> Vec<Range<usize>> {
-    let (mut fragments, mut at) = (Vec::new(), 0);
-    while at < bytes.len() {
-        let end = at + HEADER + usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
-        fragments.push(at..end);
-        at = if BLOCK - end % BLOCK < HEADER { end.next_multiple_of(BLOCK) } else { end };
-    }
-    fragments
 }
 
 /// How many writes end at or before this position of the write-ahead log.
