@@ -259,7 +259,7 @@ impl Campaign<'_> {
     /// One fault after the other, until the time is over, one of them ends the epoch, or the history shows a planted bug.
     async fn disturb(&mut self, traffic: &Traffic) -> Result<Option<(Fault, Remains)>, Error> {
         let Self { plan, fleet, random, began, hand, log, timeline, leaders, .. } = self;
-        // The first round begins even if the time is already over.
+        // A round that must be complete begins even if the time is already over.
         if timeline.faults.is_empty() {
             *hand = faults::shuffled(&plan.faults, random);
         }

@@ -193,8 +193,14 @@ fn acknowledged_writes_survive_a_crash_and_damage_to_any_of_their_records_on_one
         } else {
             // The damaged master must not form a quorum with the stale one.
             std::fs::remove_file(places[1].log()).expect("the log of earlier cases");
-            (running[2], running[1]) = (places[2].start(), places[1].start());
+            running[2] = places[2].start();
+            let stale = places[2].caller();
+            until("the stale master", || stale.get("/livez").is_some());
+            running[1] = places[1].start();
             until("a decision", || running[1].log().contains("waits for its repair"));
+            // A read waits for a quorum for longer than an election takes.
+            let (code, body) = until("an answer", || stale.get("/api/v1/namespaces/default/configmaps"));
+            assert_eq!(code, 503, "{case}: {body}");
             running[0] = places[0].start();
         }
         for place in &masters.places {
