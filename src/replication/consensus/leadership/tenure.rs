@@ -183,11 +183,16 @@ pub async fn heartbeats(inner: Arc<Inner>) {
 async fn follow(inner: &Inner) -> Option<Vote> {
     let mut metrics = inner.raft.metrics();
     let mut without_quorum: Option<(Vote, Instant)> = None;
+    let mut may_have_led = true;
     loop {
         let (leader, led) = {
             let seen = metrics.borrow_and_update();
             (seen.current_leader, leads(&seen))
         };
+        // On a slow link, its last appends would hold up its requests to the next leader.
+        if std::mem::replace(&mut may_have_led, led.is_some()) && led.is_none() {
+            inner.peers.abandon_requests();
+        }
         match led {
             Some(vote) if leads_with_quorum(inner) == led => return Some(vote),
             // Without a quorum, though openraft has not noticed.

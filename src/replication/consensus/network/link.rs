@@ -59,6 +59,8 @@ struct State {
     /// The highest request that was answered, and when.
     answered: Option<(u64, Instant)>,
     last_keepalive: Option<Instant>,
+    /// The requests up to this one are [obsolete](Link::abandon_requests).
+    abandoned: u64,
 }
 
 impl Calls {
@@ -71,6 +73,11 @@ impl State {
     /// When the link last came closer to delivering a request.
     fn last_progress(&self, number: u64) -> Option<Instant> {
         self.answered.filter(|(answered, _)| *answered < number).map(|(_, at)| at).max(self.last_keepalive)
+    }
+
+    /// Whether a frame that is still arriving belongs to the abandoned requests.
+    fn is_sending_abandoned(&self) -> bool {
+        self.answered.map_or(0, |(answered, _)| answered) < self.abandoned
     }
 }
 
@@ -101,6 +108,12 @@ impl Link {
     /// When the other side last reported that a frame is still arriving.
     pub fn last_keepalive(&self) -> Option<Instant> {
         self.calls.state().last_keepalive
+    }
+
+    /// Breaks the connection if one of the requests so far turns out to hold up the link. Nothing else removes a request
+    /// from the kernel's buffers: the next keepalive meets a closed socket, which then discards them.
+    pub fn abandon_requests(&self) {
+        self.calls.state().abandoned = self.calls.last.load(Ordering::Relaxed);
     }
 
     /// Sends a request. Its response may be awaited later, and more than once.
@@ -157,6 +170,9 @@ async fn receive(input: impl AsyncRead + Unpin, calls: &Calls, on_frame: impl Fn
         let reply = {
             let mut state = calls.state();
             match frame.number {
+                KEEPALIVE if state.is_sending_abandoned() => {
+                    return Err(io::Error::other("a large request of a former tenure was holding it up"));
+                }
                 KEEPALIVE => state.last_keepalive = Some(now),
                 number => state.answered = state.answered.max(Some((number, now))),
             }

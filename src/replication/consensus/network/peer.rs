@@ -150,6 +150,12 @@ impl Peers {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, _| keep(*id));
     }
 
+    /// See [`Link::abandon_requests`].
+    pub fn abandon_requests(&self) {
+        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.values().filter_map(|peer| peer.shared.connection()).for_each(|open| open.link.abandon_requests());
+    }
+
     /// Becomes true when another master has refused this one because it was removed.
     pub fn removal(&self) -> watch::Receiver<bool> {
         self.caller.removed.subscribe()
