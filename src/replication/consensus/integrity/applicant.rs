@@ -72,10 +72,10 @@ impl Applicant {
             });
             let answers = self.ask_all(&process, &request).await?;
             let why = match decide(self.id, &self.address, &self.last_known, &answers) {
-                Decision::Cleared(clearance) if stage == Stage::Waiting => return Ok(clearance),
-                Decision::Cleared(_) => "it was repaired too often lately",
-                Decision::Wait(why) => why,
                 Decision::OtherHistory => return Err(Denial::Halted(Error::Diverged(self.names_of_others()))),
+                _ if stage == Stage::Postponed => "it was repaired too often lately",
+                Decision::Cleared(clearance) => return Ok(clearance),
+                Decision::Wait(why) => why,
             };
             if why != std::mem::replace(&mut logged, why) {
                 warn!(why, "this master waits for its repair, with its data unchanged");

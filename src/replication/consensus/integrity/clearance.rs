@@ -4,6 +4,10 @@
 //! committed entry. Raft's rules do not hold for masters that were rolled back, so their history must also contain the
 //! last entry that the damaged master is known to have applied. And their states must agree, or the refill could copy
 //! another master's damage.
+//!
+//! The damaged master may also have voted for a candidate that none of them has heard of, and could vote in that term
+//! again. So the leader must have committed a new entry without it. That candidate's log is older, and it can no longer
+//! win.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,6 +107,9 @@ pub fn decide(id: u64, address: &str, own: &LastKnown, answers: &BTreeMap<u64, A
     if leader.members.get(&id).is_none_or(|member| member.peer != address) {
         return Decision::Wait("the leader does not know this master at its present address");
     }
+    if !leader.has_committed {
+        return Decision::Wait("the leader has not committed an entry without this master yet");
+    }
     // It may have voted in a later term than the leader's, in an election that failed.
     let target = leader.progress.merge(known);
     Decision::Cleared(Clearance { owner: Owner { cluster: own.cluster.clone(), id }, target })
@@ -129,7 +136,7 @@ mod tests {
             members: [(3, Member { peer: "c:1".into(), ..Member::default() })].into(),
             ..Assessment::default()
         };
-        let mut leader = Assessment { leads: true, progress: mark(5, 50), ..follower.clone() };
+        let mut leader = Assessment { leads: true, has_committed: true, progress: mark(5, 50), ..follower.clone() };
         change(&mut leader, &mut follower);
         let own = LastKnown { progress: mark(4, 30), ..LastKnown::default() };
         decide(3, "c:1", &own, &[(1, leader), (2, follower)].into())
@@ -141,8 +148,9 @@ mod tests {
         let has_voted = decided(|_, follower| follower.seen.term = 7);
         assert!(matches!(has_voted, Decision::Cleared(Clearance { target, .. }) if target.term == 7));
         assert_eq!(decided(|leader, _| leader.contradicts = true), Decision::OtherHistory);
-        let changes: [fn(&mut Assessment, &mut Assessment); 11] = [
+        let changes: [fn(&mut Assessment, &mut Assessment); 12] = [
             |leader, _| leader.leads = false,
+            |leader, _| leader.has_committed = false,
             |leader, _| leader.is_sound = false,
             |leader, _| leader.agreeing = [1].into(),
             |leader, _| leader.voters.push([1, 3, 4].into()),

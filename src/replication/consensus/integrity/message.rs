@@ -62,6 +62,8 @@ pub struct Assessment {
     pub progress: Mark,
     /// It leads, and its tenure has begun.
     pub leads: bool,
+    /// As the leader, it has appended and committed an entry since it received the request.
+    pub has_committed: bool,
     /// It is neither damaged nor rolled back.
     pub is_sound: bool,
     /// Its history contradicts that of the damaged master.

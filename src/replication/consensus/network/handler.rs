@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesResponse;
-use tokio::time::Instant;
+use state::Command;
+use tokio::time::{Instant, timeout};
 
 use crate::consensus::Inner;
 use crate::integrity::comparison::SAMPLES_MAX;
@@ -13,9 +14,13 @@ use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stag
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};
+use crate::quorum::is_quorum;
 use crate::rollback::Mark;
-use crate::types::LogId;
+use crate::types::{LogId, Payload};
 use crate::{Error, membership, proposer};
+
+/// How long a damaged master waits for the entry that its repair needs: less than the deadline of its request.
+const COMMIT_DEADLINE: Duration = Duration::from_millis(1_500);
 
 /// Handles one request of the master `from`.
 pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response {
@@ -31,7 +36,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             let own = inner.monitor.report(from, with_samples).await;
             own.map_or_else(|| Response::Unavailable("this master is stopping".into()), Response::Report)
         }
-        Request::Repair(request) => match assess(&inner, from, request) {
+        Request::Repair(request) => match assess(&inner, from, request).await {
             Some(assessment) => Response::Assessment(Box::new(assessment)),
             None => Response::Unavailable("this master is stopping".into()),
         },
@@ -141,24 +146,37 @@ async fn read_index(inner: &Inner) -> Result<LogId, String> {
 }
 
 /// What this master knows that decides the repair of master `from`; `None` once it stops.
-fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Assessment> {
+async fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Assessment> {
     let (seen, contradicts) = inner.monitor.assess(from, request.applied, request.span)?;
     let stage = if contradicts { Stage::Diverged } else { request.damage.stage };
     inner.findings.record_damage(from, Some(Damage { stage, ..request.damage }));
-    // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
-    let leads = |own: Mark| inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.term);
+    let voters = || inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone();
+    let mut agreeing = inner.findings.round().agreeing;
+    agreeing.remove(&from);
+    // Otherwise there is no clearance anyway, and a master that waits for hours would fill the log.
+    let is_due = stage == Stage::Waiting && is_quorum(&voters(), &agreeing);
+    let has_committed = is_due && commit_empty_entry(inner).await;
     let own = inner.last_known();
+    // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
+    let leads = inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.progress.term);
     let is_current = own.progress.committed.is_some_and(|entry| entry.leader_id.term == own.progress.term);
     Some(Assessment {
         progress: own.progress,
-        leads: leads(own.progress) && is_current,
+        leads: leads && is_current,
+        has_committed,
         is_sound: inner.is_sound(),
         contradicts,
         seen,
-        agreeing: inner.findings.round().agreeing,
-        voters: inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone(),
+        agreeing,
+        voters: voters(),
         members: own.members,
     })
+}
+
+/// Whether this master leads, and has committed a new entry in time.
+async fn commit_empty_entry(inner: &Inner) -> bool {
+    let (Some(_), Ok(payload)) = (inner.tenure(), Payload::new(Command::Transact(Vec::new()))) else { return false };
+    matches!(timeout(COMMIT_DEADLINE, inner.raft.client_write(payload)).await, Ok(Ok(_)))
 }
 
 fn usage(inner: &Inner, request: store::UsageRequest) -> Response {
