@@ -4,6 +4,10 @@
 //! become voters in one change. A master that comes back with a new id, because its disk was emptied, replaces the old
 //! one of the same name in one change. A master that starts with a new address announces it to the others, and the
 //! leader writes it into the log.
+//!
+//! The entry that takes a master's vote must not be in that master's log. If the others then lacked the entry, they could
+//! need its vote, which it would deny to their shorter logs; and openraft lets no master stand for election that is no
+//! voter by its own log. So a leader hands over before it is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -71,6 +75,14 @@ fn next_voters(view: &View) -> Option<BTreeSet<u64>> {
     }
     let harmful = wanted.len() == 2 && current.len() == 1;
     (wanted != *current && !harmful).then_some(wanted)
+}
+
+/// The master to which the leader `id` must hand over, because it is about to lose its vote: its removal is recorded and
+/// may proceed, or an unfinished change drops it. Pure.
+fn successor_of_outgoing(view: &View, id: u64, is_removed: bool) -> Option<u64> {
+    let last = view.configs.last()?;
+    let is_outgoing = !last.contains(&id) || (is_removed && may_remove(view, id).is_ok());
+    last.intersection(&view.caught_up).copied().find(|other| is_outgoing && *other != id)
 }
 
 /// A dead learner whose place another master of its name has taken. Pure.
@@ -212,7 +224,14 @@ pub async fn run(inner: Arc<Inner>) {
         if inner.tenure().is_none() {
             continue;
         }
-        if let Some(id) = left_over(&inner).first().copied()
+        let (removed, seen) = (left_over(&inner), metrics.borrow().clone());
+        if let Some(successor) = successor_of_outgoing(&view(&inner, &seen), inner.id, removed.contains(&inner.id)) {
+            if let Err(error) = transfer::step_aside(&inner, Some(successor)).await {
+                warn!(%error, "failed to hand over before the removal of this master, retrying");
+            }
+            continue;
+        }
+        if let Some(id) = removed.into_iter().find(|id| *id != inner.id)
             && let Err(error) = take_out(&inner, id).await
         {
             // Such as that another master has died since the removal was recorded.
@@ -230,7 +249,7 @@ pub async fn run(inner: Arc<Inner>) {
         {
             warn!(%error, "failed to replace dead learner, retrying");
         }
-        if let Some(voters) = next_voters(&view) {
+        if let Some(voters) = next_voters(&view).filter(|voters| voters.contains(&inner.id)) {
             let replaced: Vec<u64> = view.configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect();
             if let Err(error) = record_replaced(&inner, &view, &replaced).await {
                 warn!(%error, "failed to replace dead master, retrying");
@@ -432,10 +451,6 @@ fn member_in_log(inner: &Inner, id: u64) -> Option<Member> {
 /// One membership change; the next one waits until it is applied here (see `durability`). Voters that are replaced are
 /// removed.
 async fn change(inner: &Inner, step: ChangeMembers<u64, Member>) -> Result<(), Error> {
-    // A leader that has completed its own removal stays in office for a moment, and openraft would take the change.
-    if member_in_log(inner, inner.id).is_none() {
-        return Err(Error::Unavailable("this master is no longer a member".into()));
-    }
     let changed = timeout(CHANGE_DEADLINE, inner.raft.change_membership(step, false)).await;
     match changed {
         Ok(Ok(_)) => Ok(()),
@@ -513,6 +528,16 @@ mod tests {
         assert!(matches!(may_remove(&view, 2), Err(Error::Unavailable(_))));
         view.alive = set(&[1, 2]);
         assert!(matches!(may_remove(&view, 2), Err(Error::Refused(_))));
+    }
+
+    #[test]
+    fn leader_hands_over_only_when_it_is_about_to_lose_its_vote() {
+        let all = [1, 2, 3];
+        assert_eq!(successor_of_outgoing(&view(&[&all], &all, &all), 1, false), None);
+        assert_eq!(successor_of_outgoing(&view(&[&all], &all, &all), 1, true), Some(2));
+        assert_eq!(successor_of_outgoing(&view(&[&all], &[1, 2], &[1, 2]), 1, true), None, "it is still needed");
+        assert_eq!(successor_of_outgoing(&view(&[&all, &[2, 3]], &all, &[1, 3]), 1, true), Some(3));
+        assert_eq!(successor_of_outgoing(&view(&[&all, &[1, 2]], &all, &all), 1, false), None);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout_at};
 
@@ -168,7 +169,9 @@ async fn send_next(route: &Route<'_>, prev: LogId) -> Ahead {
     // A follower that is far behind catches up faster with openraft's large appends.
     let entry = route.log.next_after(prev.index, DEPTH_MAX).await;
     // An entry of another term may be a newer leader's, which must not be sent under this vote.
-    if let Some(entry) = entry.filter(|entry| prev.leader_id.term == term && entry.log_id.leader_id.term == term) {
+    let entry = entry.filter(|entry| prev.leader_id.term == term && entry.log_id.leader_id.term == term);
+    // A master must not get the entry that removes it (see `membership`), and only openraft knows whom to send it.
+    if let Some(entry) = entry.filter(|entry| !matches!(entry.payload, EntryPayload::Membership(_))) {
         let (id, bytes) = (entry.log_id, weight(&entry));
         if let Ok(pending) = send(route, prev, vec![entry]).await {
             return Ahead { entry: id, bytes, pending };
