@@ -199,13 +199,15 @@ impl Peers {
     }
 
     /// Whether the connections with a master work in both directions, and quickly enough. A link that is busy with a
-    /// large request counts as quick: it would be as busy under another leader.
+    /// large request counts as quick: it would be as busy under another leader. A master that has missed the addition of
+    /// this one does not call it yet, so only the other direction counts.
     pub fn is_well_connected(&self, id: u64) -> bool {
         let Some(Times { response, request, quick_ping }) = self.known(id).map(|peer| *peer.shared.times()) else {
             return false;
         };
         let within = |time: Option<Instant>, age: Duration| time.is_some_and(|time| time.elapsed() < age);
-        within(response.min(request), DEAD_AFTER) && within(quick_ping.max(self.last_keepalive(id)), SLOW_AFTER)
+        let contact = if self.caller.monitor.is_unknown_to(id) { response } else { response.min(request) };
+        within(contact, DEAD_AFTER) && within(quick_ping.max(self.last_keepalive(id)), SLOW_AFTER)
     }
 
     fn known(&self, id: u64) -> Option<Arc<Peer>> {

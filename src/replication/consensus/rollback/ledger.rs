@@ -246,6 +246,11 @@ impl Ledger {
         self.heard.get(&id).is_some_and(|heard| heard.diverged)
     }
 
+    /// Whether master `id` has reported voters that do not include this master.
+    pub fn is_unknown_to(&self, id: u64) -> bool {
+        self.heard.get(&id).is_some_and(|heard| !heard.report.position.voters.contains(&self.id))
+    }
+
     fn reachable(&self, now: Instant) -> impl Iterator<Item = (u64, &Heard)> {
         self.heard.iter().filter(move |(_, heard)| now < heard.at + REPORT_LIFETIME).map(|(id, heard)| (*id, heard))
     }

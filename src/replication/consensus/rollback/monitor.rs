@@ -305,6 +305,11 @@ impl Monitor {
         halted || self.ledger().has_diverged(id)
     }
 
+    /// Whether master `id` has reported voters that do not include this master.
+    pub fn is_unknown_to(&self, id: u64) -> bool {
+        self.ledger().is_unknown_to(id)
+    }
+
     /// What is wrong with a master, also with this one.
     pub fn condition(&self, id: u64) -> Condition {
         self.ledger().condition(id)
