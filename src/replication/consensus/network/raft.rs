@@ -265,6 +265,12 @@ impl RaftPeer {
         })?;
         let (vote, prev, is_heartbeat, began) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty(), Instant::now());
         let asked = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        // Until openraft has found the end of the peer's log, its heartbeats name an earlier entry than its appends. They
+        // would wait behind a pending append anyway, and must not replace it: a slow one would be sent for ever.
+        let is_ahead = |sent: &Sent| sent.vote == vote && prev < sent.prev && sent.prev < sent.last;
+        if is_heartbeat && self.sent.as_ref().is_some_and(is_ahead) {
+            return Err(self.failed(RPCTypes::AppendEntries, Duration::ZERO, &CallError::Timeout));
+        }
         if self.replicating != Some(vote) {
             self.pipeline.clear();
             self.replicating = (!is_heartbeat).then_some(vote);
