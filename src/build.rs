@@ -1,4 +1,4 @@
-//! The build script: passes on the commit that the program is built from, for `barque version`.
+//! The build script: passes on the commit that the program is built from, for `barque version`, and a flag for the linker.
 //!
 //! `make` passes the commit in itself. With plain `cargo`, checkouts that share a target directory can get each other's
 //! commit.
@@ -8,6 +8,10 @@ use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-changed=src/build.rs");
+    // Tests start the program thousands of times, and half of a start is the relocation of its 250,000 pointers.
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo:rustc-link-arg-bins=-no-pie");
+    }
     // A tarball has no commit. It may lie in another repository, whose commit is not this program's.
     let own = git(&["rev-parse", "--show-cdup"]).is_some_and(|above| above.is_empty());
     let commit = if own { git(&["rev-parse", "--short=12", "HEAD"]) } else { None };
