@@ -40,7 +40,7 @@ use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
 use crate::rollback::{Halt, Handles, Mark, Monitor, interrupted_install};
-use crate::types::{LogId, Metrics, Payload, Raft};
+use crate::types::{LogId, Membership, Metrics, Payload, Raft};
 use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
@@ -74,6 +74,8 @@ pub struct Inner {
     /// Since its start this master has tried to reach every member.
     pub members_tried: AtomicBool,
     pub applied: watch::Receiver<u64>,
+    /// The membership as of that entry.
+    pub applied_membership: watch::Receiver<Membership>,
     pub replica: Arc<Replica>,
     /// Time of the log (see `log_time`).
     pub time_ms: Arc<AtomicU64>,
@@ -155,6 +157,7 @@ impl Consensus {
         let (machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
         let (time_ms, checkpoints, findings) = (machine.time_ms(), machine.checkpoints(), Arc::<Findings>::default());
+        let applied_membership = machine.membership();
         let scrub = Scrub {
             id: options.id,
             storage: storage.clone(),
@@ -232,6 +235,7 @@ impl Consensus {
             findings,
             members_tried: AtomicBool::default(),
             applied,
+            applied_membership,
             replica: Arc::clone(&replica),
             time_ms,
             leadership: watch::channel(Leadership::Follower { leader: None }).0,
@@ -675,9 +679,9 @@ async fn check_not_cloned(raft: &Raft, peers: &Peers, monitor: &Monitor) -> Resu
     Ok(())
 }
 
-/// Whether a master is removed and no longer a member: until then its vote may be needed.
+/// Whether a master is removed, and a membership without it is committed: until then its vote may be needed.
 fn is_removed(inner: &Inner, id: u64) -> bool {
-    let is_member = inner.raft.metrics().borrow().membership_config.membership().get_node(&id).is_some();
+    let is_member = inner.applied_membership.borrow().membership().get_node(&id).is_some();
     !is_member && removal::is_removed(&inner.replica.current(), id)
 }
 

@@ -20,9 +20,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
 use crate::consensus::Inner;
-use crate::leadership::{Leadership, transfer};
+use crate::leadership::{Leadership, connectivity, transfer};
 use crate::network::peer::CLONE_MARK;
 use crate::network::{CallError, Request, Response};
+use crate::quorum::is_quorum;
 use crate::rollback::Halt;
 use crate::types::Metrics;
 use crate::{Error, Member, removal, replacement};
@@ -77,12 +78,28 @@ fn next_voters(view: &View) -> Option<BTreeSet<u64>> {
     (wanted != *current && !harmful).then_some(wanted)
 }
 
-/// The master to which the leader `id` must hand over, because it is about to lose its vote: its removal is recorded and
-/// may proceed, or an unfinished change drops it. Pure.
-fn successor_of_outgoing(view: &View, id: u64, is_removed: bool) -> Option<u64> {
-    let last = view.configs.last()?;
-    let is_outgoing = !last.contains(&id) || (is_removed && may_remove(view, id).is_ok());
-    last.intersection(&view.caught_up).copied().find(|other| is_outgoing && *other != id)
+/// The voters that remain, if the leader `id` is about to lose its vote: its removal is recorded and may proceed, or an
+/// unfinished change drops it. Pure.
+fn remaining_without(view: &View, id: u64, is_removed: bool) -> Option<BTreeSet<u64>> {
+    let mut remaining = view.configs.last()?.clone();
+    let is_dropped = !remaining.remove(&id);
+    (is_dropped || (is_removed && may_remove(view, id).is_ok())).then_some(remaining)
+}
+
+/// The master to which this leader must hand over before it loses its vote. One that cannot reach a majority of the
+/// remaining voters would only hand back.
+async fn successor_before_removal(inner: &Inner) -> Option<u64> {
+    let seen = inner.raft.metrics().borrow().clone();
+    let view = view(inner, &seen);
+    let remaining = remaining_without(&view, inner.id, left_over(inner).contains(&inner.id))?;
+    for candidate in remaining.intersection(&view.caught_up) {
+        let connected = connectivity::connected_voters_of(inner, *candidate).await;
+        // An older release does not say.
+        if connected.is_none_or(|connected| is_quorum(std::slice::from_ref(&remaining), &connected)) {
+            return Some(*candidate);
+        }
+    }
+    None
 }
 
 /// A dead learner whose place another master of its name has taken. Pure.
@@ -158,9 +175,9 @@ where
         return Err(Error::Unavailable("the leader has transferred its leadership before being removed".into()));
     }
     // `run` takes it out.
-    let mut metrics = inner.raft.metrics();
-    let gone = metrics.wait_for(|seen| {
-        let membership = seen.membership_config.membership();
+    let mut applied = inner.applied_membership.clone();
+    let gone = applied.wait_for(|applied| {
+        let membership = applied.membership();
         membership.get_node(&id).is_none() && membership.get_joint_config().len() == 1
     });
     match timeout_at(deadline, gone).await {
@@ -224,14 +241,13 @@ pub async fn run(inner: Arc<Inner>) {
         if inner.tenure().is_none() {
             continue;
         }
-        let (removed, seen) = (left_over(&inner), metrics.borrow().clone());
-        if let Some(successor) = successor_of_outgoing(&view(&inner, &seen), inner.id, removed.contains(&inner.id)) {
+        if let Some(successor) = successor_before_removal(&inner).await {
             if let Err(error) = transfer::step_aside(&inner, Some(successor)).await {
                 warn!(%error, "failed to hand over before the removal of this master, retrying");
             }
             continue;
         }
-        if let Some(id) = removed.into_iter().find(|id| *id != inner.id)
+        if let Some(id) = left_over(&inner).into_iter().find(|id| *id != inner.id)
             && let Err(error) = take_out(&inner, id).await
         {
             // Such as that another master has died since the removal was recorded.
@@ -533,11 +549,11 @@ mod tests {
     #[test]
     fn leader_hands_over_only_when_it_is_about_to_lose_its_vote() {
         let all = [1, 2, 3];
-        assert_eq!(successor_of_outgoing(&view(&[&all], &all, &all), 1, false), None);
-        assert_eq!(successor_of_outgoing(&view(&[&all], &all, &all), 1, true), Some(2));
-        assert_eq!(successor_of_outgoing(&view(&[&all], &[1, 2], &[1, 2]), 1, true), None, "it is still needed");
-        assert_eq!(successor_of_outgoing(&view(&[&all, &[2, 3]], &all, &[1, 3]), 1, true), Some(3));
-        assert_eq!(successor_of_outgoing(&view(&[&all, &[1, 2]], &all, &all), 1, false), None);
+        assert_eq!(remaining_without(&view(&[&all], &all, &all), 1, false), None);
+        assert_eq!(remaining_without(&view(&[&all], &all, &all), 1, true), Some(set(&[2, 3])));
+        assert_eq!(remaining_without(&view(&[&all], &[1, 2], &[1, 2]), 1, true), None, "it is still needed");
+        assert_eq!(remaining_without(&view(&[&all, &[2, 3]], &all, &[1, 3]), 1, true), Some(set(&[2, 3])));
+        assert_eq!(remaining_without(&view(&[&all, &[1, 2]], &all, &all), 1, false), None);
     }
 
     #[test]

@@ -117,6 +117,16 @@ pub fn connected_voters(inner: &Inner) -> BTreeSet<u64> {
     members.membership().voter_ids().filter(|id| *id == inner.id || inner.peers.is_well_connected(*id)).collect()
 }
 
+/// Asks another master for its [`connected_voters`]; `None` if it does not answer, or runs an older release.
+pub async fn connected_voters_of(inner: &Inner, id: u64) -> Option<BTreeSet<u64>> {
+    // An older release would close the connection.
+    let peer = inner.peer(id).filter(|peer| peer.features().is_some_and(|features| features.connectivity))?;
+    match peer.call(&Request::ConnectedVoters, Instant::now() + inner.timers.grace()).await {
+        Ok(Response::ConnectedVoters(connected)) => Some(connected),
+        _ => None,
+    }
+}
+
 fn links(inner: &Inner, tenure: &Tenure) -> Links {
     let voters: BTreeSet<u64> = inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect();
     let is_receiving = |id: &u64| inner.followers.get(*id, tenure.vote).is_receiving_snapshot();
@@ -137,14 +147,10 @@ async fn compare(inner: &Inner, tenure: &Tenure, links: &Links, is_patient: bool
         acknowledged.is_some_and(|entry| entry.index + LAG_MAX >= last) && !inner.monitor.condition(*id).rolled_back
     };
     let voters = &links.voters;
-    let asked = candidates.into_iter().filter(can_lead).map(|id| async move {
-        // An older release would close the connection.
-        let peer = inner.peer(id).filter(|peer| peer.features().is_some_and(|features| features.connectivity))?;
-        match peer.call(&Request::ConnectedVoters, Instant::now() + inner.timers.grace()).await {
-            Ok(Response::ConnectedVoters(connected)) => Some((id, connected.intersection(voters).count())),
-            _ => None,
-        }
-    });
+    let asked = candidates
+        .into_iter()
+        .filter(can_lead)
+        .map(|id| async move { Some((id, connected_voters_of(inner, id).await?.intersection(voters).count())) });
     better_leader(voters.len(), own, futures::future::join_all(asked).await.into_iter().flatten())
 }
 

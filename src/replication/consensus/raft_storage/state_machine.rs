@@ -41,6 +41,8 @@ pub struct StateMachine {
     applied: Applied,
     /// Index of the last applied entry; published after the state.
     index: watch::Sender<u64>,
+    /// The membership of `applied`; published before the index.
+    membership: watch::Sender<Membership>,
     /// Time of the log; published before the index.
     time_ms: Arc<AtomicU64>,
     snapshots: Arc<Policy>,
@@ -94,6 +96,7 @@ impl StateMachine {
             replica,
             state: Arc::new(Mutex::new(state)),
             checkpoints,
+            membership: watch::channel(applied.membership.clone()).0,
             applied,
             index,
             time_ms,
@@ -101,6 +104,11 @@ impl StateMachine {
             newest_snapshot: Arc::default(),
         };
         Ok((machine, shown, watched))
+    }
+
+    /// The applied membership, kept up to date. Unlike that of openraft's metrics, it is committed.
+    pub fn membership(&self) -> watch::Receiver<Membership> {
+        self.membership.subscribe()
     }
 
     /// The newest time in the state, kept up to date.
@@ -147,6 +155,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Blank => answers.push(Answers::default()),
                 EntryPayload::Membership(membership) => {
                     self.applied.membership = Membership::new(Some(entry.log_id), membership.clone());
+                    self.membership.send_replace(self.applied.membership.clone());
                     answers.push(Answers::default());
                 }
                 EntryPayload::Normal(payload) => {
@@ -205,6 +214,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         .inspect_err(|error| self.durability.fail(&error.to_string()))?;
         count(&self.counters.snapshots_installed);
         info!(index = last_index(meta), revision = %state.revision(), "installed a snapshot from the leader");
+        self.membership.send_replace(applied.membership.clone());
         self.applied = applied;
         meta.last_log_id.iter().for_each(|last| self.checkpoints.record(*last, state.digest()));
         self.snapshots.reset();
