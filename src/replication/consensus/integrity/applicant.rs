@@ -62,19 +62,25 @@ impl Applicant {
             return Err(Denial::Impossible("the cluster was below level 3 when this master last ran"));
         }
         let process = Process { incarnation: base::random::u128(), address: self.address.clone() };
-        let (mut last_answer, mut logged) = (Instant::now(), "");
+        let (mut last_answer, mut logged, mut needs_commit) = (Instant::now(), "", false);
         loop {
             let stage = if Instant::now() < not_before { Stage::Postponed } else { Stage::Waiting };
             let request = Request::Repair(RepairRequest {
                 damage: Damage { reason: reason.to_owned(), stage },
                 applied: self.last_known.progress.committed,
                 span: self.last_known.span,
+                needs_commit,
             });
             let answers = self.ask_all(&process, &request).await?;
-            let why = match decide(self.id, &self.address, &self.last_known, &answers) {
+            let decision = decide(self.id, &self.address, &self.last_known, &answers);
+            let has_asked =
+                std::mem::replace(&mut needs_commit, stage == Stage::Waiting && decision == Decision::NeedsCommit);
+            let why = match decision {
                 Decision::OtherHistory => return Err(Denial::Halted(Error::Diverged(self.names_of_others()))),
                 _ if stage == Stage::Postponed => "it was repaired too often lately",
                 Decision::Cleared(clearance) => return Ok(clearance),
+                Decision::NeedsCommit if !has_asked => continue,
+                Decision::NeedsCommit => "the leader has failed to commit an entry",
                 Decision::Wait(why) => why,
             };
             if why != std::mem::replace(&mut logged, why) {

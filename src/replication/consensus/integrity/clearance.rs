@@ -80,6 +80,8 @@ pub enum Decision {
     Cleared(Clearance),
     /// Not yet, for this reason.
     Wait(&'static str),
+    /// Not before the leader has committed a new entry; all else is in order.
+    NeedsCommit,
     /// The others go on without entries that the damaged master has applied.
     OtherHistory,
 }
@@ -108,7 +110,7 @@ pub fn decide(id: u64, address: &str, own: &LastKnown, answers: &BTreeMap<u64, A
         return Decision::Wait("the leader does not know this master at its present address");
     }
     if !leader.has_committed {
-        return Decision::Wait("the leader has not committed an entry without this master yet");
+        return Decision::NeedsCommit;
     }
     // It may have voted in a later term than the leader's, in an election that failed.
     let target = leader.progress.merge(known);
@@ -148,9 +150,9 @@ mod tests {
         let has_voted = decided(|_, follower| follower.seen.term = 7);
         assert!(matches!(has_voted, Decision::Cleared(Clearance { target, .. }) if target.term == 7));
         assert_eq!(decided(|leader, _| leader.contradicts = true), Decision::OtherHistory);
-        let changes: [fn(&mut Assessment, &mut Assessment); 12] = [
+        assert_eq!(decided(|leader, _| leader.has_committed = false), Decision::NeedsCommit);
+        let changes: [fn(&mut Assessment, &mut Assessment); 11] = [
             |leader, _| leader.leads = false,
-            |leader, _| leader.has_committed = false,
             |leader, _| leader.is_sound = false,
             |leader, _| leader.agreeing = [1].into(),
             |leader, _| leader.voters.push([1, 3, 4].into()),

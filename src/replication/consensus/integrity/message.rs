@@ -53,6 +53,8 @@ pub struct RepairRequest {
     /// The last entry that it is known to have applied, and the tenure of that entry.
     pub applied: Option<LogId>,
     pub span: Option<Span>,
+    /// Its clearance lacks only a new entry, which the leader is to commit.
+    pub needs_commit: bool,
 }
 
 /// What a master contributes to the decision whether a damaged one may give up its data.

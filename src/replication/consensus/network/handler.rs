@@ -14,7 +14,6 @@ use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stag
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};
-use crate::quorum::is_quorum;
 use crate::rollback::Mark;
 use crate::types::{LogId, Payload};
 use crate::{Error, membership, proposer};
@@ -150,12 +149,7 @@ async fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Asse
     let (seen, contradicts) = inner.monitor.assess(from, request.applied, request.span)?;
     let stage = if contradicts { Stage::Diverged } else { request.damage.stage };
     inner.findings.record_damage(from, Some(Damage { stage, ..request.damage }));
-    let voters = || inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone();
-    let mut agreeing = inner.findings.round().agreeing;
-    agreeing.remove(&from);
-    // Otherwise there is no clearance anyway, and a master that waits for hours would fill the log.
-    let is_due = stage == Stage::Waiting && is_quorum(&voters(), &agreeing);
-    let has_committed = is_due && commit_empty_entry(inner).await;
+    let has_committed = request.needs_commit && commit_empty_entry(inner).await;
     let own = inner.last_known();
     // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
     let leads = inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.progress.term);
@@ -167,8 +161,8 @@ async fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Asse
         is_sound: inner.is_sound(),
         contradicts,
         seen,
-        agreeing,
-        voters: voters(),
+        agreeing: inner.findings.round().agreeing,
+        voters: inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone(),
         members: own.members,
     })
 }
