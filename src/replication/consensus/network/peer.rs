@@ -202,11 +202,11 @@ impl Peers {
     /// large request counts as quick: it would be as busy under another leader. A master that has missed the addition of
     /// this one does not call it yet, so only the other direction counts.
     pub fn is_well_connected(&self, id: u64) -> bool {
-        let Some(Times { response, request, quick_ping }) = self.known(id).map(|peer| *peer.shared.times()) else {
-            return false;
-        };
+        let Some(peer) = self.known(id) else { return false };
+        let Times { response, request, quick_ping } = *peer.shared.times();
         let within = |time: Option<Instant>, age: Duration| time.is_some_and(|time| time.elapsed() < age);
-        let contact = if self.caller.monitor.is_unknown_to(id) { response } else { response.min(request) };
+        let is_unknown = peer.connected_since().is_some() && self.caller.monitor.is_unknown_to(id);
+        let contact = if is_unknown { response } else { response.min(request) };
         within(contact, DEAD_AFTER) && within(quick_ping.max(self.last_keepalive(id)), SLOW_AFTER)
     }
 

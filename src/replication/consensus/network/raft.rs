@@ -362,6 +362,8 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+        // openraft has given up that append, and heartbeats must not yield to it any more.
+        self.sent = None;
         let sender = SnapshotSender { network: &self.network, target: self.target, peer: &self.peer, vote };
         let last = snapshot.meta.last_log_id;
         let sent = tokio::select! {
