@@ -109,7 +109,7 @@ fuzz: tools-build
 	$(IN_TREE) chaos/fuzz/fuzz.sh $(or $(FUZZ),60)
 
 # Masters under virtual time and seeded faults: see docs/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
-# for longer, OPTIMIZED=1 twice as fast after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
+# for longer, OPTIMIZED=1 faster after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
 # that planted bugs are found.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator \
 	$(if $(OPTIMIZED),--config chaos/simulator/optimized.toml)
