@@ -57,9 +57,11 @@ const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Level-0 files of objects or history that start a compaction; RocksDB's default is 4. Each such compaction rewrites
 /// the whole next level, and no request reads rows, so fewer compactions delay none.
 const ROW_FILES_PER_COMPACTION: i32 = 16;
-/// Size of level 0 of objects or history that starts a compaction, and the largest target size of the next level. Both
-/// levels and one more flush fit into [`COMPACTION_BYTES_MAX`].
-const ROW_LEVEL_BYTES: u64 = (COMPACTION_BYTES_MAX - WRITE_BUFFER_BYTES as u64) / 2;
+/// Size of level 0 of objects that starts a compaction, and the largest target size of the next level. Both levels and
+/// one more flush fit into [`COMPACTION_BYTES_MAX`].
+const OBJECT_LEVEL_BYTES: u64 = (COMPACTION_BYTES_MAX - WRITE_BUFFER_BYTES as u64) / 2;
+/// The same for the history. Each new change replaces an old one, so this is also how much space dead rows take.
+const HISTORY_LEVEL_BYTES: u64 = 80 << 20;
 /// Unit of checksums and index entries in a table file. The default of 4 KiB holds one or two objects.
 const BLOCK_BYTES: usize = 32 << 10;
 /// Each open file keeps its index in memory.
@@ -248,7 +250,13 @@ fn family_options(family: Family, cache: &Cache) -> Options {
         options.set_level_zero_file_num_compaction_trigger(ROW_FILES_PER_COMPACTION);
         options.set_level_zero_slowdown_writes_trigger(2 * ROW_FILES_PER_COMPACTION);
         options.set_level_zero_stop_writes_trigger(3 * ROW_FILES_PER_COMPACTION);
-        options.set_max_bytes_for_level_base(ROW_LEVEL_BYTES);
+    }
+    match family {
+        Family::Rows(Table::Objects) => options.set_max_bytes_for_level_base(OBJECT_LEVEL_BYTES),
+        Family::Rows(Table::History) => options.set_max_bytes_for_level_base(HISTORY_LEVEL_BYTES),
+        // Only a compaction frees purged entries. The other files overlap none, and are moved without a rewrite.
+        Family::Log => options.set_level_zero_file_num_compaction_trigger(1),
+        _ => {}
     }
     options
 }
