@@ -8,15 +8,8 @@ ADDRESS=10.244.0.1
 SOCKET=/run/node/containerd.sock
 SANDBOX=barque-test/shell:1-sandbox
 
-fail() { printf 'kubernetes: %s\n' "$*" >&2; exit 1; }
-start() { "${@:2}" >"$1.log" 2>&1 & }
-
-await() { # COMMAND...
-  until "$@" >await.log 2>&1; do
-    [ "$SECONDS" -lt 300 ] || { tail -n 3 ./*.log >&2; fail "timed out waiting for: $*"; }
-    sleep 0.5
-  done
-}
+# shellcheck source=tests/tools/kubernetes_functions.sh
+. "$(dirname "$0")/../tools/kubernetes_functions.sh"
 
 # Hides the machine's folders, kernel parameters and network from the node.
 isolate() {
@@ -46,14 +39,7 @@ isolate() {
 }
 
 configure() {
-  # One certificate serves as authority, server and administrator for all parts.
-  openssl req -x509 -newkey rsa:2048 -nodes -keyout tls.key -out tls.crt -subj /O=system:masters/CN=oracle -days 1 \
-    -addext "subjectAltName=IP:127.0.0.1,IP:$ADDRESS" 2>/dev/null
-  cat >kubeconfig <<END
-{apiVersion: v1, kind: Config, current-context: oracle, contexts: [{name: oracle, context: {cluster: oracle, user: oracle}}],
- clusters: [{name: oracle, cluster: {server: "https://127.0.0.1:6443", certificate-authority: tls.crt}}],
- users: [{name: oracle, user: {client-certificate: tls.crt, client-key: tls.key}}]}
-END
+  write_credentials $ADDRESS
   mkdir cni
   cat >cni/pods.conflist <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [
@@ -93,18 +79,13 @@ END
 }
 
 serve() { # PROGRAMS IMAGES
-  start etcd etcd --data-dir etcd --unsafe-no-fsync
   start containerd containerd --config containerd.toml
-  start apiserver "$1/kube-apiserver" --etcd-servers http://127.0.0.1:2379 --advertise-address $ADDRESS --allow-privileged \
-    --tls-cert-file tls.crt --tls-private-key-file tls.key --client-ca-file tls.crt --authorization-mode RBAC \
-    --service-cluster-ip-range 10.96.0.0/16 --kubelet-preferred-address-types InternalIP \
-    --kubelet-client-certificate tls.crt --kubelet-client-key tls.key \
-    --service-account-key-file tls.key --service-account-signing-key-file tls.key --service-account-issuer https://oracle.invalid
+  start_api_server "$1" $ADDRESS --kubelet-preferred-address-types InternalIP \
+    --kubelet-client-certificate tls.crt --kubelet-client-key tls.key
   await ctr -a $SOCKET -n k8s.io images import --snapshotter native "$2"
   await kubectl get --raw /readyz
-  start scheduler "$1/kube-scheduler" --kubeconfig kubeconfig --secure-port 0 --leader-elect=false
-  start controllers "$1/kube-controller-manager" --kubeconfig kubeconfig --secure-port 0 --leader-elect=false \
-    --root-ca-file tls.crt --service-account-private-key-file tls.key --flex-volume-plugin-dir plugins
+  start_scheduler "$1"
+  start_controllers "$1"
   start kubelet "$1/kubelet" --config kubelet.yaml --kubeconfig kubeconfig --node-ip $ADDRESS
   await kubectl wait node/node --for condition=Ready
   await sh -c '[ "$(kubectl get node node -o "jsonpath=ready{.spec.taints}")" = ready ]'

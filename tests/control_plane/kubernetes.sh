@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs a command beside the control plane of a real Kubernetes, in namespaces without a route out. Needs root.
+#   kubernetes.sh PROGRAMS SUITE COMMAND...     PROGRAMS: the directory with kube-apiserver and the others
+# There is no kubelet: Nodes are only objects. The command gets KUBECONFIG, and the components' logs in the directory KUBERNETES_LOGS.
+set -euo pipefail
+
+# shellcheck source=tests/tools/kubernetes_functions.sh
+. "$(dirname "$0")/../tools/kubernetes_functions.sh"
+
+ADDRESS=10.244.0.1
+UNTHROTTLED=(--kube-api-qps 5000 --kube-api-burst 5000)
+
+serve() { # PROGRAMS SUITE
+  ip link set lo up
+  ip address add $ADDRESS/32 dev lo
+  write_credentials $ADDRESS
+  if [ "$2" = scheduler ]; then
+    start_api_server "$1" $ADDRESS --disable-admission-plugins ServiceAccount,TaintNodesByCondition,StorageObjectInUseProtection
+    await kubectl get --raw /readyz
+    # Logs the score of each node.
+    start_scheduler "$1" "${UNTHROTTLED[@]}" --vmodule schedule_one=10
+  else
+    start_api_server "$1" $ADDRESS
+    await kubectl get --raw /readyz
+    start_scheduler "$1" "${UNTHROTTLED[@]}"
+    start_controllers "$1" "${UNTHROTTLED[@]}" --node-monitor-grace-period 10h --node-startup-grace-period 10h
+    await kubectl get serviceaccount default
+  fi
+}
+
+[ $# -ge 3 ] || fail "usage: kubernetes.sh PROGRAMS SUITE COMMAND..."
+if [ $$ = 1 ] && [ -n "${KUBERNETES_LOGS:-}" ]; then
+  export KUBECONFIG=$KUBERNETES_LOGS/kubeconfig KUBECACHEDIR=$KUBERNETES_LOGS/cache GOGC=400
+  (cd "$KUBERNETES_LOGS"; serve "$1" "$2")
+  "${@:3}"
+else
+  [ "$(id -u)" = 0 ] || fail "creating namespaces needs root"
+  KUBERNETES_LOGS=$(mktemp -d)
+  export KUBERNETES_LOGS
+  trap 'rm -rf "$KUBERNETES_LOGS"' EXIT
+  unshare --net --pid --fork --kill-child --mount-proc "$BASH" "$0" "$(realpath "$1")" "${@:2}"
+fi
