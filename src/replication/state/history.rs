@@ -6,7 +6,7 @@
 //! ends with the journal's note.
 //!
 //! History is bounded by age, size and count, and compacted by a command in the log. A watch is a position in it, and
-//! any master can serve any page of a list.
+//! any master can serve any page of a list. Events that were compacted early may still be in memory (`retained.rs`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Sum;
 use crate::event::{Event, EventKind};
 use crate::journal::Note;
+use crate::retained::{self, Events, Retained};
 use crate::rows::{self, ObjectRow};
 use crate::state::Objects;
 use crate::{Error, Revision, Row, Stored, Table, Write, command, level};
@@ -97,12 +98,14 @@ type Notes = Vec<(Arc<Event>, Note)>;
 /// Events by resource and revision, and by revision alone for compaction.
 #[derive(Clone, Default)]
 pub(crate) struct History {
-    by_resource: OrdMap<Resource, OrdMap<Revision, Arc<Event>>>,
+    by_resource: OrdMap<Resource, Events>,
     order: OrdMap<Revision, Resource>,
     weight: u64,
     pub sum: Sum,
     /// The newest compacted revision.
     pub compacted: Revision,
+    /// Not replicated.
+    retained: Option<Arc<Retained>>,
 }
 
 impl History {
@@ -118,33 +121,65 @@ impl History {
         self.sum.add(&HistoryRow::content(&event));
         let resource = event.key().resource.clone();
         self.order.insert(event.revision(), resource.clone());
-        self.by_resource.entry(resource).or_default().insert(event.revision(), event);
+        self.by_resource.entry(resource).or_default().insert(event);
     }
 
     /// Events of one resource after a revision, oldest first.
     pub fn after(&self, resource: &Resource, revision: Revision) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
-        let from = Revision(revision.0.saturating_add(1));
-        self.by_resource.get(resource).into_iter().flat_map(move |events| events.range(from..).map(|(_, event)| event))
+        let retained =
+            self.retained.as_ref().filter(|_| revision < self.compacted).and_then(|all| all.events(resource));
+        retained.into_iter().chain(self.by_resource.get(resource)).flat_map(move |events| events.after(revision))
+    }
+
+    /// The revision after which [`History::after`] misses no event of a resource.
+    pub fn start(&self, resource: &Resource) -> Revision {
+        self.retained.as_ref().map_or(self.compacted, |retained| retained.start(resource))
     }
 
     /// Removes all events up to and including `until`, and returns the deletions of their rows.
     pub fn compact(&mut self, until: Revision) -> Vec<Write> {
-        let mut writes = Vec::new();
+        if until <= self.compacted {
+            return Vec::new();
+        }
+        let (limits, before, now_ms) = (HistoryLimits::default(), self.compacted, self.time_ms());
+        let is_early = self.weight > limits.bytes_max || self.len() > limits.events_max;
+        let heavy = self.by_resource.iter().filter(|(_, events)| events.weight() > retained::BYTES_MAX);
+        let heavy: Vec<Resource> = heavy.map(|(resource, _)| resource.clone()).collect();
+        let removed = self.remove_until(until);
+        let deletion = |event: &Arc<Event>| Write::Delete { table: Table::History, key: row_key(event.revision()) };
+        let writes = removed.iter().map(deletion).collect();
+        if is_early {
+            let retained = self.retained.get_or_insert_with(|| Arc::new(Retained::new(before)));
+            Arc::make_mut(retained).add(removed, &heavy, now_ms.saturating_sub(limits.age_ms_max));
+        } else {
+            // These events have expired, and the retained ones are older.
+            self.retained = None;
+        }
+        writes
+    }
+
+    /// Removes all events, also the retained ones. `revision` is that of the state.
+    pub fn clear(&mut self, revision: Revision) {
+        *self = Self { compacted: revision, ..Self::default() };
+    }
+
+    fn remove_until(&mut self, until: Revision) -> Vec<Arc<Event>> {
+        let mut removed = Vec::new();
         while let Some((revision, resource)) = self.order.get_min().cloned() {
             if revision > until {
                 break;
             }
             self.order.remove(&revision);
             if let Some(events) = self.by_resource.get_mut(&resource)
-                && let Some(event) = events.remove(&revision)
+                && let Some(event) = events.pop_until(revision)
             {
                 self.weight -= event.weight();
                 self.sum.subtract(&HistoryRow::content(&event));
+                removed.push(event);
             }
-            writes.push(Write::Delete { table: Table::History, key: row_key(revision) });
         }
-        self.compacted = self.compacted.max(until);
-        writes
+        self.compacted = until;
+        removed
     }
 
     /// The time that the newest event carries; 0 without one.

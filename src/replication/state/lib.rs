@@ -13,6 +13,7 @@ pub mod journal;
 pub mod level;
 mod lookup;
 mod requests;
+mod retained;
 pub mod rows;
 pub mod scrub;
 mod sizes;

@@ -140,9 +140,15 @@ impl State {
         self.revision
     }
 
-    /// The newest compacted revision: watches can only start from a later one.
+    /// The newest compacted revision. The changes of all resources after it can be read.
     pub fn compacted(&self) -> Revision {
         self.history.compacted
+    }
+
+    /// The oldest revision at which this master can read a resource, and from which it can watch it. Older than
+    /// [`State::compacted`] if writes of other resources have filled the history.
+    pub fn history_start(&self, resource: &Resource) -> Revision {
+        self.history.start(resource)
     }
 
     /// The present tenure, as far as this state has applied the log.
@@ -244,7 +250,7 @@ impl State {
 
     /// Changes of a resource after a revision, oldest first; `None` when some of them are compacted.
     pub fn events_after(&self, resource: &Resource, revision: Revision) -> Option<impl Iterator<Item = &Arc<Event>>> {
-        (revision >= self.history.compacted)
+        (revision >= self.history_start(resource))
             .then(|| self.history.after(resource, revision).inspect(|_| self.visits.count()))
     }
 
@@ -253,7 +259,7 @@ impl State {
     ///
     /// Every master can answer this, so a page token works on each of them.
     pub fn at(&self, resource: &Resource, revision: Revision) -> Option<State> {
-        if revision < self.history.compacted || revision > self.revision {
+        if revision < self.history_start(resource) || revision > self.revision {
             return None;
         }
         let mut then = self.clone();
@@ -286,7 +292,7 @@ impl State {
     pub fn go_on_from(&mut self, revision: u64) {
         self.revision.0 = self.revision.0.max(revision);
         self.journal.compact(self.revision);
-        self.history.compact(self.revision);
+        self.history.clear(self.revision);
     }
 
     /// Applies one committed entry. The same entries in the same order give the same state everywhere.

@@ -96,7 +96,7 @@ impl Watch {
         state.events_after(&self.resource, after).ok_or_else(|| {
             // Later calls fail too, and do not skip the lost events.
             self.inbox.add_all_after(after);
-            Error::Compacted { asked: after, compacted: state.compacted() }
+            Error::Compacted { asked: after, compacted: state.history_start(&self.resource) }
         })
     }
 

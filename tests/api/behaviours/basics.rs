@@ -418,15 +418,22 @@ pub async fn compacted_resource_version_gets_410() {
     let masters = Masters::for_failover().await;
     let at = masters.leader();
     let old = revision(&at.post(&at.of("v1", "secrets"), &secret("a")).await.expect(201));
-    forget(&masters, old).await;
+    let secrets = at.of("v1", "secrets");
+    at.post(&secrets, &secret("b")).await.expect(201);
+    forget(&masters, "configmaps", old).await;
     for at in masters.doors() {
+        // Only the kind with the heavy writes has expired.
+        let then = at.get(&format!("{secrets}?resourceVersion={old}&resourceVersionMatch=Exact")).await.expect(200);
+        assert_eq!(then["items"].as_array().map(Vec::len), Some(1));
+        let event = at.watch(&format!("{secrets}?resourceVersion={old}")).await.event().await.expect("an event");
+        assert_eq!(event["object"]["metadata"]["name"], "b");
         gone(at, old).await;
     }
     gone(masters.without_leader().await, old).await;
 }
 
 async fn gone(at: &Door, old: u64) {
-    let path = "/api/v1/secrets";
+    let path = "/api/v1/configmaps";
     let exact = at.get(&format!("{path}?resourceVersion={old}&resourceVersionMatch=Exact")).await;
     exact.refused(410, "Expired", "too old");
     let mut lines = at.watch(&format!("{path}?resourceVersion={old}")).await;
@@ -437,10 +444,10 @@ async fn gone(at: &Door, old: u64) {
     assert_eq!(lines.event().await, None, "nothing comes after it");
 }
 
-/// Writes until every master has compacted this revision: history is bounded by its bytes.
-pub async fn forget(masters: &Masters, old: u64) {
+/// Writes until every master has compacted this revision of ConfigMaps or Secrets: history is bounded by its bytes.
+pub async fn forget(masters: &Masters, resource: &str, old: u64) {
     let at = masters.leader();
-    let path = at.of("v1", "configmaps");
+    let path = at.of("v1", resource);
     let large =
         |letter: char| json!({"metadata": {"name": "large"}, "data": {"a": letter.to_string().repeat(1_000_000)}});
     at.post(&path, &large('a')).await.expect(201);
@@ -448,7 +455,8 @@ pub async fn forget(masters: &Masters, old: u64) {
         let letter = if number % 2 == 0 { 'b' } else { 'c' };
         at.put(&format!("{path}/large"), &large(letter)).await.expect(200);
     }
-    let past = format!("/api/v1/secrets?limit=1&resourceVersion={old}&resourceVersionMatch=Exact");
+    at.delete(&format!("{path}/large"), &Value::Null).await.expect(200);
+    let past = format!("/api/v1/{resource}?limit=1&resourceVersion={old}&resourceVersionMatch=Exact");
     for at in masters.doors() {
         until("the revision to be compacted", async || (at.get(&past).await.code == 410).then_some(())).await;
     }

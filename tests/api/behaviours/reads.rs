@@ -140,7 +140,7 @@ pub async fn list_pages_come_from_one_snapshot() {
         assert!(!token_of(&selected).is_empty() && selected["metadata"]["remainingItemCount"].is_null(), "{selected}");
         tokens.push((path, token_of(&first), revision(&first)));
     }
-    forget(&masters, tokens.iter().map(|(.., revision)| *revision).max().expect("two lists")).await;
+    forget(&masters, "secrets", tokens.iter().map(|(.., revision)| *revision).max().expect("two lists")).await;
     for (by, (path, token, _)) in masters.doors().zip(tokens) {
         let status =
             by.get(&format!("{path}?limit=3&continue={token}")).await.refused(410, "Expired", "inconsistent list");

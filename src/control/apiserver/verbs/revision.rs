@@ -121,7 +121,7 @@ pub async fn rewind(
     revision: Revision,
 ) -> Result<State, Status> {
     let expired = || Status::expired("The resourceVersion for the provided list is too old.");
-    if revision < state.compacted() {
+    if revision < state.history_start(&resource) {
         return Err(expired());
     }
     if let Some(kept) = context.api.paged_states.get(&resource, revision) {

@@ -28,7 +28,9 @@ impl Activity {
     fn is_busy(&self, state: &State) -> bool {
         let has_unread = |(resource, read): &(Resource, Revision)| {
             // The position of a watch without events can be older than the history.
-            state.events_after(resource, state.compacted().max(*read)).is_some_and(|mut events| events.next().is_some())
+            state
+                .events_after(resource, state.history_start(resource).max(*read))
+                .is_some_and(|mut events| events.next().is_some())
         };
         match self {
             Self::Working => true,
