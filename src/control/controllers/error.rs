@@ -8,11 +8,11 @@ use state::Refusal;
 pub enum Error {
     /// The store refused a write or could not do it.
     #[error(transparent)]
-    Store(#[from] store::Error),
+    Store(store::Error),
     /// A stored object cannot be decoded.
     #[error(transparent)]
     Object(#[from] objects::Error),
-    /// The object to be written is invalid or was refused by admission: its template or its owner has to change.
+    /// The object to be written is invalid, too large or refused by admission: its template or its owner has to change.
     #[error("{}", .0.status.message)]
     Invalid(Box<Rejection>),
     /// Keys cannot be generated or sealed.
@@ -35,6 +35,15 @@ pub struct Rejection {
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         Self::Invalid(Box::new(Rejection { status, is_recorded: false }))
+    }
+}
+
+impl From<store::Error> for Error {
+    fn from(error: store::Error) -> Self {
+        match error {
+            store::Error::TooLarge { .. } => Status::new(413, "RequestEntityTooLarge", error.to_string()).into(),
+            error => Self::Store(error),
+        }
     }
 }
 

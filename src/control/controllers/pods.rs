@@ -22,6 +22,8 @@ use crate::{Context, Error};
 
 /// Pods that one sync creates or deletes at most, as upstream's.
 pub(crate) const BURST_REPLICAS: usize = 500;
+/// The most pods in one transaction, if they are small: enough to share an fsync, few enough to fail together.
+pub(crate) const BATCH_PODS_MAX: usize = 50;
 /// Pods that are admitted before the thread is yielded to other tasks.
 const YIELD_EVERY: usize = 10;
 
@@ -226,7 +228,7 @@ pub(crate) async fn create(
         let (mut draft, state) = (Draft::new(), context.store.current());
         draft.require_exists(owner);
         let (mut names, mut refused) = (Vec::new(), None);
-        while let Some(pod) = pods.next_if(|_| draft.has_room_for_another()) {
+        while let Some(pod) = pods.next_if(|_| names.len() < BATCH_PODS_MAX && !draft.is_full()) {
             if names.len() % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use base::{Backoff, Ending, Shutdown, task};
 use jiff::Timestamp;
 use objects::{Key, time};
+use registry::Draft;
 use serde::Deserialize;
-use state::{Change, Precondition, State, Stored};
+use state::{State, Stored};
 use tokio::time::Instant;
 
 use crate::framework::reads;
@@ -19,7 +20,7 @@ const COMPACT_EVERY: Duration = Duration::from_secs(5);
 const EVENTS_EVERY: Duration = Duration::from_secs(300);
 /// The delay of the first deletion of old events: a new leader has more urgent work.
 const EVENTS_DELAY: Duration = Duration::from_secs(30);
-/// Events deleted in one transaction.
+/// Events deleted between two pauses.
 const BATCH: usize = 200;
 /// The longest pause after a batch.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -87,13 +88,12 @@ async fn delete_old_events(context: &Context) -> Result<(), Error> {
     let old = reads::scan(context.store.current(), move |state| old_events(state, base::clock::now(), ttl, max)).await;
     for batch in old.chunks(BATCH) {
         let began = Instant::now();
-        match context.store.transact(unchanged(batch), deletions(batch)).await.map_err(Error::from) {
-            Ok(_) => {}
+        match delete(context, batch).await {
+            Ok(()) => {}
             // One of them has changed meanwhile: delete the others one by one.
             Err(error) if error.is_conflict() => {
                 for one in batch {
-                    let one = std::slice::from_ref(one);
-                    match context.store.transact(unchanged(one), deletions(one)).await.map_err(Error::from) {
+                    match delete(context, std::slice::from_ref(one)).await {
                         Err(error) if !error.is_conflict() => return Err(error),
                         _ => {}
                     }
@@ -111,13 +111,14 @@ fn pause_after(batch: Duration) -> Duration {
     (batch * 2).min(PAUSE_MAX)
 }
 
-fn unchanged(events: &[Arc<Stored>]) -> Vec<Precondition> {
-    let one = |event: &Arc<Stored>| Precondition::Unchanged { key: event.key.clone(), revision: event.revision };
-    events.iter().map(one).collect()
-}
-
-fn deletions(events: &[Arc<Stored>]) -> Vec<Change> {
-    events.iter().map(|event| Change::Delete { key: event.key.clone() }).collect()
+async fn delete(context: &Context, events: &[Arc<Stored>]) -> Result<(), Error> {
+    let mut draft = Draft::new();
+    for event in events {
+        draft.allow_split();
+        draft.forget(event);
+    }
+    draft.commit(&context.store).await?;
+    Ok(())
 }
 
 /// The times of an event; its other fields are not decoded.
@@ -172,7 +173,7 @@ mod tests {
     use crate::{Options, run};
     use objects::{Object, kind};
     use serde_json::{Value, json};
-    use state::{Command, Origin, RequestId, Revision, Transaction};
+    use state::{Change, Command, Origin, RequestId, Revision, Transaction};
     use std::sync::Mutex;
     use store::testing::DirectProposer;
     use store::{FencedStore, Store};

@@ -1,14 +1,12 @@
 //! A transaction in preparation: several objects that the control plane creates, changes and deletes together or not at
-//! all.
+//! all. A loop that adds to a draft stops at [`Draft::is_full`], or calls [`Draft::allow_split`].
 //!
 //! Created objects pass admission, policies and validation as those of clients; webhooks are called for those of workloads
 //! (`control_plane.rs`), and nothing is allocated for Services. Changed objects are validated. Policies and webhooks do not see
 //! changes by the control plane: one that refuses them could keep a status from ever being right.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use ::admission::QuotaCharges;
 use jiff::Timestamp;
 use objects::lifecycle::{self, DeleteOptions, Deletion};
 use objects::{Key, Kind, Object, Status, canonical, kind, time};
@@ -17,16 +15,12 @@ use state::{Change, Committed, Precondition, State, Stored};
 use store::FencedStore;
 
 use crate::admission::Write;
+use crate::batch::Batch;
 use crate::control_plane::{ControlPlane, validates};
 use crate::custom_resources::crd;
 use crate::object::refuse_invalid;
 use crate::replicas::Replica;
 use crate::{Registry, Target, create, service_account};
-
-/// The most objects in a batch: enough to share an fsync, few enough to fail together.
-const BATCH_OBJECTS_MAX: usize = 50;
-/// The most bytes in a batch of several objects. The rest of a transaction is left for their owner and for quotas.
-const BATCH_BYTES_MAX: usize = store::TRANSACTION_BYTES_MAX / 3;
 
 /// Why an object cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -54,12 +48,7 @@ impl From<Status> for Error {
 /// A transaction in preparation.
 #[derive(Debug, Default)]
 pub struct Draft {
-    preconditions: Vec<Precondition>,
-    /// Positions in `preconditions` by object, so that a large batch finds duplicates without a scan.
-    required: HashMap<Key, Vec<usize>>,
-    changes: Vec<Change>,
-    /// The usage that created objects add to quotas.
-    charges: QuotaCharges,
+    batch: Batch,
     /// The pod that was created last, if an equal one need not be admitted again.
     replica: Option<Replica>,
 }
@@ -72,39 +61,23 @@ impl Draft {
 
     /// Whether there are no changes.
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty()
+        self.batch.changes().next().is_none()
     }
 
-    /// Whether a batch may grow by a change of this object. The first one always fits.
-    pub fn has_room_for(&self, object: &Object) -> bool {
-        let bytes = self.objects().chain([object]).map(|object| object.bytes().len());
-        self.is_empty() || self.changes.len() < BATCH_OBJECTS_MAX && bytes.sum::<usize>() <= BATCH_BYTES_MAX
+    /// Whether the transaction is large enough to be committed. Until then, two more objects of any size fit.
+    pub fn is_full(&self) -> bool {
+        self.batch.is_full()
     }
 
-    /// Whether a batch of similar objects may grow by one more.
-    pub fn has_room_for_another(&self) -> bool {
-        self.objects().next_back().map_or(self.changes.len() < BATCH_OBJECTS_MAX, |last| self.has_room_for(last))
+    /// Marks a point at which a [full](Draft::is_full) transaction ends and another begins. The changes before it must be
+    /// correct without those after it, which may fail.
+    pub fn allow_split(&mut self) {
+        self.batch.allow_split();
     }
 
-    /// The objects that it writes.
-    fn objects(&self) -> impl DoubleEndedIterator<Item = &Object> {
-        self.changes.iter().filter_map(|change| match change {
-            Change::Put { object, .. } | Change::Rewrite { object, .. } => Some(&**object),
-            Change::Delete { .. } => None,
-        })
-    }
-
-    /// Adds a precondition.
+    /// Adds a precondition. In a split draft it holds for each transaction, unless the draft's own changes have outdated it.
     pub fn require(&mut self, precondition: Precondition) {
-        let (Precondition::Absent(key)
-        | Precondition::Active(key)
-        | Precondition::Unchanged { key, .. }
-        | Precondition::Exists { key, .. }) = &precondition;
-        let positions = self.required.entry(key.clone()).or_default();
-        if !positions.iter().any(|&at| self.preconditions[at] == precondition) {
-            positions.push(self.preconditions.len());
-            self.preconditions.push(precondition);
-        }
+        self.batch.require(precondition);
     }
 
     /// Requires that an object has not changed since it was read.
@@ -121,7 +94,8 @@ impl Draft {
     /// state that the decision was made by. A refusal does not affect what was created before.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the object is invalid, or admission, a webhook or a quota refuses it.
+    /// [`Error::Refused`] when the object is invalid, or admission, a webhook or a quota refuses it; [`Error::Store`]
+    /// when it is too large.
     pub async fn create(
         &mut self,
         registry: &Registry,
@@ -152,18 +126,23 @@ impl Draft {
     /// Charges an admitted object to quotas, and creates it.
     fn add_admitted(&mut self, write: &Write<'_>, value: &Value) -> Result<Key, Error> {
         let Target { kind, namespace, .. } = write.target;
-        write.charge(value, &mut self.charges)?;
+        let mut object = Object::new(kind, value)?;
+        if store::check_system_object(&object, None).is_err() {
+            object = without_managed_fields(kind, &object)?;
+            store::check_system_object(&object, None)?;
+        }
+        write.charge(value, self.batch.charges())?;
         let key = Key::new(kind.resource(), namespace, value["metadata"]["name"].as_str().unwrap_or(""));
         if !namespace.is_empty() {
             self.require(Precondition::Active(Key::new("namespaces", "", namespace)));
         }
-        self.record(key.clone(), Object::new(kind, value)?);
+        self.record(key.clone(), object);
         Ok(key)
     }
 
     /// The uid of an object that this draft creates; empty for any other.
     pub fn uid_of(&self, key: &Key) -> &str {
-        let created = self.changes.iter().find_map(|change| match change {
+        let created = self.batch.changes().find_map(|change| match change {
             Change::Put { key: known, object } if known == key => Some(&*object.meta.uid),
             _ => None,
         });
@@ -239,14 +218,12 @@ impl Draft {
 
     /// Creates an object as it is: a record that no client writes.
     pub fn record(&mut self, key: Key, object: Object) {
-        self.require(Precondition::Absent(key.clone()));
-        self.changes.push(Change::Put { key, object: Arc::new(object) });
+        self.batch.push(Change::Put { key, object: Arc::new(object) }, None);
     }
 
     /// Removes an object as it was read, without finalizers and grace period.
     pub fn forget(&mut self, stored: &Stored) {
-        self.require_unchanged(stored);
-        self.changes.push(Change::Delete { key: stored.key.clone() });
+        self.batch.push(Change::Delete { key: stored.key.clone() }, Some(stored.revision));
     }
 
     /// Replaces an object as it was read; returns whether it differs.
@@ -270,27 +247,32 @@ impl Draft {
     }
 
     /// Replaces an object as it was read by another as it is, as [`Draft::record`] creates one.
-    pub fn replace(&mut self, stored: &Stored, object: Object) {
-        self.require_unchanged(stored);
-        self.changes.push(Change::Put { key: stored.key.clone(), object: Arc::new(object) });
+    pub fn replace(&mut self, stored: &Stored, mut object: Object) {
+        // If this does not help, the commit fails.
+        if store::check_system_object(&object, Some(&stored.object)).is_err()
+            && let Ok(smaller) = kind_of(stored).and_then(|kind| without_managed_fields(&kind, &object))
+        {
+            object = smaller;
+        }
+        self.batch.push(Change::Put { key: stored.key.clone(), object: Arc::new(object) }, Some(stored.revision));
     }
 
     /// Commits the changes, if there are any, within the tenure of `store`.
     ///
     /// # Errors
-    /// [`Error::Store`] when a precondition does not hold, or the tenure is over.
+    /// [`Error::Store`] when a precondition does not hold, the write is too large, or the tenure is over.
     pub async fn commit(self, store: &FencedStore) -> Result<Committed, Error> {
-        if self.is_empty() {
-            return Ok(Committed { revisions: Vec::new() });
-        }
-        let (mut preconditions, mut changes) = self.charges.into_parts()?;
-        let charges = changes.len();
-        preconditions.extend(self.preconditions);
-        changes.extend(self.changes);
-        let mut committed = store.transact(preconditions, changes).await?;
-        committed.revisions.drain(..charges.min(committed.revisions.len()));
-        Ok(committed)
+        self.batch.commit(store).await
     }
+}
+
+/// An object that is too large is stored without its managed fields, as upstream does.
+fn without_managed_fields(kind: &Kind, object: &Object) -> Result<Object, Error> {
+    let mut value = object.to_value(0)?;
+    if let Some(metadata) = value["metadata"].as_object_mut() {
+        metadata.remove("managedFields");
+    }
+    Ok(Object::new(kind, &value)?)
 }
 
 /// The kind of a stored object, and its value in canonical form, which may differ from that of the release that stored

@@ -42,7 +42,7 @@ pub async fn evict(writer: &dyn Writer, target: &Target, options: &DeleteOptions
 
 impl Draft {
     /// Deletes the victims of a preemption with their grace periods, and charges their budgets in `state`. Unlike an eviction,
-    /// it is not refused by a budget that allows no more disruptions.
+    /// it is not refused by a budget that allows no more disruptions. Large victims and budgets take several transactions.
     ///
     /// # Errors
     /// When a stored pod or budget is damaged.
@@ -50,6 +50,7 @@ impl Draft {
         let mut charged: BTreeMap<&Key, (&Stored, Value)> = BTreeMap::new();
         let resource = BUDGETS.into();
         for pod in victims {
+            self.allow_split();
             let mut is_ready = false;
             self.delete_after(pod, &DeleteOptions::default(), now, |value| {
                 is_ready = conditions::is_true(&value["status"], "Ready");
@@ -70,6 +71,7 @@ impl Draft {
             }
         }
         for (stored, budget) in charged.into_values() {
+            self.allow_split();
             self.replace(stored, Object::new(&*kind_of(stored)?, &budget)?);
         }
         Ok(())

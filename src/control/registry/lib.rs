@@ -16,6 +16,7 @@ mod address_pools;
 pub mod admission;
 mod allocation;
 mod api_address;
+mod batch;
 pub mod binding;
 mod certificates;
 mod control_plane;

@@ -87,6 +87,7 @@ impl Agents {
         for pods in due.chunks(BATCH) {
             let mut draft = Draft::new();
             for pod in pods {
+                draft.allow_split();
                 if pod.meta().deleting {
                     // A Job counts a pod with its finalizer only once that has ended.
                     let at_once = DeleteOptions { grace: Some(0), ..DeleteOptions::default() };

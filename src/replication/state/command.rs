@@ -78,6 +78,15 @@ pub enum Precondition {
     Active(Key),
 }
 
+impl Precondition {
+    /// The object that the condition is about.
+    pub fn key(&self) -> &Key {
+        match self {
+            Self::Absent(key) | Self::Active(key) | Self::Unchanged { key, .. } | Self::Exists { key, .. } => key,
+        }
+    }
+}
+
 /// One change of one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
@@ -137,7 +146,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// The bytes of its objects, and a fixed amount for each change and precondition: what limits for users count.
+    /// The bytes of its objects, and a fixed amount for each change and precondition.
     pub fn size(&self) -> usize {
         let changes: usize = self
             .changes
@@ -153,11 +162,16 @@ impl Transaction {
     /// The bytes that it takes in the log. Keys and indexed metadata repeat parts of an object, so this can be several
     /// times its [size](Self::size).
     pub fn encoded_size(&self) -> usize {
-        let mut size = SizeWriter::default();
-        // Counting cannot fail.
-        let _ = bincode::serde::encode_into_writer(self, &mut size, bincode::config::standard());
-        size.bytes_written
+        encoded_size(self)
     }
+}
+
+/// The bytes that a part of a command takes in the log.
+pub fn encoded_size(value: &impl Serialize) -> usize {
+    let mut size = SizeWriter::default();
+    // Counting cannot fail.
+    let _ = bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard());
+    size.bytes_written
 }
 
 /// One entry of the log.

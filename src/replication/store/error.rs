@@ -34,8 +34,8 @@ pub enum Error {
         /// Where this master is.
         have: Revision,
     },
-    /// The transaction is larger than a log entry may be. Not retryable.
-    #[error("the transaction has {size} bytes, limit is {max}: split it")]
+    /// An object, or the transaction as a whole, exceeds its size limit. Not retryable.
+    #[error("the write is too large: it has {size} bytes, limit is {max}. Make the object smaller")]
     TooLarge {
         /// Its size in bytes.
         size: usize,

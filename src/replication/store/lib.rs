@@ -13,6 +13,7 @@ pub mod proposer;
 pub mod replica;
 mod sandbox;
 mod sealing;
+mod size;
 mod subscriptions;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -40,35 +41,12 @@ pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;
 pub use replica::Replica;
 pub use sandbox::sandbox;
+pub use size::{BATCH_BYTES, OBJECT_BYTES_MAX, check_size, check_system_object};
 pub use usage::{UsageRequest, UsageResponse};
 pub use watch::Watch;
 
 /// How long a transaction or read may take where the caller has no deadline of its own: longer than any failover.
 pub const DEADLINE: Duration = Duration::from_secs(10);
-
-/// Largest transaction taken, in bytes as [`Transaction::size`] counts: an entry of the log, and so a write to the disk
-/// of every master, holds at least one.
-pub const TRANSACTION_BYTES_MAX: usize = 3 << 19;
-
-/// Largest transaction as [`Transaction::encoded_size`] counts. Masters up to release 0.3.0 accept no message above 4 MiB.
-const ENCODED_BYTES_MAX: usize = 7 << 19;
-
-/// How much larger a transaction may be that writes a terminating object: deletion adds a timestamp, finalizers and
-/// conditions, also to an object that is at the limit.
-const DELETION_RESERVE_BYTES: usize = 16 << 10;
-
-/// Whether a transaction may go to the log by its size.
-///
-/// # Errors
-/// [`Error::TooLarge`].
-pub fn check_size(transaction: &Transaction) -> Result<(), Error> {
-    let is_deleting =
-        |change: &state::Change| matches!(change, state::Change::Put { object, .. } if object.meta.deleting);
-    let reserve = if transaction.changes.iter().any(is_deleting) { DELETION_RESERVE_BYTES } else { 0 };
-    let within = |size, max| if size > max + reserve { Err(Error::TooLarge { size, max }) } else { Ok(()) };
-    within(transaction.size(), TRANSACTION_BYTES_MAX)?;
-    within(transaction.encoded_size(), ENCODED_BYTES_MAX)
-}
 
 /// Access to the state on one master. Cheap to clone.
 #[derive(Clone)]
@@ -171,16 +149,20 @@ impl Store {
     }
 
     /// A transaction with a new request id and the present time.
-    fn prepare(origin: Origin, preconditions: Vec<Precondition>, changes: Vec<Change>) -> Result<Transaction, Error> {
-        let transaction = Transaction {
+    fn prepare(origin: Origin, preconditions: Vec<Precondition>, changes: Vec<Change>) -> Transaction {
+        Transaction {
             id: RequestId(base::random::u128()),
             origin,
             at_ms: u64::try_from(base::clock::millis()).unwrap_or(0),
             preconditions,
             changes,
-        };
-        check_size(&transaction)?;
-        Ok(transaction)
+        }
+    }
+
+    /// Checks the size limits of a transaction and of its objects.
+    fn check_sizes(&self, transaction: &Transaction) -> Result<(), Error> {
+        size::check_objects(transaction, || self.current())?;
+        check_size(transaction)
     }
 
     /// Applies all of `changes`, or none. Secrets are sealed before they leave this master.
@@ -213,7 +195,8 @@ impl Store {
         changes: Vec<Change>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
-        let transaction = Self::prepare(origin, preconditions, changes)?;
+        let transaction = Self::prepare(origin, preconditions, changes);
+        self.check_sizes(&transaction)?;
         if self.check_room(&self.shared(), &transaction).is_err() {
             // Room may have been made through another master; and a create of what exists must fail for that reason,
             // not for the limit.
@@ -233,7 +216,9 @@ impl Store {
         changes: Vec<Change>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.check(&Self::prepare(origin, preconditions, changes)?, deadline).await
+        let transaction = Self::prepare(origin, preconditions, changes);
+        self.check_sizes(&transaction)?;
+        self.check(&transaction, deadline).await
     }
 
     /// Checks a transaction against the newest state.

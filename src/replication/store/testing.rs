@@ -77,7 +77,8 @@ impl DirectProposer {
     /// When the state refuses them.
     pub fn write(&self, changes: Vec<Change>) -> Committed {
         let origin = Origin::Client("test".into());
-        let transaction = Store::prepare(origin, Vec::new(), changes).expect("not too large");
+        let transaction = Store::prepare(origin, Vec::new(), changes);
+        crate::check_size(&transaction).expect("not too large");
         self.transact(transaction).expect("nothing was demanded")
     }
 

@@ -25,7 +25,7 @@ const ATTEMPTS: u32 = 5;
 /// How many agents are asked at once, and how long one may take.
 const AGENTS_AT_ONCE: usize = 64;
 const AGENT_DEADLINE: Duration = Duration::from_secs(3);
-/// How many join tokens are deleted in one transaction.
+/// How many join tokens are deleted in one transaction. A deletion has only the name of its Secret, at most 253 bytes.
 const TOKENS_AT_ONCE: usize = 1_000;
 
 /// What a replacement works with.

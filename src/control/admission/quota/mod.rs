@@ -26,12 +26,12 @@ use usage::{fits_scopes, usage};
 const DEMANDED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
 /// The charges of one transaction to quotas.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct QuotaCharges {
     quotas: BTreeMap<Key, Entry>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Entry {
     read: Arc<Stored>,
     value: Value,

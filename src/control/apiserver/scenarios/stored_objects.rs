@@ -125,7 +125,7 @@ async fn an_object_at_the_size_limit_can_be_deleted() {
     let world = World::new().await;
     let revisions = "/apis/apps/v1/namespaces/d/controllerrevisions";
     let sized = |bytes: usize| json!({"metadata": {"name": "r", "finalizers": ["a/b"]}, "revision": 1, "data": "x".repeat(bytes)});
-    let (mut accepted, mut refused) = (store::TRANSACTION_BYTES_MAX - 4096, store::TRANSACTION_BYTES_MAX);
+    let (mut accepted, mut refused) = (store::OBJECT_BYTES_MAX - 4096, store::OBJECT_BYTES_MAX);
     while refused - accepted > 8 {
         let middle = accepted.midpoint(refused);
         match world.post(&format!("{revisions}?dryRun=All"), &sized(middle)).await.code {

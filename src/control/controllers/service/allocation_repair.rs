@@ -49,6 +49,7 @@ impl AllocationRepair {
             match state.get(&resource.key()) {
                 None => {
                     draft.require_unchanged(service);
+                    draft.allow_split();
                     draft.record(resource.key(), resource.record(&me, &base::random::uid(), base::clock::now())?);
                 }
                 Some(record) if Holder::named_by(&value_of(record)?).as_ref() == Some(&me) => {}

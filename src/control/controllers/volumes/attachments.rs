@@ -114,10 +114,12 @@ impl VolumeAttachments {
                 "spec": {"attacher": one.driver, "nodeName": node, "source": {"persistentVolumeName": one.volume}},
             });
             let kind = kind_named("storage.k8s.io/v1", "VolumeAttachment")?;
+            draft.allow_split();
             draft.create(&self.context.registry, &state, kind, object).await?;
         }
         for name in &plan.delete {
             if let Some(stored) = state.get(&Key::new(ATTACHMENTS, "", name)) {
+                draft.allow_split();
                 draft.delete(stored, &background(), base::clock::now())?;
             }
         }

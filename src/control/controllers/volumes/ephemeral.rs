@@ -44,6 +44,7 @@ impl EphemeralClaims {
             // One that is somebody else's stays so; the scheduler says that the pod cannot have it.
             if state.get(&Key::new(CLAIMS, &key.namespace, name)).is_none() {
                 let kind = kind_named("v1", "PersistentVolumeClaim")?;
+                draft.allow_split();
                 draft.create(&self.context.registry, &state, kind, claim).await?;
             }
         }

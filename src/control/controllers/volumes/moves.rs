@@ -79,6 +79,7 @@ impl VolumeMoves {
             Step::Nothing => return Ok(Requeue::Never),
             Step::End(reason) => {
                 for moving in others.into_iter().filter(|other| is_moving(other)).chain([stored]) {
+                    draft.allow_split();
                     draft.edit(moving, placement::claims::end_move)?;
                 }
                 EventText::new(true, "VolumeMoveEnded", format!("The volume stays on its node: {reason}"))
@@ -116,6 +117,7 @@ impl VolumeMoves {
         for pod in users.into_iter().filter(|pod| !pod.meta().deleting && !pod.meta().field("spec.nodeName").is_empty())
         {
             if pod.meta().owners.iter().any(|owner| owner.controller) {
+                draft.allow_split();
                 draft.delete(pod, &background(), base::clock::now())?;
             } else {
                 let name = &pod.key.name;

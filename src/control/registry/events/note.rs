@@ -28,9 +28,9 @@ pub struct Regarding {
 impl Regarding {
     /// A reference to the object in `stored`.
     pub fn of(stored: &Stored) -> Self {
-        let kind = objects::kind::by_resource(&stored.key.resource);
+        let kind = crate::kind_of(stored).ok();
         Self {
-            api_version: kind.map(|kind| kind.api_version()).unwrap_or_default(),
+            api_version: kind.as_ref().map(|kind| kind.api_version()).unwrap_or_default(),
             kind: kind.map(|kind| kind.kind.clone()).unwrap_or_default(),
             namespace: stored.key.namespace.to_string(),
             name: stored.key.name.to_string(),

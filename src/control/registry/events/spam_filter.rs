@@ -13,19 +13,19 @@ const REFILL: Duration = Duration::from_secs(300);
 /// Buckets kept; beyond it the table starts over, which only lets a few more notes through.
 const OBJECTS_MAX: usize = 4096;
 
-/// Token buckets by uid and component.
+/// Token buckets by uid, component and type: the events of many created pods must not suppress a warning.
 #[derive(Debug, Default)]
 pub(crate) struct SpamFilter {
-    buckets: HashMap<(String, &'static str), (f64, Instant)>,
+    buckets: HashMap<(String, &'static str, bool), (f64, Instant)>,
 }
 
 impl SpamFilter {
     /// Whether a note about `uid` from `component` may be written at `now`; counts it.
-    pub fn admit(&mut self, uid: &str, component: &'static str, now: Instant) -> bool {
+    pub fn admit(&mut self, uid: &str, component: &'static str, warning: bool, now: Instant) -> bool {
         if self.buckets.len() >= OBJECTS_MAX {
             self.buckets.clear();
         }
-        let (left, at) = self.buckets.entry((uid.to_owned(), component)).or_insert((BURST, now));
+        let (left, at) = self.buckets.entry((uid.to_owned(), component, warning)).or_insert((BURST, now));
         let refilled = now.saturating_duration_since(*at).as_secs_f64() / REFILL.as_secs_f64();
         *left = (*left + refilled).min(BURST);
         *at = now;
@@ -44,10 +44,11 @@ mod tests {
     #[test]
     fn burst_is_allowed_and_then_rate_limited() {
         let (mut spam, start) = (SpamFilter::default(), Instant::now());
-        let through = (0..100).filter(|_| spam.admit("u", "c", start)).count();
+        let through = (0..100).filter(|_| spam.admit("u", "c", false, start)).count();
         assert_eq!(through, 25);
-        assert!(spam.admit("other", "c", start));
-        assert!(!spam.admit("u", "c", start + REFILL / 2));
-        assert!(spam.admit("u", "c", start + REFILL));
+        assert!(spam.admit("u", "c", true, start));
+        assert!(spam.admit("other", "c", false, start));
+        assert!(!spam.admit("u", "c", false, start + REFILL / 2));
+        assert!(spam.admit("u", "c", false, start + REFILL));
     }
 }

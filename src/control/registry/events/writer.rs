@@ -12,6 +12,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::Error;
+use crate::batch::Batch;
 use crate::events::Note;
 use crate::events::spam_filter::SpamFilter;
 
@@ -19,7 +21,7 @@ use crate::events::spam_filter::SpamFilter;
 const QUEUE_MAX: usize = 16_384;
 /// Most notes that are being written at once.
 const IN_FLIGHT_MAX: usize = 1024;
-/// Most events in one transaction.
+/// Most events in one transaction; fewer if they are large.
 const BATCH_MAX: usize = 64;
 /// How long the writer lets notes gather after a write. An event alone in a log entry costs many times as much as one in a batch.
 const GATHER: Duration = Duration::from_millis(50);
@@ -64,7 +66,7 @@ async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
     while receiver.recv_many(&mut batch, IN_FLIGHT_MAX).await > 0 {
         let now = Instant::now();
         let mut by_namespace: HashMap<String, HashMap<Note, i64>> = HashMap::new();
-        for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, now)) {
+        for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, note.warning, now)) {
             *by_namespace.entry(note.namespace().to_owned()).or_default().entry(note).or_default() += 1;
         }
         let mut writes = JoinSet::new();
@@ -72,7 +74,7 @@ async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
             let mut notes = notes.into_iter().peekable();
             while notes.peek().is_some() {
                 let (store, namespace) = (store.clone(), namespace.clone());
-                let some: HashMap<Note, i64> = notes.by_ref().take(BATCH_MAX).collect();
+                let some: Vec<(Note, i64)> = notes.by_ref().take(BATCH_MAX).collect();
                 writes.spawn(async move { write(&store, &namespace, &some).await });
             }
         }
@@ -91,20 +93,18 @@ enum Outcome {
     Over,
 }
 
-async fn write(store: &FencedStore, namespace: &str, notes: &HashMap<Note, i64>) -> Outcome {
-    let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
-    for _ in 0..ATTEMPTS_MAX {
-        let (preconditions, changes) = transaction(&store.current(), namespace, notes);
-        if changes.is_empty() {
-            return Outcome::Done;
-        }
-        match store.transact(preconditions, changes).await {
-            Ok(_) => return Outcome::Done,
-            Err(store::Error::Refused(Refusal::Fenced(_))) => return Outcome::Over,
+async fn write(store: &FencedStore, namespace: &str, mut notes: &[(Note, i64)]) -> Outcome {
+    let (mut backoff, mut failures) = (Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1)), 0);
+    while !notes.is_empty() && failures < ATTEMPTS_MAX {
+        let (batch, taken) = next_batch(&store.current(), namespace, notes);
+        match batch.commit(store).await {
+            Ok(_) => notes = &notes[taken..],
+            Err(Error::Store(store::Error::Refused(Refusal::Fenced(_)))) => return Outcome::Over,
             // No events are written in a namespace that is being deleted or does not exist.
-            Err(store::Error::Refused(Refusal::Terminating(_) | Refusal::NotFound(_))) => return Outcome::Done,
+            Err(Error::Store(store::Error::Refused(Refusal::Terminating(_) | Refusal::NotFound(_)))) => break,
             Err(error) => {
                 tracing::debug!(%error, namespace, "failed to write events");
+                failures += 1;
                 backoff.wait().await;
             }
         }
@@ -112,13 +112,17 @@ async fn write(store: &FencedStore, namespace: &str, notes: &HashMap<Note, i64>)
     Outcome::Done
 }
 
-fn transaction(state: &State, namespace: &str, notes: &HashMap<Note, i64>) -> (Vec<Precondition>, Vec<Change>) {
-    let mut preconditions = vec![Precondition::Active(Key::new("namespaces", "", namespace))];
-    let mut changes = Vec::new();
+/// The events of the first notes that fit into one transaction, and the number of those notes.
+fn next_batch(state: &State, namespace: &str, notes: &[(Note, i64)]) -> (Batch, usize) {
+    let mut batch = Batch::default();
+    batch.require(Precondition::Active(Key::new("namespaces", "", namespace)));
     let Some(kind) = kind::by_kind("v1", "Event") else {
-        return (preconditions, changes);
+        return (batch, notes.len());
     };
-    for (note, times) in notes {
+    for (taken, (note, times)) in notes.iter().enumerate() {
+        if batch.is_full() {
+            return (batch, taken);
+        }
         let key = note.key();
         let known = state.get(&key);
         let value = known.and_then(|stored| objects::json::parse(stored.object.bytes()).ok());
@@ -127,14 +131,10 @@ fn transaction(state: &State, namespace: &str, notes: &HashMap<Note, i64>) -> (V
             continue;
         }
         if let Ok(object) = Object::new(kind, &event) {
-            preconditions.push(match known {
-                Some(stored) => Precondition::Unchanged { key: key.clone(), revision: stored.revision },
-                None => Precondition::Absent(key.clone()),
-            });
-            changes.push(Change::Put { key, object: Arc::new(object) });
+            batch.push(Change::Put { key, object: Arc::new(object) }, known.map(|stored| stored.revision));
         }
     }
-    (preconditions, changes)
+    (batch, notes.len())
 }
 
 #[cfg(test)]
@@ -142,34 +142,32 @@ mod tests {
     use super::*;
     use crate::events::note::tests::note;
     use serde_json::Value;
-    use state::{Command, Origin, RequestId, Transaction};
 
-    fn apply(state: &mut State, id: u128, (preconditions, changes): (Vec<Precondition>, Vec<Change>)) {
-        let transaction =
-            Transaction { id: RequestId(id), origin: Origin::Client("t".into()), at_ms: 0, preconditions, changes };
-        let applied = state.apply(id as u64, &Command::Transact(vec![transaction])).unwrap();
-        applied.answers[0].clone().unwrap();
-    }
-
-    #[test]
-    fn repeated_events_increment_one_event_count() {
-        let mut state = State::default();
+    #[tokio::test]
+    async fn repeated_events_increment_one_event_count_also_if_clients_made_them_large() {
+        let (store, direct) = store::testing::DirectProposer::start();
         let kind = kind::by_kind("v1", "Namespace").unwrap();
         let namespace =
             serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "n"}});
         let object = Arc::new(Object::new(kind, &namespace).unwrap());
-        apply(&mut state, 1, (vec![], vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]));
-        let notes = HashMap::from([(note("a", "m"), 2), (note("b", "m"), 1)]);
-        let first = transaction(&state, "default", &notes);
-        apply(&mut state, 2, first);
-        let second = transaction(&state, "default", &notes);
-        apply(&mut state, 3, second);
-        let mut counts: Vec<i64> = state
+        direct.write(vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]);
+        let store = FencedStore::new(store, direct.lead(1));
+        let notes = [(note("a", "m"), 2), (note("b", "m"), 1), (note("c", "m"), 3)];
+        write(&store, "default", &notes).await;
+        for stored in store.current().list(&"events".into()) {
+            let mut event = stored.to_value().unwrap();
+            event["message"] = "x".repeat(1_500_000).into();
+            let object = Arc::new(Object::new(kind::by_kind("v1", "Event").unwrap(), &event).unwrap());
+            direct.write(vec![Change::Put { key: stored.key.clone(), object }]);
+        }
+        write(&store, "default", &notes).await;
+        let mut counts: Vec<i64> = store
+            .current()
             .list(&"events".into())
             .map(|stored| serde_json::from_slice::<Value>(stored.object.bytes()).unwrap()["count"].as_i64().unwrap())
             .collect();
         counts.sort();
-        assert_eq!(counts, [2, 4]);
+        assert_eq!(counts, [2, 4, 6]);
     }
 
     #[tokio::test]

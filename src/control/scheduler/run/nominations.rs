@@ -1,7 +1,7 @@
 //! The transaction and the events of a nomination.
 //!
-//! The nomination, the victims' deletion and the charge to their disruption budgets are one transaction, so a failed
-//! write or a change of leader evicts no pod without a nomination.
+//! The nomination, the victims' deletion and the charge to their disruption budgets are one transaction, or several
+//! if they are large. The nomination comes first, so a failed write or a change of leader evicts no pod without one.
 
 use std::sync::Arc;
 
@@ -12,50 +12,30 @@ use state::{State, Stored};
 use super::writes::{PreparedNomination, note};
 use crate::{NAME, Nomination, PodInfo};
 
-/// One transaction takes no further pod beyond this many bytes, which keeps it below the limit of the store. The other victims
-/// are chosen again when these are gone, and the other displaced pods lose their nomination when they are planned next.
-const BYTES_MAX: usize = 1 << 20;
 /// Most victims that the event of their preemptor names.
 const NAMES_MAX: usize = 5;
 
-/// Prepares the nomination, the victims' deletion, the charges to their budgets and the end of displaced nominations as one
-/// transaction, which fails if the node or any of these objects has changed since `state`. Also returns the events for it.
+/// Prepares the nomination, the victims' deletion, the charges to their budgets and the end of displaced nominations. The
+/// commit fails if the node or any of these objects has changed since `state`. Also returns the events for it.
 ///
-/// If not even one victim fits into that transaction, it gets a second one. Should that fail, the pod preempts again.
+/// If only some victims are deleted, the pod preempts again when those are gone.
 pub(super) fn prepare(nomination: &Nomination, message: &str, state: &State) -> PreparedNomination {
     let Nomination { pod, node, lacking, .. } = nomination;
     let (mut draft, now) = (Draft::new(), base::clock::now());
     let find = |pod: &Arc<PodInfo>| state.get(&pod.key()).map(Arc::as_ref);
     let (Some(preemptor), Some(stored_node)) = (find(pod), state.get(&Key::new("nodes", "", node))) else {
-        return Ok((Vec::new(), Vec::new()));
+        return Ok((draft, Vec::new()));
     };
     draft.require_unchanged(stored_node);
+    draft.require_exists(preemptor);
     draft.nominate(preemptor, node, message, now)?;
-    let size = |pod: &Stored| pod.object.bytes().len();
-    let mut bytes = size(preemptor);
     for displaced in nomination.displaced.iter().filter_map(find) {
-        if bytes + size(displaced) <= BYTES_MAX {
-            bytes += size(displaced);
-            draft.clear_nomination(displaced)?;
-        }
+        draft.allow_split();
+        draft.clear_nomination(displaced)?;
     }
-    let mut victims: Vec<&Stored> = Vec::new();
-    // The least important first, in case that not all fit.
-    for victim in nomination.victims.iter().rev().filter_map(find) {
-        if bytes + size(victim) > BYTES_MAX && !victims.is_empty() {
-            break;
-        }
-        bytes += size(victim);
-        victims.push(victim);
-    }
-    let mut drafts = Vec::new();
-    if bytes > BYTES_MAX && !victims.is_empty() {
-        drafts.push(std::mem::take(&mut draft));
-        draft.require_unchanged(stored_node);
-        draft.require_exists(preemptor);
-    }
+    // The least important first.
+    let victims: Vec<&Stored> = nomination.victims.iter().rev().filter_map(find).collect();
     draft.preempt(state, &victims, &format!("{NAME}: preempting to accommodate a higher priority pod"), now)?;
-    drafts.push(draft);
 
     // Events are read by those who may read their namespace, so they name no pod of another one.
     let is_neighbour = |victim: &Stored| victim.key.namespace == preemptor.key.namespace;
@@ -73,5 +53,5 @@ pub(super) fn prepare(nomination: &Nomination, message: &str, state: &State) -> 
         }
         notes.push(note(preemptor, "Preempting", format!("Preempting {} on node {node}: {lacking}", names.join(", "))));
     }
-    Ok((drafts, notes))
+    Ok((draft, notes))
 }

@@ -254,25 +254,23 @@ async fn victims_replacement_created_with_a_node_name_is_not_preempted_again() {
 }
 
 #[tokio::test]
-async fn victims_too_large_for_one_transaction_are_evicted_in_several_rounds() {
+async fn victims_too_large_for_one_transaction_are_evicted_in_one_round() {
     let large = ["a", "b", "c", "d"].map(|name| {
         let mut pod = running("n1", name, 1, 1);
-        pod["spec"]["containers"][0]["args"] = json!(["x".repeat(450 << 10)]);
+        pod["spec"]["containers"][0]["args"] = json!(["x".repeat(1500 << 10)]);
         pod
     });
     let mut stepper = Stepper::with(1, large.into()).await;
     stepper.add(vec![ranked("p", 9, 4)]).await;
-    for victims in [["c", "d"], ["a", "b"]] {
-        assert_eq!(stepper.terminating(), victims);
-        stepper.finish().await;
-    }
+    assert_eq!(stepper.terminating(), ["a", "b", "c", "d"]);
+    stepper.finish().await;
     assert_eq!(stepper.node_of("p"), "n1");
 }
 
 #[tokio::test]
 async fn preemption_and_nomination_takeover_work_for_pods_too_large_for_one_transaction() {
     let large = |mut pod: Value| {
-        pod["spec"]["containers"][0]["args"] = json!(["x".repeat(800 << 10)]);
+        pod["spec"]["containers"][0]["args"] = json!(["x".repeat(1500 << 10)]);
         pod
     };
     let mut stepper = Stepper::with(1, vec![large(running("n1", "a", 1, 4))]).await;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use base::Backoff;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use objects::{Key, kind};
+use objects::{Key, conditions, kind};
 use placement::claims;
 use placement::claims::{ROOM_GRANTED, SNAPSHOT_CONTENTS};
 use registry::events::{Note, Recorder, Regarding};
 use registry::{Draft, Error, Registry, value_of};
-use serde_json::Value;
+use serde_json::{Value, json};
 use state::{Refusal, State, Stored};
 use store::FencedStore;
 
@@ -24,14 +24,12 @@ use crate::storage::{ClaimBinding, VOLUMES, VolumeChoice, claim_key};
 const WRITES_MAX: usize = 256;
 /// Most pods that are bound in one transaction. If one of them has changed meanwhile, each is written on its own.
 const BATCH_PODS_MAX: usize = 32;
-/// A batch takes no further pod once its pods have this many bytes.
-const BATCH_BYTES_MAX: usize = 128 << 10;
 
 /// A binding with its pod as it was read.
 type Bound = (Arc<Stored>, Binding);
 
-/// Transactions to commit in this order, with their events.
-pub(super) type PreparedNomination = Result<(Vec<Draft>, Vec<Note>), Error>;
+/// The writes of a nomination, with their events.
+pub(super) type PreparedNomination = Result<(Draft, Vec<Note>), Error>;
 
 /// A change of an object.
 type Edit = Box<dyn FnOnce(&mut Value) + Send>;
@@ -55,18 +53,16 @@ pub(super) struct Writes {
 
 impl Writes {
     pub fn add_bindings(&mut self, bindings: Vec<Bound>) {
-        let (now, mut bytes) = (base::clock::now(), 0);
+        let now = base::clock::now();
         let (mut draft, mut batch) = (Draft::new(), Vec::new());
         for (stored, binding) in bindings {
             if !binding.pod.claims.is_empty() || draft.bind(&stored, &binding.node, &binding.node_uid, now).is_err() {
                 self.singles.push((stored, binding));
                 continue;
             }
-            bytes += stored.object.bytes().len();
             batch.push((stored, binding));
-            if batch.len() == BATCH_PODS_MAX || bytes >= BATCH_BYTES_MAX {
+            if batch.len() == BATCH_PODS_MAX || draft.is_full() {
                 self.batches.push((std::mem::take(&mut draft), std::mem::take(&mut batch)));
-                bytes = 0;
             }
         }
         if !batch.is_empty() {
@@ -131,13 +127,20 @@ impl Writer {
         for (batch, result) in batches.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await {
             match result {
                 Ok(_) => batch.iter().for_each(|(stored, binding)| self.record_binding(stored, binding, state)),
-                Err(error) if batch.len() > 1 && may_concern_one_pod(&error) => singles.extend(batch),
+                Err(error) if is_permanent(&error) || batch.len() > 1 && is_conflict(&error) => singles.extend(batch),
                 Err(error) => failed.add(batch.iter().map(|(stored, _)| stored.key.clone()), &error),
             }
         }
         let singles = stream::iter(singles)
             .map(|(stored, binding)| async move { (stored.key.clone(), self.bind(&stored, &binding, state).await) });
         let mut results: Vec<_> = singles.buffer_unordered(WRITES_MAX).collect().await;
+        for (key, result) in &results {
+            if let Some((error, pod)) = result.as_ref().err().filter(|error| is_permanent(error)).zip(state.get(key))
+                && let Err(error) = self.commit(mark_rejected(pod, error)).await
+            {
+                failed.add([], &error);
+            }
+        }
         if let Some((key, prepared)) = nomination {
             results.push((key, self.nominate(prepared).await));
         }
@@ -145,8 +148,8 @@ impl Writer {
         results.extend(conditions.buffer_unordered(WRITES_MAX).collect::<Vec<_>>().await);
         for (key, result) in results {
             if let Err(error) = result {
-                if matches!(error, Error::Store(store::Error::TooLarge { .. })) {
-                    tracing::warn!(pod = %key, %error, "cannot schedule the pod: make it or the disruption budgets of its victims smaller");
+                if let Some(pod) = state.get(&key) {
+                    self.report(pod, "FailedScheduling", &error);
                 }
                 failed.add([key], &error);
             }
@@ -155,6 +158,13 @@ impl Writer {
             failed.is_fenced |= !self.flush().await;
         }
         failed
+    }
+
+    /// Records a warning if a write has failed for a reason that a retry does not remove.
+    fn report(&self, about: &Stored, reason: &str, error: &Error) {
+        if is_permanent(error) {
+            self.recorder.record(Note { warning: true, ..note(about, reason, error.to_string()) });
+        }
     }
 
     /// Commits an empty transaction, which the log orders after all earlier writes of this tenure. Otherwise the next
@@ -176,22 +186,25 @@ impl Writer {
     }
 
     async fn nominate(&self, prepared: PreparedNomination) -> Result<(), Error> {
-        let (drafts, notes) = prepared?;
-        for draft in drafts {
-            draft.commit(&self.store).await?;
-        }
+        let (draft, notes) = prepared?;
+        draft.commit(&self.store).await?;
         notes.into_iter().for_each(|note| self.recorder.record(note));
         Ok(())
     }
 
-    /// Binds one pod and its claims in one transaction.
+    /// Binds one pod and its claims in one transaction or, if they are large, the claims first.
     async fn bind(&self, stored: &Stored, binding: &Binding, state: &State) -> Result<(), Error> {
         let mut draft = Draft::new();
-        if binding.binds_pod {
-            draft.bind(stored, &binding.node, &binding.node_uid, base::clock::now())?;
-        }
         for claim in &binding.claims {
             self.bind_claim(&mut draft, state, claim, &binding.node).await?;
+            // The volumes of a pod begin to move together.
+            if !binding.claims.iter().any(|claim| matches!(claim.volume, VolumeChoice::Moved { .. })) {
+                draft.allow_split();
+            }
+        }
+        if binding.binds_pod {
+            draft.require_unchanged(stored);
+            draft.bind(stored, &binding.node, &binding.node_uid, base::clock::now())?;
         }
         // A volume may have begun to leave the node since the plan was made.
         for claim in &binding.pod.claims {
@@ -288,18 +301,32 @@ impl Writer {
         };
         let Some(stored) = state.get(&key) else { return Ok(()) };
         let mut draft = Draft::new();
-        draft.edit(stored, change)?;
-        draft.commit(&self.store).await.map(drop)
+        let edited = draft.edit(stored, change).map(|_| draft);
+        self.commit(edited).await.inspect_err(|error| self.report(stored, "FailedSync", error))
     }
 }
 
-/// Whether the other pods of a batch that failed like this could be bound on their own.
-fn may_concern_one_pod(error: &Error) -> bool {
-    match error {
-        Error::Store(store::Error::Refused(refusal)) => !matches!(refusal, Refusal::Fenced(_)),
-        Error::Store(store::Error::TooLarge { .. }) => true,
-        _ => false,
-    }
+/// Whether an object has changed since it was read. The other pods of its batch can be bound on their own.
+fn is_conflict(error: &Error) -> bool {
+    matches!(error, Error::Store(store::Error::Refused(refusal)) if !matches!(refusal, Refusal::Fenced(_)))
+}
+
+/// Whether the same write would fail again.
+fn is_permanent(error: &Error) -> bool {
+    matches!(error, Error::Refused(_) | Error::Store(store::Error::TooLarge { .. }))
+}
+
+/// Sets the condition of a pod whose binding was rejected. It keeps its first message: the size in a later one would
+/// include the condition, and each write queues the pod again.
+fn mark_rejected(pod: &Stored, error: &Error) -> Result<Draft, Error> {
+    let (mut draft, kind, reason) = (Draft::new(), "PodScheduled", "SchedulerError");
+    draft.edit_pod_status(pod, |status| {
+        if pod.meta().field("spec.nodeName").is_empty() && conditions::field(status, kind, "reason") != reason {
+            let condition = json!({"type": kind, "status": "False", "reason": reason, "message": error.to_string()});
+            conditions::set(status, condition, base::clock::now());
+        }
+    })?;
+    Ok(draft)
 }
 
 /// A note of type `Normal`.

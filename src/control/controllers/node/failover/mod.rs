@@ -111,8 +111,10 @@ impl Failover {
                 }
             }
         }
-        if let Some(lease) = lease.filter(|_| !stopped.is_empty()) {
-            self.delete(&state, node, lease, &stopped).await?;
+        if let Some(lease) = lease.filter(|_| !stopped.is_empty())
+            && self.delete(&state, node, lease, &stopped).await?
+        {
+            return Ok(Requeue::Now);
         }
         Ok(next)
     }
@@ -131,26 +133,28 @@ impl Failover {
         known.1.elapsed()
     }
 
-    /// Deletes pods that have stopped, and frees the volumes that no other pod of their node uses.
+    /// Deletes pods that have stopped, and frees the volumes that no other pod of their node uses, in one transaction.
+    /// Returns whether that was full, so that pods may be left.
     async fn delete(
         &self,
         state: &State,
         node: &Stored,
         lease: &Stored,
         stopped: &[&Arc<Stored>],
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let (mut draft, now, name) = (Draft::new(), base::clock::now(), &node.key.name);
         draft.require_unchanged(lease);
         draft.require_unchanged(node);
         let message = format!("The failover lease of {name} has expired, so the pod has stopped there and is replaced");
-        let (mut freed, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        let (mut deleted, mut freed, mut kept) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for pod in on_node(state, name).filter(|pod| !is_terminal(pod)) {
             let volumes = decide::names_in_use(&*pod.typed::<Pod>()?, state);
-            if !stopped.iter().any(|other| other.key == pod.key) {
+            if draft.is_full() || !stopped.iter().any(|other| other.key == pod.key) {
                 kept.extend(volumes);
                 continue;
             }
             freed.extend(volumes);
+            deleted.push(pod);
             draft.delete_after(pod, &forced(), now, |value| {
                 value["status"]["phase"] = json!("Failed");
                 let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "FailoverLeaseExpired",
@@ -158,20 +162,21 @@ impl Failover {
                 conditions::set(&mut value["status"], condition, now);
             })?;
         }
+        let is_full = draft.is_full();
         draft.edit(node, |value| {
             if let Some(in_use) = value.pointer_mut("/status/volumesInUse").and_then(|list| list.as_array_mut()) {
                 in_use.retain(|one| one.as_str().is_none_or(|one| !freed.contains(one) || kept.contains(one)));
             }
         })?;
         if draft.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         draft.commit(&self.context.store).await?;
-        for pod in stopped {
+        for pod in deleted {
             tracing::info!(pod = %pod.key, node = %name, "failover lease expired, replacing pod");
             self.context.record_event(COMPONENT, pod, true, "FailedOver", message.clone());
         }
-        Ok(())
+        Ok(is_full)
     }
 }
 

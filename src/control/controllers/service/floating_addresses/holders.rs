@@ -25,7 +25,7 @@ use crate::service::{SERVICE_NAME, endpoint_slices, nodes_of, services};
 use crate::{Context, Error};
 
 const COMPONENT: &str = "floating-address-controller";
-/// Most records in one transaction.
+/// Most records that one sync writes.
 const BATCH: usize = 128;
 
 /// The controller.
@@ -56,6 +56,7 @@ impl AddressHolders {
             if status == record.status {
                 continue;
             }
+            draft.allow_split();
             draft.edit(stored, |value| value["status"] = json!(status))?;
             if let Some(holder) = status.holder.filter(|holder| record.status.holder.as_ref() != Some(holder)) {
                 moves.push((record, holder));

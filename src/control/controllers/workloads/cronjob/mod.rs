@@ -51,6 +51,7 @@ impl CronJobs {
         let mut draft = Draft::new();
         for job in owned.iter().filter(|job| delete.iter().any(|name| **name == *job.key.name)) {
             draft.delete(job, &background(), now)?;
+            draft.allow_split();
         }
         let mut refused = None;
         if let Some(at) = create {

@@ -1,7 +1,7 @@
 //! Deployments: roll out a template by scaling ReplicaSets, each step in one transaction.
 //!
 //! The preconditions of a step include every set that it was decided by, so that a rollout stays within its bounds at
-//! every revision, also when the leader changes.
+//! every revision, also when the leader changes. A step that changes several large sets is split, and scales down first.
 
 mod decide;
 mod model;
@@ -25,7 +25,7 @@ use state::{Event, EventKind, State, Stored};
 use crate::framework::controller_refs::{ControllerRefs, Owner, controller_ref};
 use crate::framework::owner_index::OwnerIndex;
 use crate::framework::runner::{Controller, Requeue};
-use crate::framework::writes::{background, has_status, kind_named, map_at};
+use crate::framework::writes::{background, has_status, kind_named, map_at, update_status};
 use crate::pods::{PodInfo, pods};
 use crate::workloads::replicaset::REPLICA_SETS;
 use crate::{Context, Error};
@@ -84,12 +84,16 @@ impl Deployments {
         let (stored, mut draft) = (&owner.stored, Draft::new());
         let mut messages = Vec::new();
         let sizes: BTreeMap<&str, i64> = step.resizes.iter().map(|resize| (&*resize.name, resize.to)).collect();
-        for set in sets {
+        let grows = |set: &Stored| step.resizes.iter().any(|one| one.name == *set.key.name && one.to > one.from);
+        let (growing, others): (Vec<_>, Vec<_>) = sets.iter().partition(|set| grows(set));
+        for set in others.into_iter().chain(growing) {
             let name = &*set.key.name;
             let update = step.update.as_ref().filter(|(updated, _, _)| updated == name);
             if step.delete.iter().any(|deleted| deleted == name) {
+                draft.allow_split();
                 draft.delete(set, &background(), base::clock::now())?;
             } else if update.is_some() || sizes.contains_key(name) {
+                draft.allow_split();
                 draft.edit(set, |value| update_set(value, wanted, sizes.get(name).copied(), update))?;
             }
         }
@@ -102,14 +106,16 @@ impl Deployments {
             set["metadata"]["ownerReferences"] = json!([controller_ref(stored)?]);
             let size = set["spec"]["replicas"].as_i64().unwrap_or(0);
             draft.require_exists(stored);
-            let key = draft
-                .create(
-                    &self.context.registry,
-                    &self.context.store.current(),
-                    kind_named("apps/v1", "ReplicaSet")?,
-                    set,
-                )
-                .await?;
+            let (kind, name) = (kind_named("apps/v1", "ReplicaSet")?, set["metadata"]["name"].to_string());
+            let created = draft.create(&self.context.registry, &self.context.store.current(), kind, set).await;
+            let key = match created.map_err(Error::from) {
+                Err(error @ Error::Invalid(_)) => {
+                    self.report_failure(wanted, owner, format!("Failed to create new replica set {name}: {error}"))
+                        .await?;
+                    return Err(error.recorded());
+                }
+                created => created?,
+            };
             if size > 0 {
                 messages.push(format!("Scaled up replica set {} from 0 to {size}", key.name));
             }
@@ -132,6 +138,13 @@ impl Deployments {
             self.context.record_event(COMPONENT, stored, false, "ScalingReplicaSet", message);
         }
         Ok(())
+    }
+
+    /// Reports that the new set was rejected, in an event and in the condition `Progressing`.
+    async fn report_failure(&self, wanted: &Deployment, owner: &Owner, message: String) -> Result<(), Error> {
+        let status = progress::after_failed_creation(wanted, &message, base::clock::now());
+        self.context.record_event(COMPONENT, &owner.stored, true, progress::CREATE_ERROR, message);
+        update_status(&self.context.store, &owner.stored, &owner.value, status).await
     }
 }
 

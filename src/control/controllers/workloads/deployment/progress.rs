@@ -14,6 +14,8 @@ const REPLICA_FAILURE: &str = "ReplicaFailure";
 /// Reason of a complete rollout.
 const DONE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+/// Reason of the condition and of the event when the new set is rejected.
+pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
 
 /// The counts and the condition `Available`; the other conditions are unchanged.
 pub(super) fn counts(
@@ -59,6 +61,15 @@ pub(super) fn report_new_set(wanted: &Deployment, status: &mut Value, name: &str
     } else if conditions::find(status, PROGRESSING).is_none() {
         set(status, PROGRESSING, "True", "FoundNewReplicaSet", &format!("Found new replica set {name:?}"), now);
     }
+}
+
+/// The status after the new set was rejected: only the condition `Progressing` changes (`getNewReplicaSet`).
+pub(super) fn after_failed_creation(wanted: &Deployment, message: &str, now: Timestamp) -> Value {
+    let mut status = wanted.status.clone();
+    if wanted.progress_deadline.is_some() {
+        set(&mut status, PROGRESSING, "False", CREATE_ERROR, message, now);
+    }
+    status
 }
 
 /// Reports when the Deployment is paused and resumed, so that paused time does not count against the deadline

@@ -184,14 +184,14 @@ impl Jobs {
     }
 }
 
-/// A draft that edits as many of the pods as fit into one batch, and their number.
+/// A draft that edits as many of the pods as fit into one transaction with their Job, and their number.
 fn edit_batch<'a>(
     pods: impl Iterator<Item = &'a Arc<Stored>>,
     mutate: fn(&mut Value),
 ) -> Result<(Draft, usize), Error> {
     let (mut draft, mut count) = (Draft::new(), 0);
     for pod in pods {
-        if !draft.has_room_for(&pod.object) {
+        if count == pods::BATCH_PODS_MAX || draft.is_full() {
             break;
         }
         draft.edit(pod, mutate)?;

@@ -175,6 +175,7 @@ impl StatefulSets {
             }
             let (kept, reference) = (wanted.has(replica.ordinal), controller_ref(pod)?);
             for claim in identity::claims(set, replica.ordinal) {
+                draft.allow_split();
                 let Some(known) = state.get(&claim_key(stored, &claim)) else {
                     if kept && pod.meta().field("status.phase") == "Pending" {
                         draft
@@ -218,6 +219,7 @@ async fn draft_all(
     let mut names = Vec::with_capacity(claims.len());
     for claim in claims {
         names.push(draft.create(registry, state, kind_named("v1", "PersistentVolumeClaim")?, claim).await?.name);
+        draft.allow_split();
     }
     draft.create(registry, state, kind_named("v1", "Pod")?, pod).await?;
     Ok(names)
