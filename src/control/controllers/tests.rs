@@ -19,6 +19,7 @@ mod policy_support;
 mod runner;
 mod services;
 mod sets;
+mod sizes;
 mod topology;
 mod volumes;
 

@@ -178,3 +178,40 @@ async fn status_edit_of_stored_bytes_equals_editing_the_parsed_pod() {
         assert!(outdated.commit(&leader.fenced).await.is_err());
     }
 }
+
+#[tokio::test]
+async fn each_part_of_a_split_draft_charges_quotas_and_checks_preconditions() {
+    for (is_interrupted, created) in [(false, 4), (true, 1)] {
+        let leader = Leader::start();
+        let quota = leader.put(json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "d"},
+            "spec": {"hard": {"configmaps": "9"}}, "status": {"hard": {"configmaps": "9"}, "used": {"configmaps": "0"}}}));
+        let owner = leader.put(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+        let (state, mut draft) = (leader.store.current(), Draft::new());
+        for name in ["a", "b", "c", "d"] {
+            let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "d"},
+                "data": {"a": "x".repeat(1_000_000)}});
+            draft.create(&leader.registry, &state, kind::by_kind("v1", "ConfigMap").unwrap(), large).await.unwrap();
+            draft.allow_split();
+        }
+        draft.require_unchanged(state.get(&owner).unwrap());
+        if is_interrupted {
+            let delete = |direct: &DirectProposer| drop(direct.write(vec![Change::Delete { key: owner }]));
+            leader.direct.before_next_proposal(|direct| direct.before_next_proposal(delete));
+        }
+        assert_eq!(draft.commit(&leader.fenced).await.is_err(), is_interrupted);
+        let state = leader.store.current();
+        assert_eq!(state.count(&"configmaps".into()), created);
+        assert_eq!(value_of(state.get(&quota).unwrap()).unwrap()["status"]["used"]["configmaps"], created.to_string());
+    }
+}
+
+#[tokio::test]
+async fn controller_edit_drops_managed_fields_only_if_they_make_the_object_too_large() {
+    let (leader, field) = (Leader::start(), format!("f:{}", "x".repeat(1_000_000)));
+    let entry = json!({"manager": "m", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {field: {}}});
+    let key = leader.put(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "namespace": "d", "managedFields": [entry]}}));
+    for (bytes, are_kept) in [(500_000, true), (700_000, false)] {
+        let edited = leader.edit(&key, |value| value["data"] = json!({"a": "x".repeat(bytes)})).await.unwrap();
+        assert_eq!(edited["metadata"]["managedFields"].is_array(), are_kept);
+    }
+}

@@ -158,3 +158,46 @@ async fn changes_whose_events_were_compacted_are_not_missed() {
     stepper.settle().await;
     assert_eq!(stepper.node_of("b"), "n1");
 }
+
+#[tokio::test]
+async fn pods_at_the_size_limit_are_bound() {
+    let mut stepper = Stepper::new();
+    put(&stepper.store, node("n1", "4")).await;
+    for name in ["a", "b", "c"] {
+        let mut large = pod(name, "1");
+        let free = store::OBJECT_BYTES_MAX - large.to_string().len();
+        large["spec"]["containers"][0]["args"] = json!(["x".repeat(free - 64)]);
+        put(&stepper.store, large).await;
+    }
+    stepper.settle().await;
+    assert_eq!(["a", "b", "c"].map(|name| stepper.node_of(name)), ["n1"; 3]);
+}
+
+#[tokio::test]
+async fn binding_that_cannot_be_written_is_reported_on_the_pod() {
+    let (mut stepper, (recorder, mut notes)) = (Stepper::new(), Recorder::to_channel(8));
+    stepper.writer.recorder = recorder;
+    put(&stepper.store, node("n1", "4")).await;
+    let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "s", "uid": "s"},
+        "provisioner": "example.org/disks", "volumeBindingMode": "WaitForFirstConsumer"});
+    put(&stepper.store, class).await;
+    // Its annotations have no space for the selected node.
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "c", "namespace": "d", "uid": "c", "annotations": {"a": "x".repeat((256 << 10) - 1)}},
+        "spec": {"storageClassName": "s", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
+    put(&stepper.store, claim).await;
+    let mut user = pod("p", "1");
+    user["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+    put(&stepper.store, user).await;
+    stepper.settle().await;
+    let state = stepper.store.current();
+    let user = state.get(&Key::new("pods", "d", "p")).unwrap().to_value().unwrap();
+    assert_eq!(user["status"]["conditions"][0]["reason"], "SchedulerError");
+    let mut notes = std::iter::from_fn(|| notes.try_recv().ok());
+    assert!(
+        notes.any(|note| note.warning && note.reason == "FailedScheduling" && note.message.contains("annotations"))
+    );
+    stepper.engine.retry_failed();
+    stepper.settle().await;
+    assert_eq!(stepper.store.current().revision(), state.revision(), "a retry writes nothing");
+}

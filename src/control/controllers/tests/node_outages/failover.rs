@@ -160,3 +160,23 @@ async fn storage_class_enables_failover_for_shared_volumes_and_failover_releases
     assert_eq!(scene.world.value(&scene.node).unwrap()["status"]["volumesInUse"], json!(["kubernetes.io/nfs/other"]));
     scene.world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn pods_that_exceed_one_transaction_together_fail_over() {
+    let (scene, mut pods) = (Scene::start().await, Vec::new());
+    for name in ["a", "b", "c"] {
+        pods.push(scene.leased(name, json!({})).await);
+    }
+    scene.promise(&pods.iter().map(|(_, uid)| uid.as_str()).collect::<Vec<_>>().join(","));
+    scene.set(Machine::Dead);
+    pass(49).await;
+    for (pod, _) in &pods {
+        scene.write(pod, |pod| {
+            pod["metadata"]["finalizers"] = json!(["example.org/hold"]);
+            pod["spec"]["containers"][0]["args"] = json!(["x".repeat(1_500_000)]);
+        });
+    }
+    pass(3).await;
+    assert!(pods.iter().all(|(pod, _)| scene.world.value(pod).unwrap()["status"]["phase"] == "Failed"));
+    scene.world.stop().await;
+}
