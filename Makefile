@@ -80,6 +80,7 @@ phase-scripts:
 	shellcheck --severity=warning $$(find . -name '*.sh') .ci/run
 	$(CLIENTS)/ruff/bin/ruff check . && $(CLIENTS)/ruff/bin/ruff format --check --line-length 120 .
 	$(MYPY)/tests $(addprefix tests/tools/,check.py stress.py timings.py) tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
+	$(MYPY)/control_plane tests/control_plane
 	$(MYPY)/machines tests/machines
 
 phase-clippy:
@@ -134,8 +135,21 @@ chaos: tools-build
 bench: tools-build tools-bench
 	$(IN_TREE) sh -c '$(RELEASE) --bin bench && $(IN_CHECKOUT)' $(TARGET)/release/bench $(BENCH)
 
-# The scenarios of tests/kubelet on a real Kubernetes and on Barque, as root. SCENARIOS=hooks selects; RECORD=1 rewrites the answers.
-differential: tools-build tools-kubernetes tools-nextest
+# The same cases on a real Kubernetes and on Barque, as root: see docs/differential.md. SUITES=writes, SEEDS=1000-1499 and
+# SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test` uses.
+SEEDED_SUITES := scheduler writes controllers
+SUITES ?= $(if $(SCENARIOS),kubelet,$(SEEDED_SUITES) $(if $(SEEDS),,kubelet))
+differential: $(addprefix differential-,$(SUITES))
+
+ANSWERS_DIR := $(if $(RECORD),$(CURDIR)/tests/control_plane/answers,$(BARQUE_BUILD)/answers)
+$(addprefix differential-,$(SEEDED_SUITES)): differential-%: tools-build tools-kubernetes tools-nextest
+	$(if $(and $(RECORD),$(SEEDS)),$(error RECORD=1 records the seeds that `make test` uses: omit SEEDS))
+	cd tests/control_plane && ANSWERS=$(ANSWERS_DIR) PATH="$(CLIENTS)/kubernetes/bin:$$PATH" \
+		./kubernetes.sh $(CLIENTS)/kubernetes/bin $* python3 -B -m $* kubernetes
+	CI=true ANSWERS=$(ANSWERS_DIR) $(IN_TREE) $(NEXTEST) --package barque --no-capture \
+		$(if $(filter scheduler,$*),--package scheduler --lib differential,--test api control_plane::$*)
+
+differential-kubelet: tools-build tools-kubernetes tools-nextest
 	tests/kubelet/images.sh $(CLIENTS)/kubernetes/images.tar
 	PATH="$(CLIENTS)/kubernetes/bin:$$PATH" tests/kubelet/kubernetes.sh $(CLIENTS)/kubernetes/bin $(CLIENTS)/kubernetes/images.tar \
 		python3 -B tests/kubelet/run.py kubernetes '$(SCENARIOS)' $(if $(RECORD),--record)

@@ -3,6 +3,7 @@
 mod access;
 mod behaviours;
 mod clients;
+mod control_plane;
 #[path = "../cluster/deployed.rs"]
 mod deployed;
 mod insight;

@@ -78,6 +78,15 @@ impl Cluster {
         Self::create(binary, shape, Timers::CALM, |_| Ok(()))
     }
 
+    /// Starts one master without agents. Nodes that a test creates as objects stay Ready for a day.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn without_agents(binary: &Path) -> Result<Self, Error> {
+        let timers = Timers { node_grace: 24 * 60 * 60 * 1000, ..Timers::CALM };
+        Self::create(binary, Shape { masters: 1, nodes: 0, runtime: "sim" }, timers, |_| Ok(()))
+    }
+
     /// Starts a cluster with [`Timers::PRODUCTION`]: for measurements, and where masters or nodes fail or restart.
     ///
     /// # Errors

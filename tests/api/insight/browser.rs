@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use harness::fixture::Process;
-use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use testkit::precondition::is_root;
 use testkit::{Observation, PATIENCE, Wait};
@@ -24,8 +23,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// create and delete interfaces all the time.
 pub fn isolate_network() {
     if is_root() {
-        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
-        harness::fixture::run(Command::new("ip").args(["link", "set", "lo", "up"])).expect("loopback");
+        harness::network::place::enter_new().expect("a network namespace");
     }
 }
 

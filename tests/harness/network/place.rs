@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 
-use nix::sched::{CloneFlags, setns};
+use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::Error;
 use crate::fixture::run;
@@ -23,6 +24,12 @@ pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> Result<T, Error>
 pub fn enter(namespace: &Path) -> Result<(), Error> {
     let entered = File::open(namespace).and_then(|file| Ok(setns(file, CloneFlags::CLONE_NEWNET)?));
     entered.map_err(Error::system(format!("enter {}", namespace.display())))
+}
+
+/// Moves this thread and what it starts into a new network namespace that has only loopback. Needs root.
+pub fn enter_new() -> Result<(), Error> {
+    unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| Error::system("create a network namespace")(errno.into()))?;
+    run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop)
 }
 
 /// Carries out a text of nftables in a network namespace, as one transaction.
