@@ -10,8 +10,8 @@ use cel::{
 };
 use crd::rules::{CompileError, CompiledRule, Outcome, Rule, RuleContext, RuleInput, RuleProgram, Verdict};
 
-/// Longest message of a message expression, in characters; upstream cuts there.
-const MESSAGE_CHARS_MAX: usize = 5 * 1024;
+/// Longest message of a message expression; upstream's. A longer one is not used.
+const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
 /// The CEL implementation of [`crd::RuleCompiler`].
 pub const CEL: &dyn crd::RuleCompiler = &Cel;
@@ -51,7 +51,8 @@ fn compile(rule: &Rule, shape: &DeclType, cardinality: u64) -> Result<CompiledRu
     };
     let uses = |program: &cel::Program| program.uses().contains("oldSelf");
     Ok(CompiledRule {
-        uses_old_self: uses(&program) || message.as_ref().is_some_and(uses),
+        // A message that reads `oldSelf` must not exempt new objects from the rule.
+        uses_old_self: uses(&program) || (optional && message.as_ref().is_some_and(uses)),
         cost: program.estimate().saturating_mul(cardinality),
         message_cost: message.as_ref().map_or(0, cel::Program::estimate),
         program: Arc::new(Ready { rule: program, message, ty: shape.ty.clone() }),
@@ -71,6 +72,7 @@ impl RuleProgram for Ready {
         let mut budget = Budget::new(scope.budget, PER_CALL_LIMIT);
         let verdict = self.verdict(scope, &mut budget).unwrap_or_else(|error| match error {
             Error::BudgetExhausted => Verdict::OutOfBudget,
+            Error::CostExceeded => Verdict::CallCostExceeded,
             other => Verdict::Failed(other.to_string()),
         });
         Outcome { cost: scope.budget.saturating_sub(budget.remaining()), verdict }
@@ -92,13 +94,16 @@ impl Ready {
         }
         let Some(message) = &self.message else { return Ok(Verdict::Violated(None)) };
         let made = match message.evaluate(&bindings, budget) {
-            Err(Error::BudgetExhausted) => return Err(Error::BudgetExhausted),
+            Err(Error::BudgetExhausted) => return Ok(Verdict::MessageOutOfBudget),
+            Err(Error::CostExceeded) => return Ok(Verdict::MessageCallCostExceeded),
             // Then the rule's own message is used.
             Err(_) => None,
-            Ok(Value::String(text)) => Some(text.trim().chars().take(MESSAGE_CHARS_MAX).collect::<String>()),
+            Ok(Value::String(text)) => Some(text.trim().to_owned()),
             Ok(_) => None,
         };
-        Ok(Verdict::Violated(made.filter(|text| !text.is_empty() && !text.contains(['\n', '\r']))))
+        Ok(Verdict::Violated(
+            made.filter(|text| (1..=MESSAGE_BYTES_MAX).contains(&text.len()) && !text.contains(['\n', '\r'])),
+        ))
     }
 }
 

@@ -12,6 +12,8 @@ use crate::selectable;
 /// Highest cost of evaluating all rules on one object; upstream's.
 pub const OBJECT_COST_MAX: u64 = 10_000_000;
 
+const NO_FURTHER_RULES: &str = "no further validation rules will be run";
+
 /// Evaluates all rules on an object that is otherwise valid.
 ///
 /// A rule that was not compiled counts as violated.
@@ -32,7 +34,7 @@ struct Former<'a> {
 
 struct Walk {
     faults: Faults,
-    /// The remaining budget; `None` after it was exceeded.
+    /// The remaining budget; `None` after a cost limit was exceeded.
     budget: Option<u64>,
 }
 
@@ -82,38 +84,66 @@ impl Walk {
         }
         let input = RuleInput { value, old: former.paired, old_is_optional: optional, schema, budget };
         let outcome = compiled.program.evaluate(&input);
-        let left = budget.checked_sub(outcome.cost);
-        let (true, Some(left)) = (outcome.verdict != Verdict::OutOfBudget, left) else {
-            self.budget = None;
-            let detail = "validation failed due to running out of cost budget, no further validation rules will be run";
-            return self.faults.push(violation(&path.to_string(), schema, value, detail, None));
-        };
-        self.budget = Some(left);
+        self.budget = budget.checked_sub(outcome.cost);
+        let verdict = if self.budget.is_some() { outcome.verdict } else { Verdict::OutOfBudget };
         // An unchanged value is not refused by a rule that does not read the old one.
         let forgiven = former.kept && !compiled.uses_old_self;
-        match outcome.verdict {
-            Verdict::Holds | Verdict::OutOfBudget => {}
-            Verdict::Violated(_) if forgiven => {}
+        let shown = rule.shown();
+        let too_costly = || format!("{NO_FURTHER_RULES} due to call cost exceeds limit");
+        let out_of_budget = || format!("failed due to running out of cost budget, {NO_FURTHER_RULES}");
+        let (field, detail) = match verdict {
+            Verdict::Holds => return,
+            Verdict::Violated(_) | Verdict::MessageCallCostExceeded if forgiven => return,
             Verdict::Violated(message) => {
-                let mut field = path.to_string();
-                if let Ok(found) = selectable::resolve(&rule.field_path, schema, true)
-                    && !rule.field_path.is_empty()
-                {
-                    let dot = if field.is_empty() { "" } else { "." };
-                    field = format!("{field}{dot}{}", found.path);
-                }
                 let detail = message.unwrap_or_else(|| match &*rule.message {
-                    "" => format!("failed rule: {}", rule.shown()),
-                    _ => rule.shown().to_owned(),
+                    "" => format!("failed rule: {shown}"),
+                    _ => shown.to_owned(),
                 });
-                self.faults.push(violation(&field, schema, value, &detail, rule.reason.as_deref()));
+                let field = field_of(rule, schema, path);
+                return self.faults.push(violation(&field, schema, value, &detail, rule.reason.as_deref()));
             }
             Verdict::Failed(reason) => {
-                let detail = format!("{reason} evaluating rule: {}", rule.shown());
-                self.faults.push(violation(&path.to_string(), schema, value, &detail, None));
+                let detail = if reason.starts_with("no such overload") {
+                    let hint = "call arguments did not match a supported operator, function or macro signature";
+                    format!("'{reason}': {hint} for rule: {shown}")
+                } else {
+                    format!("{reason} evaluating rule: {shown}")
+                };
+                return self.faults.push(evaluation_error(&path.to_string(), schema, &detail));
             }
-        }
+            Verdict::OutOfBudget => (path.to_string(), format!("validation {}", out_of_budget())),
+            Verdict::CallCostExceeded => (
+                path.to_string(),
+                format!("'operation cancelled: actual cost limit exceeded': {} for rule: {shown}", too_costly()),
+            ),
+            Verdict::MessageOutOfBudget => {
+                (field_of(rule, schema, path), format!("messageExpression evaluation {}", out_of_budget()))
+            }
+            Verdict::MessageCallCostExceeded => (
+                field_of(rule, schema, path),
+                format!("{} for messageExpression: {:?}", too_costly(), rule.message_expression),
+            ),
+        };
+        self.budget = None;
+        self.faults.push(evaluation_error(&field, schema, &detail));
     }
+}
+
+/// The field that the violation of a rule names.
+fn field_of(rule: &Rule, schema: &Schema, path: &FieldPath<'_>) -> String {
+    let field = path.to_string();
+    match selectable::resolve(&rule.field_path, schema, true) {
+        Ok(found) if !rule.field_path.is_empty() => {
+            let dot = if field.is_empty() { "" } else { "." };
+            format!("{field}{dot}{}", found.path)
+        }
+        _ => field,
+    }
+}
+
+/// As upstream, it shows the type in place of the value.
+fn evaluation_error(path: &str, schema: &Schema, detail: &str) -> Cause {
+    objects::validation::invalid(path, &Value::from(schema.ty.map_or("", Type::name)), detail)
 }
 
 fn violation(path: &str, schema: &Schema, value: &Value, detail: &str, reason: Option<&str>) -> Cause {

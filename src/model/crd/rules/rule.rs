@@ -141,6 +141,12 @@ pub enum Verdict {
     Violated(Option<String>),
     /// The evaluation has failed, with the reason.
     Failed(String),
-    /// The evaluation exceeded the cost limit.
+    /// The rule exceeded what is left of the object's cost budget.
     OutOfBudget,
+    /// The rule exceeded the cost limit of one call.
+    CallCostExceeded,
+    /// It does not hold, and its message expression exceeded what is left of the object's cost budget.
+    MessageOutOfBudget,
+    /// It does not hold, and its message expression exceeded the cost limit of one call.
+    MessageCallCostExceeded,
 }

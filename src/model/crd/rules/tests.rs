@@ -140,7 +140,7 @@ fn rule_violations_match_upstream_messages() {
         (json!({"rule": "false", "message": "m", "reason": "FieldValueForbidden"}), Some("Forbidden: m")),
         (json!({"rule": "false", "message": "m", "reason": "FieldValueRequired"}), Some("Required value: m")),
         (json!({"rule": "false", "message": "m", "reason": "FieldValueDuplicate"}), Some("Duplicate value: \"x\"")),
-        (json!({"rule": "fail"}), Some("Invalid value: \"x\": no such key: x evaluating rule: fail")),
+        (json!({"rule": "fail"}), Some("Invalid value: \"string\": no such key: x evaluating rule: fail")),
     ] {
         let (schema, causes) = ruled(with(json!([rule])));
         assert_eq!(causes, Vec::<String>::new(), "{rule}");
