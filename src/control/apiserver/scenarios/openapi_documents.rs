@@ -6,6 +6,15 @@ const V2: &str = "/openapi/v2";
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 const ASKED_BY_KUBECTL: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
+/// Go clients drop empty fields when they encode a document again.
+fn assert_no_empty_fields(value: &Value) {
+    for (key, field) in value.as_object().into_iter().flatten() {
+        assert!(![json!([]), json!({}), json!(false), Value::Null].contains(field), "{key} of {value}");
+        assert_no_empty_fields(field);
+    }
+    value.as_array().into_iter().flatten().for_each(assert_no_empty_fields);
+}
+
 #[tokio::test]
 async fn openapi_v2_is_served_in_each_format_with_etag_revalidation() {
     let world = World::new().await;
@@ -53,6 +62,10 @@ async fn custom_resources_in_openapi_v2_are_readable_by_kubectl() {
     let after = world.get(V2).await;
     assert_ne!(before.headers["etag"], after.headers["etag"]);
     let document = after.expect(200);
+    assert_no_empty_fields(&document["paths"]);
+    for group in ["api/v1", "apis/example.com/v1"] {
+        assert_no_empty_fields(&world.get(&format!("/openapi/v3/{group}")).await.expect(200));
+    }
     let gvk = |kind: &str| json!([{"group": "example.com", "version": "v1", "kind": kind}]);
     let definitions = &document["definitions"];
     assert_eq!(

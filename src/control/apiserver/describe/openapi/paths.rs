@@ -278,11 +278,13 @@ fn operation(of: &Of, action: &str, answers: &str, parameters: &[Parameter], req
     let (code, said) = if action == "post" { ("201", "Created") } else { ("200", "OK") };
     let mut operation = json!({
         "operationId": of.id(action),
-        "parameters": parameters,
         "responses": {code: {"description": said, "content": {"application/json": {"schema": reference(answers)}}}},
         "x-kubernetes-action": action,
         "x-kubernetes-group-version-kind": of.gvk,
     });
+    if !parameters.is_empty() {
+        operation["parameters"] = Value::Array(parameters);
+    }
     if let Some(request) = request {
         operation["requestBody"] = request;
     }

@@ -292,6 +292,7 @@ fn lower_operation(operation: &mut Value) {
         ("produces".to_owned(), json!(produced)),
         ("schemes".to_owned(), json!(["https"])),
     ]);
+    map.retain(|_, value| !value.as_array().is_some_and(Vec::is_empty));
 }
 
 /// Takes out what a body looks like: its media types, and the schema that they share.
