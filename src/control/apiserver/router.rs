@@ -188,7 +188,9 @@ async fn dispatch(
     let route = match route {
         Ok(route) => route,
         Err(status) => {
-            authorize(audit, &api.authorizer, store_deadline, &caller, &of_path).await?;
+            let unserved = RequestInfo::unserved(&parts.method, path, query.as_ref().ok());
+            let wanted = unserved.as_ref().map_or(of_path, RequestInfo::attributes);
+            authorize(audit, &api.authorizer, store_deadline, &caller, &wanted).await?;
             return Err(status);
         }
     };
@@ -425,7 +427,13 @@ fn audit_attributes(audit: &AuditContext, route: &Result<Route, Status>, parts: 
                 audit.set_attributes(&request.attributes(), path.split('/').nth(3).unwrap_or(""));
             }
         }
-        _ => {}
+        Err(_) => {
+            if let Some(request) = RequestInfo::unserved(method, path, query) {
+                let version = path.split('/').nth(if path.starts_with("/apis/") { 3 } else { 2 });
+                audit.set_attributes(&request.attributes(), version.unwrap_or(""));
+            }
+        }
+        Ok(_) => {}
     }
 }
 

@@ -169,7 +169,7 @@ async fn non_resource_urls_are_authorized_by_path() {
         ("/api/v1", 403, 200),
         ("/apis/apps/v1", 403, 200),
         ("/openapi/v3", 403, 200),
-        ("/apis/nothing/v1/of/the/kind", 403, 404),
+        ("/apis/nothing/v1", 403, 404),
         ("/metrics", 403, 403),
         ("/nonsense", 403, 403),
         ("/api/v1/namespaces/%2e%2e/pods", 403, 404),
@@ -187,6 +187,27 @@ async fn non_resource_urls_are_authorized_by_path() {
     world.by("u", "POST", "/api", &Value::Null).await.expect(403);
     world.send(admin(), "POST", "/api", &[], b"").await.expect(405);
     world.send(admin(), "GET", "/nonsense", &[], b"").await.expect(404);
+}
+
+#[tokio::test]
+async fn unserved_kind_is_authorized_as_a_resource_before_its_404() {
+    let world = World::governed().await;
+    let rules = json!([{"apiGroups": ["*"], "resources": ["monitors", "monitors/status", "cronjobs"], "verbs": ["*"]},
+        {"apiGroups": ["*"], "resources": ["probes"], "resourceNames": ["a"], "verbs": ["list"]}]);
+    world.grant("operator", "d", "operator", rules).await;
+    for (method, root, rest, wanted) in [
+        ("POST", "/apis/example.com/v1", "monitors", r#"create resource "monitors""#),
+        ("GET", "/apis/example.com/v1", "monitors?watch=1", r#"watch resource "monitors""#),
+        ("PATCH", "/apis/example.com/v1", "monitors/a/status", r#"patch resource "monitors/status""#),
+        ("GET", "/apis/example.com/v1", "probes?fieldSelector=metadata.name%3Da", r#"list resource "probes""#),
+        ("DELETE", "/apis/batch/v1beta1", "cronjobs/a", r#"delete resource "cronjobs""#),
+        ("PUT", "/api/v1", "monitors/a", r#"update resource "monitors" in API group """#),
+    ] {
+        world.by("operator", method, &format!("{root}/namespaces/d/{rest}"), &Value::Null).await.expect(404);
+        let elsewhere = format!("{root}/namespaces/default/{rest}");
+        let refused = world.by("operator", method, &elsewhere, &Value::Null).await.expect(403);
+        assert!(refused["message"].as_str().unwrap().contains(wanted), "{refused}");
+    }
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Verb and target of a request to an aggregated API server, from its path alone: masters do not know its kinds. Pure.
+//! Verb and target of a request from its path alone, for kinds of aggregated API servers and kinds that are not served. Pure.
 //!
 //! Follows upstream's `apiserver/pkg/endpoints/request/requestinfo.go`, so that roles hold as they do for any resource.
 
@@ -52,6 +52,7 @@ impl RequestInfo {
                 return Ok(Self { verb: of_path(method)?, target: RequestTarget::Path(path.to_owned()) });
             }
             ["apis", group, _, rest @ ..] if !rest.contains(&"") => (*group, rest),
+            ["api", _, rest @ ..] if !rest.is_empty() && !rest.contains(&"") => ("", rest),
             _ => return Err(Status::no_such_path()),
         };
         let mut verb = match method.as_str() {
@@ -91,6 +92,20 @@ impl RequestInfo {
             verb,
             target: RequestTarget::Resource { group: group.to_owned(), resource, subresource, namespace, name },
         })
+    }
+
+    /// Reads a request for a path without a route; `None` if it does not have the form of a resource's. Clients skip an
+    /// optional kind on a 404 and give up on a 403, so it is authorized as if the kind were served.
+    pub fn unserved(method: &Method, path: &str, query: Option<&Query>) -> Option<Self> {
+        let query = query?;
+        let mut request = Self::read(method, path, query).ok()?;
+        let RequestTarget::Resource { name, .. } = &mut request.target else { return None };
+        if name.is_empty() && matches!(request.verb, "list" | "watch") {
+            let mut terms = query.get("fieldSelector").unwrap_or("").split(',');
+            let selected = terms.find_map(|term| term.strip_prefix("metadata.name=")).unwrap_or("");
+            selected.trim_start_matches('=').clone_into(name);
+        }
+        Some(request)
     }
 
     /// The attributes to authorize.
