@@ -1,6 +1,6 @@
 //! Basics that all other crates use: clock, randomness, back-off, shutdown, supervised tasks, deadlines, telemetry,
 //! metrics, a limit on log lines, parsing and encoding of URLs, a relay between connections, atomic writes of files,
-//! free ports, the list of mounts, the state of a process, and the seam for a simulator.
+//! free ports, host name resolution, the list of mounts, the state of a process, and the seam for a simulator.
 //!
 //! It knows nothing about the domain: code that knows what a pod, a master or a revision is belongs to a higher crate.
 
@@ -22,6 +22,7 @@ pub mod process;
 mod query;
 pub mod random;
 mod relay;
+pub mod resolve;
 pub mod shutdown;
 pub mod task;
 pub mod telemetry;

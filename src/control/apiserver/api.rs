@@ -115,7 +115,7 @@ impl Api {
     /// An API server that does not listen yet.
     pub fn new(options: Options, registry: Arc<Registry>, cluster: Arc<dyn Cluster>, stopping: Stopping) -> Arc<Self> {
         let store = registry.store.clone();
-        let outbound = Outbound { store: store.clone(), cluster: Arc::clone(&cluster) };
+        let outbound = Outbound::new(store.clone(), Arc::clone(&cluster));
         Arc::new(Self {
             aggregation: Aggregation::new(outbound.clone()),
             outbound,

@@ -132,6 +132,8 @@ pub struct PodNetwork {
     mode: watch::Sender<Mode>,
     /// What the masters say about the cluster's ranges. The inner value is `None` for masters that do not know any.
     ranges: watch::Sender<Option<Option<ClusterRanges>>>,
+    /// The addresses of the masters that have host names.
+    named_masters: watch::Sender<BTreeSet<IpAddr>>,
     /// The node's own IPv6 address, in a cluster with IPv6.
     host_ipv6: watch::Sender<Option<Ipv6Addr>>,
     /// What [`PodNetwork::local_address`] was before this agent started.
@@ -164,6 +166,7 @@ impl PodNetwork {
         Self {
             mode: watch::Sender::new(mode),
             ranges: watch::Sender::new(None),
+            named_masters: watch::Sender::new(BTreeSet::new()),
             host_ipv6: watch::Sender::new(None),
             inherited_address: OnceLock::new(),
             view: watch::Sender::new(None),

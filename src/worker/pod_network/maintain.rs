@@ -304,6 +304,9 @@ impl Upkeep {
         tasks.spawn("withdrawn endpoints", following);
         let (sender, mut gone) = watch::channel(BTreeSet::new());
         tasks.spawn("dead nodes", dead_nodes::find(context.clone(), routed.clone(), sender));
+        let mut named_masters = context.network.named_masters.subscribe();
+        let (endpoints, sender) = (context.client.endpoints().clone(), context.network.named_masters.clone());
+        tasks.spawn("master names", masters::resolve_names(endpoints, routed.settings.address.into(), sender));
         let refused = watch::Sender::new(BTreeSet::new());
         tasks.spawn("connections with dead nodes", resets::end(routed.clone(), refused.subscribe()));
         let options = client::gateway::Options { epoch: context.client.epoch().clone(), ..Default::default() };
@@ -355,7 +358,8 @@ impl Upkeep {
             to_loopback.set(&routed, context.agent, &context.client.endpoints().addresses(), &self.stopping);
             planner.set_floating(floating.borrow_and_update().clone());
             let began = Instant::now();
-            let reached = masters::left_out(view.clone(), context.client.endpoints());
+            let reached =
+                masters::left_out(view.clone(), context.client.endpoints(), &named_masters.borrow_and_update());
             let received = *switch.borrow_and_update();
             let encryption = Box::pin(self.encryption.plan(received, &view)).await;
             let applied = apply(&routed.router, &mut planner, &reached, &own, encryption).await;
@@ -395,6 +399,7 @@ impl Upkeep {
                 _ = snapshots.changed() => {}
                 Ok(()) = policies.changed(), if waits_for_policies => {}
                 Ok(()) = gone.changed() => {}
+                Ok(()) = named_masters.changed() => {}
                 Ok(()) = floating.changed() => {}
                 Ok(()) = switch.changed() => {}
                 () = self.encryption.due() => {}

@@ -8,17 +8,38 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use base::resolve::{HostResolver, TTL};
 use client::Endpoints;
 use router::{Endpoint, View};
+use tokio::sync::watch;
 
 /// The Service that leads to the masters on purpose.
 const API: &str = "default/kubernetes";
 
+/// Keeps `named` at the addresses of the masters that have host names; `own` is the address of this machine.
+pub(crate) async fn resolve_names(masters: Endpoints, own: IpAddr, named: watch::Sender<BTreeSet<IpAddr>>) {
+    let (resolver, mut replaced) = (HostResolver::default(), masters.subscribe());
+    loop {
+        let mut names: Vec<String> = masters.addresses().iter().map(|master| master.host().to_owned()).collect();
+        names.retain(|host| host.parse::<IpAddr>().is_err());
+        let mut found = resolver.resolve(&names).await;
+        found.addresses.extend(found.names_this_machine.then_some(own));
+        named.send_if_modified(|known| std::mem::replace(known, found.addresses.clone()) != found.addresses);
+        tokio::select! {
+            changed = replaced.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(TTL), if !names.is_empty() => {}
+        }
+    }
+}
+
 /// The view without endpoints at addresses of `masters`, except for the API itself and for pods that use the address of
-/// their node.
-pub(crate) fn left_out(view: View, masters: &Endpoints) -> View {
+/// their node. `named` is from [`resolve_names`].
+pub(crate) fn left_out(view: View, masters: &Endpoints, named: &BTreeSet<IpAddr>) -> View {
     let addresses = masters.addresses();
-    without(view, &addresses.iter().filter_map(|master| master.host().parse().ok()).collect())
+    without(
+        view,
+        &addresses.iter().filter_map(|master| master.host().parse().ok()).chain(named.iter().copied()).collect(),
+    )
 }
 
 fn without(mut view: View, masters: &BTreeSet<IpAddr>) -> View {

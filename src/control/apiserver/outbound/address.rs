@@ -1,9 +1,15 @@
-//! Which addresses from objects a master may dial: none that may belong to the cluster itself. Pure.
+//! Which addresses from objects a master may dial: none that may belong to the cluster itself.
 //!
 //! Stricter than upstream's `IsProxyableIP` in pkg/proxy/util: a user who may write EndpointSlices must not reach,
 //! through a master, addresses that only masters can reach.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+
+use base::resolve::{HostResolver, Resolved};
+
+use super::fault::Fault;
+
+const NOT_ALLOWED: &str = "address not allowed";
 
 /// Metadata services of clouds beside the link-local addresses: AWS, Alibaba, Azure, Oracle.
 const METADATA: [IpAddr; 4] = [
@@ -13,16 +19,65 @@ const METADATA: [IpAddr; 4] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
 ];
 
-/// Whether an address that stands in an object may be dialed; `masters` are the URLs of their APIs.
-pub fn may_be_dialed(address: IpAddr, masters: &[String]) -> bool {
+/// Whether addresses are dialed while the name of a master has never resolved, so that any of them could be its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfUnresolved {
+    /// For webhooks and aggregated API servers, which an administrator has registered and which must outlast a dead master.
+    Dial,
+    /// For requests that users send through `/proxy`.
+    Refuse,
+}
+
+/// Refuses an address from an object that may not be dialed; `masters` are the URLs of their APIs.
+///
+/// # Errors
+/// [`Fault`] for such an address.
+pub async fn check(
+    address: IpAddr,
+    masters: &[String],
+    resolver: &HostResolver,
+    if_unresolved: IfUnresolved,
+) -> Result<(), Fault> {
     let address = plain(address);
+    if is_reserved(address) {
+        return Err(Fault::new(NOT_ALLOWED));
+    }
+    let hosts: Vec<String> = masters.iter().filter_map(|url| host(url)).collect();
+    let mut masters = resolver.resolve(&hosts).await;
+    if if_unresolved == IfUnresolved::Dial {
+        masters.unresolved.clear();
+    }
+    check_masters(address, &masters, is_of_this_machine)
+}
+
+fn check_masters(address: IpAddr, masters: &Resolved, is_own: fn(IpAddr) -> bool) -> Result<(), Fault> {
+    if masters.addresses.iter().any(|one| plain(*one) == address) || (masters.names_this_machine && is_own(address)) {
+        return Err(Fault::new(NOT_ALLOWED));
+    }
+    match masters.unresolved.first() {
+        None => Ok(()),
+        Some(name) => Err(Fault::new(format!(
+            "failed to check that {address} is not a master's: {name:?} does not resolve; fix its DNS record, or remove that master"
+        ))),
+    }
+}
+
+/// Whether the kernel would reach an address from that same address. No packet is sent.
+fn is_of_this_machine(address: IpAddr) -> bool {
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let source =
+        UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));
+    source.is_ok_and(|source| source.ip() == address)
+}
+
+fn is_reserved(address: IpAddr) -> bool {
     let special = match address {
         IpAddr::V4(v4) => {
             v4.is_loopback() || v4.is_link_local() || v4.is_multicast() || v4.is_broadcast() || v4.octets()[0] == 0
         }
         IpAddr::V6(v6) => v6.is_loopback() || v6.is_unicast_link_local() || v6.is_multicast() || v6.is_unspecified(),
     };
-    !special && !METADATA.contains(&address) && !masters.iter().any(|url| host(url) == Some(address))
+    special || METADATA.contains(&address)
 }
 
 /// The IPv4 address that an IPv6 one only wraps, mapped or for a translator (RFC 6052); any other as it is.
@@ -36,10 +91,10 @@ fn plain(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The address in a URL; `None` where it has a name.
-fn host(url: &str) -> Option<IpAddr> {
+/// The host name or IP address in a URL.
+fn host(url: &str) -> Option<String> {
     let url: http::Uri = url.parse().ok()?;
-    url.host()?.trim_matches(['[', ']']).parse().ok().map(plain)
+    Some(url.host()?.trim_matches(['[', ']']).to_owned())
 }
 
 #[cfg(test)]
@@ -47,9 +102,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn master_and_reserved_addresses_are_not_dialed() {
-        let masters = ["https://10.0.0.1:6443", "https://[fd00::1]:6443", "https://m3:6443"].map(str::to_owned);
-        let may = |text: &str| may_be_dialed(text.parse().unwrap(), &masters);
+    fn master_with_a_host_name_is_recognized_or_else_nothing_is_dialed() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let named = Resolved { addresses: [address].into(), ..Resolved::default() };
+        assert!(check_masters(address, &named, |_| false).is_err());
+        assert!(check_masters([192, 0, 2, 2].into(), &named, |_| true).is_ok());
+        let own = Resolved { names_this_machine: true, ..Resolved::default() };
+        assert!(check_masters(address, &own, |_| true).is_err() && check_masters(address, &own, |_| false).is_ok());
+        let unknown = Resolved { unresolved: vec!["m3".into()], ..Resolved::default() };
+        assert!(check_masters(address, &unknown, |_| false).unwrap_err().to_string().contains("does not resolve"));
+    }
+
+    #[tokio::test]
+    async fn master_and_reserved_addresses_are_not_dialed() {
+        let masters = ["https://10.0.0.1:6443", "https://[fd00::1]:6443", "https://localhost:6443"].map(str::to_owned);
+        let resolver = HostResolver::default();
+        let may =
+            async |text: &str| check(text.parse().unwrap(), &masters, &resolver, IfUnresolved::Refuse).await.is_ok();
         for refused in [
             "127.0.0.1",
             "127.8.9.1",
@@ -72,10 +141,10 @@ mod tests {
             "64:ff9b::a9fe:a9fe",
             "64:ff9b::10.0.0.1",
         ] {
-            assert!(!may(refused), "{refused}");
+            assert!(!may(refused).await, "{refused}");
         }
         for allowed in ["10.0.0.2", "192.168.1.1", "8.8.8.8", "fd00::2", "2001:db8::1", "::ffff:10.0.0.2"] {
-            assert!(may(allowed), "{allowed}");
+            assert!(may(allowed).await, "{allowed}");
         }
     }
 }

@@ -45,6 +45,10 @@ pub fn of(state: &State, namespace: &str, name: &str, port: &Port) -> Result<Vec
     let service = state.get(&Key::new("services", namespace, name));
     let service = service.ok_or_else(|| Fault::new(format!("service {name:?} not found")))?;
     let service = service.typed::<Service>().map_err(Fault::new)?;
+    if service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("ExternalName")) {
+        let remedy = "use a URL, or a Service with endpoints";
+        return Err(Fault::new(format!("service {name:?} has the unsupported type ExternalName: {remedy}")));
+    }
     let ports: Vec<_> = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).collect();
     let port_name = match (port, ports.as_slice()) {
         (Port::Name(named), [only]) if named.is_empty() => name_of(only),

@@ -21,7 +21,7 @@ pub fn new_registry(options: &Options, store: Store, cluster: Arc<dyn Cluster>) 
         service_ranges: options.service_ranges.clone(),
         node_ports: options.node_ports.clone(),
     };
-    Arc::new(Registry::new(store.clone(), Arc::new(Outbound { store, cluster }), limits))
+    Arc::new(Registry::new(store.clone(), Arc::new(Outbound::new(store, cluster)), limits))
 }
 
 impl ExtensionServers for Outbound {

@@ -18,6 +18,7 @@ pub mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::resolve::HostResolver;
 use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, Uri};
@@ -32,6 +33,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::Cluster;
 use stream::{Bytestream, exchange};
 
+pub use address::IfUnresolved;
 pub use endpoints::{Endpoint, Port, of as endpoints_of};
 pub use fault::Fault;
 
@@ -98,9 +100,16 @@ pub struct Outbound {
     pub store: Store,
     /// Knows the masters' addresses and the TLS configuration for agents.
     pub cluster: Arc<dyn Cluster>,
+    /// Resolves the masters' host names.
+    resolver: Arc<HostResolver>,
 }
 
 impl Outbound {
+    /// For the master with this store.
+    pub fn new(store: Store, cluster: Arc<dyn Cluster>) -> Self {
+        Self { store, cluster, resolver: Arc::default() }
+    }
+
     /// As [`call`], with any TLS configuration.
     ///
     /// # Errors
@@ -153,7 +162,8 @@ impl Outbound {
             }
             Backend::Service { namespace, name, port } => {
                 let endpoints = endpoints::of(&self.store.current(), namespace, name, &Port::Number(*port))?;
-                self.connect_any(&endpoints, Some((&service_host(namespace, name), tls)), deadline).await
+                self.connect_any(&endpoints, Some((&service_host(namespace, name), tls)), IfUnresolved::Dial, deadline)
+                    .await
             }
         }
     }
@@ -167,13 +177,14 @@ impl Outbound {
         &self,
         endpoints: &[Endpoint],
         tls: Option<(&str, Arc<ClientConfig>)>,
+        if_unresolved: IfUnresolved,
         deadline: Instant,
     ) -> Result<Bytestream, Fault> {
         let mut fault = Fault::new("there are no endpoints");
         let start = base::random::below(endpoints.len().max(1));
         for endpoint in endpoints.iter().cycle().skip(start).take(endpoints.len().min(ATTEMPTS_MAX)) {
             let open = Box::pin(async {
-                let stream = self.dial(&self.store.current(), endpoint).await?;
+                let stream = self.dial(&self.store.current(), endpoint, if_unresolved).await?;
                 match &tls {
                     Some((name, config)) => stream::secure(stream, name, Arc::clone(config)).await,
                     None => Ok(stream),
@@ -188,7 +199,7 @@ impl Outbound {
         Err(fault)
     }
 
-    async fn dial(&self, state: &State, endpoint: &Endpoint) -> Result<Bytestream, Fault> {
+    async fn dial(&self, state: &State, endpoint: &Endpoint, if_unresolved: IfUnresolved) -> Result<Bytestream, Fault> {
         match endpoint {
             Endpoint::Pod { key, port } => {
                 let pod = state.get(key).ok_or_else(|| Fault::new(format!("pods {:?} not found", &*key.name)))?;
@@ -196,9 +207,7 @@ impl Outbound {
                 agent::dial(&*self.cluster, state, &pod, *port).await.map_err(Fault::new)
             }
             Endpoint::Address(address) => {
-                if !address::may_be_dialed(address.ip(), &self.cluster.masters()) {
-                    return Err(Fault::new("address not allowed"));
-                }
+                address::check(address.ip(), &self.cluster.masters(), &self.resolver, if_unresolved).await?;
                 stream::tcp(&address.to_string()).await
             }
         }

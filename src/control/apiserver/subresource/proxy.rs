@@ -22,7 +22,7 @@ use crate::http::query;
 use crate::http::reply::{self, Response};
 use crate::outbound::agent::AgentAddress;
 use crate::outbound::stream::Bytestream;
-use crate::outbound::{Endpoint, Fault, Port, endpoints_of, service_host};
+use crate::outbound::{Endpoint, Fault, IfUnresolved, Port, endpoints_of, service_host};
 use crate::proxy::forward::{ClientStream, forward, forwarded_headers};
 use crate::proxy::links::Links;
 use crate::proxy::pages;
@@ -182,7 +182,12 @@ impl<'a> ProxyName<'a> {
         let config = self.secure.then(|| tls::external_client(None, None)).transpose().map_err(Status::internal)?;
         let deadline = Instant::now() + CONNECT_DEADLINE;
         let secured = config.map(|config| (host, config));
-        context.api.outbound.connect_any(endpoints, secured, deadline).await.map_err(Fault::into_status)
+        context
+            .api
+            .outbound
+            .connect_any(endpoints, secured, IfUnresolved::Refuse, deadline)
+            .await
+            .map_err(Fault::into_status)
     }
 }
 
