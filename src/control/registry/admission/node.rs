@@ -20,6 +20,15 @@ const ROOM_GRANTED: &str = "/metadata/annotations/volumes.barque~1room-granted";
 /// The namespace of node leases.
 const LEASES: &str = "kube-node-lease";
 
+/// The parts of a pod's status that name its ResourceClaims.
+const RESOURCE_CLAIM_STATUSES: [&str; 3] = [
+    "/status/resourceClaimStatuses",
+    "/status/extendedResourceClaimStatus",
+    "/status/nodeAllocatableResourceClaimStatuses",
+];
+/// The fields of a claim's status in which a node reports the expansion of its volume.
+const EXPANSION_FIELDS: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
+
 /// The taints that follow from a Node's conditions and its cordon, below `node.kubernetes.io/`.
 const DERIVED_TAINTS: [&str; 7] = [
     "unschedulable",
@@ -74,7 +83,8 @@ fn foreign_pod(node: &str) -> String {
 /// Checks an update.
 ///
 /// # Errors
-/// 403 when an agent changes fields of its Node that decide about scheduling, labels of its pods, or what a volume is.
+/// 403 when an agent changes fields of its Node that decide about scheduling, labels of its pods, what a volume is, or
+/// more of a claim than the progress of its expansion.
 pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Result<(), Status> {
     let Some(node) = caller.node() else { return Ok(()) };
     let kind = &target.kind;
@@ -85,9 +95,13 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
         "Pod" if old["spec"]["nodeName"] != node => Some(foreign_pod(node)),
         // Agents update pods through the subresource status only, which includes metadata.
         "Pod" if differs("/metadata/labels") => Some(format!("node {node:?} cannot update labels through pod status")),
-        "Pod" if differs("/status/resourceClaimStatuses") || differs("/status/extendedResourceClaimStatus") => {
+        "Pod" if RESOURCE_CLAIM_STATUSES.into_iter().any(differs) => {
             Some(format!("node {node:?} cannot update resource claim statuses"))
         }
+        "PersistentVolumeClaim" if without_expansion(old) != without_expansion(new) => Some(format!(
+            "node {node:?} is not allowed to update fields other than status.{}",
+            EXPANSION_FIELDS.join(", status.")
+        )),
         // The leader says where a volume goes, and which snapshots have room.
         "PersistentVolume" | "VolumeSnapshotContent"
             if ["/spec", "/metadata/labels", MOVES_TO, ROOM_GRANTED].into_iter().any(differs) =>
@@ -98,6 +112,17 @@ pub fn update(caller: &Caller, target: &Target, old: &Value, new: &Value) -> Res
     };
     let name = target.name.as_deref().unwrap_or("");
     why.map_or(Ok(()), |why| Err(Status::forbidden(&kind.group, &kind.plural, name, why)))
+}
+
+/// A claim without the fields that a node's update may change.
+fn without_expansion(claim: &Value) -> Value {
+    let mut claim = claim.clone();
+    for (part, fields) in [("status", &EXPANSION_FIELDS[..]), ("metadata", &["managedFields", "resourceVersion"])] {
+        if let Some(map) = claim[part].as_object_mut() {
+            map.retain(|key, _| !fields.contains(&key.as_str()));
+        }
+    }
+    claim
 }
 
 /// Checks a deletion. Upstream lets no node delete its Node, because it could register again without the taints and labels
