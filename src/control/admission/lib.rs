@@ -4,7 +4,8 @@
 //! texts. Pure: they read a [`State`](state::State) and decide. The writer (the API server for its clients, controllers
 //! for themselves) calls [`mutate`] on the new object, validates it, calls [`validate`], and last [`charge`], which
 //! charges it to the quotas of its namespace in the same transaction. Creates, updates, patches, applies, subresources
-//! and dry runs all do the same.
+//! and dry runs all do the same. [`policies`] and [`webhooks`] follow the plug-ins in both phases; the writer dispatches
+//! them, because they may need the object in another version.
 
 mod classes;
 mod context;
@@ -12,11 +13,12 @@ mod limit_ranger;
 mod network_policy;
 mod normalize;
 mod pod_security;
-mod policies;
+pub mod policies;
 mod priority;
 pub mod quota;
 mod request;
 mod service_accounts;
+pub mod storage_protection;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -26,9 +28,9 @@ use objects::{Kind, Status, validation};
 use serde_json::Value;
 
 pub use context::{Context, RbacContext, rbac_attributes};
-pub use policies::{ReinvocationContext, expression_warnings, mutate_scale};
+pub use policies::expression_warnings;
 pub use quota::QuotaCharges;
-pub use request::{Operation, Request, User};
+pub use request::{Operation, Request, User, VersionedRequest};
 
 /// Whether a write of this kind should read the newest state first, since an older one could allow what is forbidden
 /// now.
@@ -36,41 +38,21 @@ pub fn needs_fresh_state(kind: &Kind) -> bool {
     pod_security::has_pods(kind) || (kind.group.is_empty() && kind.kind == "PersistentVolumeClaim")
 }
 
-/// Runs the mutating plug-ins, and then the mutating policies.
-///
-/// If policies have changed the object, or webhooks change it afterwards, [`reinvoke`] must follow.
-///
-/// # Errors
-/// 403 with upstream's text: for classes that do not exist, for values that contradict a class, and for failed
-/// policies.
-pub fn mutate(request: &Request<'_>, object: &mut Value) -> Result<ReinvocationContext, Status> {
-    mutate_built_in(request, object)?;
-    policies::mutate(request, object)
-}
-
-/// The second and last invocation: as [`mutate`], with those policies of the first one that request it.
-///
-/// # Errors
-/// As [`mutate`].
-pub fn reinvoke(request: &Request<'_>, object: &mut Value, first: &ReinvocationContext) -> Result<(), Status> {
-    mutate_built_in(request, object)?;
-    policies::reinvoke(request, object, first)
-}
-
 /// Runs the mutating plug-ins. Idempotent.
 ///
 /// # Errors
-/// As [`mutate`], without those of policies.
-pub fn mutate_built_in(request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
+/// 403 with upstream's text: for classes that do not exist, and for values that contradict a class.
+pub fn mutate(request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
     limit_ranger::mutate(request, object);
     priority::mutate(request, object)?;
     classes::storage(request, object);
+    storage_protection::mutate(request, object);
     classes::runtime(request, object)?;
     classes::ingress(request, object);
     Ok(())
 }
 
-/// Runs the validating plug-ins and policies on a valid object. Returns the warnings.
+/// Runs the validating plug-ins on a valid object. Returns the warnings.
 ///
 /// # Errors
 /// 403 with upstream's text; 422 for invalid labels of a namespace.
@@ -84,24 +66,12 @@ pub fn validate(request: &Request<'_>, object: &Value) -> Result<Vec<String>, St
     policies::validate_expressions(request, object)?;
     policies::may_read_params(request, object)?;
     webhooks::validate_expressions(request, object)?;
-    policies::validate(request, object, &mut warnings)?;
     if request.subresource.is_empty() || request.subresource == "ephemeralcontainers" {
         warnings.extend(validation::warnings(request.kind, request.old, object));
         warnings.extend(request.kind.stored_only_warning());
         warnings.extend(network_policy::warning(request));
         warnings.extend(classes::ingress_warning(request, object));
     }
-    Ok(warnings)
-}
-
-/// Runs only the validating policies: for a deletion (then `object` is null and `request.old` is the deleted object),
-/// for a stream, and for a subresource with a kind of its own, as Binding or Scale. Returns the warnings.
-///
-/// # Errors
-/// The refusal of a policy, with its code.
-pub fn validate_by_policies(request: &Request<'_>, object: &Value) -> Result<Vec<String>, Status> {
-    let mut warnings = Vec::new();
-    policies::validate(request, object, &mut warnings)?;
     Ok(warnings)
 }
 

@@ -1,7 +1,7 @@
 //! An admission request: one write with its user, and the state of the cluster.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use jiff::Timestamp;
 use objects::{Key, Kind, Status};
@@ -76,6 +76,15 @@ pub struct Request<'a> {
     pub now: Timestamp,
     /// The caller of admission.
     pub context: &'a dyn Context,
+}
+
+/// A request with all versions in which policies and webhooks may receive its object.
+#[derive(Clone, Copy)]
+pub struct VersionedRequest<'a> {
+    /// The request.
+    pub request: &'a Request<'a>,
+    /// The kind that the client has used, then the other versions of the same resource.
+    pub forms: &'a [Arc<Kind>],
 }
 
 /// The options of controllers.

@@ -45,6 +45,12 @@ pub fn kinds(definition: &Arc<Definition>, state: &DefinitionState) -> Vec<Arc<K
     if !state.established {
         return Vec::new();
     }
+    let index = |version: &Version| definition.versions.iter().position(|other| other.name == version.name);
+    definition.served().into_iter().filter_map(index).map(|at| kind_at(definition, state, at)).collect()
+}
+
+/// The kind of the version with this index.
+fn kind_at(definition: &Arc<Definition>, state: &DefinitionState, at: usize) -> Arc<Kind> {
     let stored =
         definition.storage().map_or_else(String::new, |version| format!("{}/{}", definition.group, version.name));
     let converter = match &definition.conversion {
@@ -53,22 +59,18 @@ pub fn kinds(definition: &Arc<Definition>, state: &DefinitionState) -> Vec<Arc<K
             Some(ConversionWebhook { webhook: webhook.clone(), generation: state.generation })
         }
     };
-    let served = definition.served().into_iter().filter_map(|version| {
-        let at = definition.versions.iter().position(|other| other.name == version.name)?;
-        let mut bare = definition.kind_of(version);
-        accept(&mut bare, &state.accepted);
-        let behaviour = ServedVersion {
-            definition: Arc::clone(definition),
-            at,
-            bare: bare.clone(),
-            stored: stored.clone(),
-            state: state.clone(),
-            converter: converter.clone(),
-        };
-        bare.custom = Some(Arc::new(behaviour));
-        Some(Arc::new(bare))
-    });
-    served.collect()
+    let mut bare = definition.kind_of(&definition.versions[at]);
+    accept(&mut bare, &state.accepted);
+    let behaviour = ServedVersion {
+        definition: Arc::clone(definition),
+        at,
+        bare: bare.clone(),
+        stored,
+        state: state.clone(),
+        converter,
+    };
+    bare.custom = Some(Arc::new(behaviour));
+    Arc::new(bare)
 }
 
 /// Gives a kind the accepted names, which may differ from those in the spec.
@@ -130,8 +132,9 @@ impl CustomKind for ServedVersion {
         &self.stored
     }
 
-    fn versions(&self) -> Vec<&str> {
-        self.definition.served().into_iter().map(|version| version.name.as_str()).collect()
+    fn other_versions(&self) -> Vec<Arc<Kind>> {
+        let others = (0..self.definition.versions.len()).filter(|at| *at != self.at);
+        others.map(|at| kind_at(&self.definition, &self.state, at)).collect()
     }
 
     fn conversion_webhook(&self) -> Option<&ConversionWebhook> {

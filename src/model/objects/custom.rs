@@ -1,14 +1,16 @@
 //! The behaviour of custom resources: one version of a CustomResourceDefinition.
 //!
-//! The crate `crd` implements [`CustomKind`]. The [`Kind`](crate::Kind) of a custom resource uses it where the
+//! The crate `crd` implements [`CustomKind`]. The [`Kind`] of a custom resource uses it where the
 //! kinds of this crate use their declaration (`kinds`) and the field table ([`fields`](crate::fields)).
+
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::canonical::Warning;
 use crate::merge_schema::MergeSchema;
-use crate::{Cause, Status};
+use crate::{Cause, Kind, Status};
 
 /// One served version of a CustomResourceDefinition.
 pub trait CustomKind: Send + Sync {
@@ -31,8 +33,8 @@ pub trait CustomKind: Send + Sync {
     /// The `apiVersion` of stored objects.
     fn storage_version(&self) -> &str;
 
-    /// All served versions, this one among them.
-    fn versions(&self) -> Vec<&str>;
+    /// The other versions of the definition, served or not. Admission rules may name any of them.
+    fn other_versions(&self) -> Vec<Arc<Kind>>;
 
     /// The conversion webhook; `None` where versions differ in their name only.
     fn conversion_webhook(&self) -> Option<&ConversionWebhook>;

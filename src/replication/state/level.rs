@@ -13,7 +13,7 @@
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-/// 3. Release 0.4.0: [`DIGESTS`].
+/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`].
 pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -27,6 +27,10 @@ pub const POD_ENCRYPTION: u32 = 2;
 
 /// The level from which the journal is kept. Older masters can read neither its rows nor the origin of an edit.
 pub const JOURNAL: u32 = 2;
+
+/// The level from which storage objects get their protection finalizers at creation. Older leaders would never remove
+/// that of a VolumeAttributesClass.
+pub const PROTECTION_FINALIZERS: u32 = 3;
 
 /// The level from which masters store and compare the digests of their states, and repair themselves. Older masters have
 /// no digest.

@@ -4,28 +4,29 @@ use cel::{AccessCheck, Authorization, Bindings, Value as Cel};
 use objects::Kind;
 use serde_json::{Value, json};
 
+use super::bound::BoundPolicy;
 use super::declarations;
-use crate::request::Request;
-use crate::values::{text, value_of};
-
-static NOTHING: Value = Value::Null;
+use crate::request::{Request, VersionedRequest};
+use crate::values::text;
 
 /// The variables that do not depend on the object and the parameters.
 pub struct Activation<'a> {
     request: &'a Request<'a>,
     /// The namespace of the object; null for objects without one.
-    pub namespace: Value,
+    namespace: &'a Value,
+    /// `oldObject`.
+    old: &'a Value,
     /// `request`.
     attributes: Value,
 }
 
 impl<'a> Activation<'a> {
-    /// For a request about `object`, which is null for a deletion.
-    pub fn of(request: &'a Request<'a>, object: &Value) -> Self {
-        let namespace = if request.is("", "Namespace") { None } else { request.namespace_object().and_then(value_of) };
-        let about = if object.is_null() { request.old.unwrap_or(object) } else { object };
-        let attributes = attributes(request, about, request.kind, request.kind);
-        Self { request, namespace: namespace.unwrap_or_default(), attributes }
+    /// For one policy, with both objects in its version. `object` is null for a deletion, `old` for a creation.
+    pub fn of<P>(versioned: &VersionedRequest<'a>, policy: &'a BoundPolicy<P>, object: &Value, old: &'a Value) -> Self {
+        let VersionedRequest { request, forms } = *versioned;
+        let about = if object.is_null() { old } else { object };
+        let attributes = attributes(request, about, &forms[policy.form], &forms[0]);
+        Self { request, namespace: &policy.namespace, old, attributes }
     }
 
     /// All variables, with the current object.
@@ -35,10 +36,10 @@ impl<'a> Activation<'a> {
     pub fn bindings<'b>(&'b self, object: &'b Value, params: &'b Value) -> Result<Bindings<'b>, String> {
         let mut bindings = Bindings::default();
         bindings.bind("object", Cel::dynamic(object));
-        bindings.bind("oldObject", Cel::dynamic(self.request.old.unwrap_or(&NOTHING)));
+        bindings.bind("oldObject", Cel::dynamic(self.old));
         bindings.bind("params", Cel::dynamic(params));
         for (name, value, decl) in [
-            ("namespaceObject", &self.namespace, declarations::namespace()),
+            ("namespaceObject", self.namespace, declarations::namespace()),
             ("request", &self.attributes, declarations::request()),
         ] {
             let value = Cel::from_json(value, &decl.ty);

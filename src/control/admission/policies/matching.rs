@@ -2,27 +2,53 @@
 //!
 //! As upstream's `k8s.io/apiserver/pkg/admission/plugin/policy/matching` and `.../webhook/predicates/rules`.
 
-use objects::kind;
+use objects::Kind;
 use objects::selector::Labels;
 use serde_json::Value;
 
-use crate::request::Request;
+use crate::request::{Request, VersionedRequest};
 use crate::values::{list, text};
 
-/// Whether `matchConstraints` or `matchResources` match a request; absent ones match every request.
-pub fn matches(resources: &Value, request: &Request<'_>, object: &Value, namespace: &Value) -> bool {
+/// The version, as index of [`VersionedRequest::forms`], in which `matchConstraints` or `matchResources` match a
+/// request; absent ones match every request.
+pub fn matching_form(
+    resources: &Value,
+    versioned: &VersionedRequest<'_>,
+    object: &Value,
+    namespace: &Value,
+) -> Option<usize> {
     if resources.is_null() {
-        return true;
+        return Some(0);
     }
-    let rules = || list(&resources["resourceRules"]);
-    let exact = resources["matchPolicy"] == "Exact";
-    let mut excluded = list(&resources["excludeResourceRules"]);
-    (rules().next().is_none() || rules().any(|rule| takes(rule, request, object, exact)))
-        && !excluded.any(|rule| takes(rule, request, object, exact))
+    let (request, exact) = (versioned.request, resources["matchPolicy"] == "Exact");
+    let name = request.name_of(if object.is_null() { request.old.unwrap_or(object) } else { object });
+    let names = |rule: &&Value| {
+        list(&rule["resourceNames"]).next().is_none() || list(&rule["resourceNames"]).any(|one| one == name)
+    };
+    let form_of = |field: &str| form_of_rules(|| list(&resources[field]).filter(names), exact, versioned);
+    let form = if list(&resources["resourceRules"]).next().is_none() { 0 } else { form_of("resourceRules")? };
+    let is_selected = form_of("excludeResourceRules").is_none()
         && in_namespace(&resources["namespaceSelector"], request, object, namespace)
         && [object, request.old.unwrap_or(&Value::Null)]
             .iter()
-            .any(|one| one.is_object() && selects(&resources["objectSelector"], &one["metadata"]["labels"]))
+            .any(|one| one.is_object() && selects(&resources["objectSelector"], &one["metadata"]["labels"]));
+    is_selected.then_some(form)
+}
+
+/// The version that rules match: that of the request, or else, unless `exact`, the one of the earliest rule.
+pub fn form_of_rules<'a, I: Iterator<Item = &'a Value>>(
+    rules: impl Fn() -> I,
+    exact: bool,
+    versioned: &VersionedRequest<'_>,
+) -> Option<usize> {
+    let (request, requested) = (versioned.request, versioned.forms.first()?);
+    if rules().any(|rule| rule_matches(rule, requested, request)) {
+        return Some(0);
+    }
+    if exact {
+        return None;
+    }
+    rules().find_map(|rule| versioned.forms.iter().position(|kind| rule_matches(rule, kind, request)))
 }
 
 /// Whether a selector matches labels. An invalid one, which validation refuses, matches nothing.
@@ -43,34 +69,18 @@ pub fn in_namespace(selector: &Value, request: &Request<'_>, object: &Value, nam
     request.namespace.is_empty() || selects(selector, &namespace["metadata"]["labels"])
 }
 
-fn takes(rule: &Value, request: &Request<'_>, object: &Value, exact: bool) -> bool {
-    let any =
-        |field: &str, fits: &dyn Fn(&str) -> bool| list(&rule[field]).any(|one| text(one) == "*" || fits(text(one)));
-    let about = if object.is_null() { request.old.unwrap_or(object) } else { object };
-    let names = list(&rule["resourceNames"]).next().is_none()
-        || list(&rule["resourceNames"]).any(|name| text(name) == request.name_of(about));
+fn rule_matches(rule: &Value, kind: &Kind, request: &Request<'_>) -> bool {
+    let any = |field: &str, given: &str| list(&rule[field]).any(|one| text(one) == "*" || text(one) == given);
     let scope = match text(&rule["scope"]) {
-        "Cluster" => !request.kind.namespaced,
-        "Namespaced" => request.kind.namespaced,
+        "Cluster" => !kind.namespaced,
+        "Namespaced" => kind.namespaced,
         _ => true,
     };
-    // Other versions of the same resource match, too, unless `matchPolicy` is `Exact`.
-    let own = request.kind;
-    let same = kind::all().iter().filter(|one| !exact && one.resource() == own.resource());
-    // Where a webhook converts, versions have different fields, so an expression for another version could fail.
-    let custom = own.custom.as_ref().filter(|custom| !exact && custom.conversion_webhook().is_none());
-    let custom = custom.map(|custom| custom.versions()).unwrap_or_default();
-    let known: Vec<(&str, &str, &str)> = std::iter::once(own)
-        .chain(same.map(|kind| &**kind))
-        .map(|kind| (kind.group.as_str(), kind.version.as_str(), kind.plural.as_str()))
-        .chain(custom.into_iter().map(|version| (own.group.as_str(), version, own.plural.as_str())))
-        .collect();
-    let named = known.iter().any(|(group, version, plural)| {
-        any("apiGroups", &|one| one == *group)
-            && any("apiVersions", &|one| one == *version)
-            && list(&rule["resources"]).any(|one| resource(text(one), plural, request.subresource))
-    });
-    names && scope && named && any("operations", &|one| one == request.operation.as_str())
+    scope
+        && any("operations", request.operation.as_str())
+        && any("apiGroups", &kind.group)
+        && any("apiVersions", &kind.version)
+        && list(&rule["resources"]).any(|one| resource(text(one), &kind.plural, request.subresource))
 }
 
 /// `pods`, `pods/status`, `pods/*`, `*/status`, `*` (no subresources), `*/*`.

@@ -7,20 +7,19 @@
 use std::collections::BTreeSet;
 
 use cel::{Bindings, Budget, DeclType, Program, Type};
-use objects::{Cause, Status, canonical, patch};
+use objects::{Cause, Kind, Status, canonical, defaulting, patch};
 use serde::de::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::activation::Activation;
-use super::bound::{Policy, binding_name, bound_policies, has_bindings};
+use super::bound::{BoundPolicy, Policy, binding_name};
 use super::compiler::{CommonSpec, failed};
-use super::params;
-use crate::normalize::normalize;
-use crate::request::{Operation, Request};
+use crate::normalize::{check_size, normalize};
+use crate::request::{Operation, Request, VersionedRequest};
 use crate::values::{list, text};
 
-/// The protobuf message of a Scale.
-const SCALE: &str = "k8s.io.api.autoscaling.v1.Scale";
+/// Why a mutation of `exec`, `attach`, `portforward` or `proxy` fails.
+const CONNECT_UNSUPPORTED: &str = "mutating the options of a CONNECT request is not supported";
 
 /// A policy with compiled expressions. Mutations that do not compile are left out.
 #[derive(Debug, Default)]
@@ -89,107 +88,99 @@ impl MutatingPolicy {
     }
 }
 
-/// What the first invocation of the policies did: whether the object changed, and which of them to invoke again.
+/// One round of the mutating policies of a request.
 #[derive(Debug, Default)]
-pub struct ReinvocationContext {
-    changed: bool,
-    invocations: BTreeSet<InvocationKey>,
-}
-
-impl ReinvocationContext {
-    /// Whether any policy has changed the object.
-    pub fn changed(&self) -> bool {
-        self.changed
-    }
+pub struct MutationRound {
+    /// The protobuf message of the object, for a subresource with a kind of its own.
+    message: Option<&'static str>,
+    /// In the second round: the only invocations to repeat.
+    only: Option<BTreeSet<InvocationKey>>,
+    /// The invocations so far whose policies ask for a second round.
+    reinvocable: BTreeSet<InvocationKey>,
+    /// Messages and reasons.
+    refusals: Vec<(String, &'static str)>,
 }
 
 /// Names of the policy, the binding and the parameter object.
 type InvocationKey = (String, String, String);
 
-/// Invokes all policies that apply to the request.
-///
-/// # Errors
-/// 403 with upstream's text when an expression or its patch fails, unless the policy ignores failures; 500 when the
-/// patched object is no longer valid for its kind.
-pub fn mutate(request: &Request<'_>, object: &mut Value) -> Result<ReinvocationContext, Status> {
-    run(request, object, None)
-}
-
-/// The same for a Scale, including the second invocation.
-///
-/// # Errors
-/// As `mutate`.
-pub fn mutate_scale(request: &Request<'_>, scale: &mut Value) -> Result<(), Status> {
-    let round = run(request, scale, None)?;
-    if round.changed { run(request, scale, Some(&round)).map(drop) } else { Ok(()) }
-}
-
-/// Invokes those policies again that request it and were invoked the first time.
-///
-/// # Errors
-/// As [`mutate`].
-pub fn reinvoke(request: &Request<'_>, object: &mut Value, first: &ReinvocationContext) -> Result<(), Status> {
-    if first.invocations.is_empty() { Ok(()) } else { run(request, object, Some(first)).map(drop) }
-}
-
-fn run(
-    request: &Request<'_>,
-    object: &mut Value,
-    first: Option<&ReinvocationContext>,
-) -> Result<ReinvocationContext, Status> {
-    let mut round = ReinvocationContext::default();
-    if request.operation == Operation::Delete || !object.is_object() || !has_bindings::<MutatingPolicy>(request) {
-        return Ok(round);
+impl MutationRound {
+    /// The first round; `message` is the protobuf message of a subresource's own kind, such as Binding.
+    pub fn first(message: Option<&'static str>) -> Self {
+        Self { message, ..Self::default() }
     }
-    let mut refusals = Vec::new();
-    // Which policies apply is decided before the first of them changes the object.
-    let activation = Activation::of(request, object);
-    for policy in bound_policies::<MutatingPolicy>(request, object, &activation.namespace) {
-        let compiled = &*policy.policy;
-        for binding in &policy.bindings {
+
+    /// The second and last round, for an object that has changed; `None` if no invoked policy asks for it.
+    pub fn second(self) -> Option<Self> {
+        (!self.reinvocable.is_empty()).then(|| Self { only: Some(self.reinvocable), ..Self::first(self.message) })
+    }
+
+    /// Whether a policy takes part in this round.
+    pub fn includes(&self, policy: &BoundPolicy<MutatingPolicy>) -> bool {
+        self.only.as_ref().is_none_or(|only| only.iter().any(|(name, ..)| *name == policy.name))
+    }
+
+    /// Applies a policy, with both objects in its version. Returns whether `object` has changed.
+    ///
+    /// # Errors
+    /// 500 when the patched object is no longer valid for its kind.
+    pub fn apply(
+        &mut self,
+        versioned: &VersionedRequest<'_>,
+        policy: &BoundPolicy<MutatingPolicy>,
+        object: &mut Value,
+        old: &Value,
+    ) -> Result<bool, Status> {
+        let (request, kind, message) = (versioned.request, &*versioned.forms[policy.form], self.message);
+        let (compiled, activation) = (&*policy.policy, &Activation::of(versioned, policy, object, old));
+        let mut any_changed = false;
+        for (binding, params) in &policy.bindings {
             let mut refuse = |why: String, reason: &'static str| {
                 if !compiled.common.ignores_failures {
                     let (policy, binding) = (&policy.name, binding_name(binding));
-                    refusals
+                    self.refusals
                         .push((format!("policy '{policy}' with binding '{binding}' denied request: {why}"), reason));
                 }
             };
-            let all = match params::of(request, &compiled.common.param_kind, &binding["spec"]["paramRef"]) {
-                Ok(all) => all,
-                Err(why) => {
-                    refuse(format!("failed to configure binding: {why}"), "Forbidden");
-                    continue;
-                }
-            };
-            for params in &all {
+            if let Err(why) = params {
+                refuse(format!("failed to configure binding: {why}"), "Forbidden");
+            }
+            for params in params.iter().flatten() {
                 let metadata = &params["metadata"];
                 let holder = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
                 let key = (policy.name.clone(), binding_name(binding).to_owned(), holder);
-                if first.is_some_and(|first| !first.invocations.contains(&key)) {
+                if self.only.as_ref().is_some_and(|only| !only.contains(&key)) {
                     continue;
                 }
-                let invocation = PolicyInvocation { request, activation: &activation, policy: compiled, params };
+                let invocation = PolicyInvocation { request, kind, message, activation, policy: compiled, params };
                 let Some(changed) = invocation.change(object, &mut |why| refuse(why, "Invalid"))? else { continue };
-                round.changed |= changed;
+                any_changed |= changed;
                 if compiled.reinvoked {
-                    round.invocations.insert(key);
+                    self.reinvocable.insert(key);
                 }
             }
         }
+        Ok(any_changed)
     }
-    match refusals.first() {
-        None => Ok(round),
-        Some((message, reason)) => {
-            let mut status = request.forbidden(object, "");
-            (status.message, status.reason) = (message.clone(), (*reason).to_owned());
-            Err(refusals.iter().fold(status, |status, (message, _)| status.because("", message, "")))
-        }
+
+    /// The result of the round.
+    ///
+    /// # Errors
+    /// 403 with upstream's text when an expression or its patch has failed, unless its policy ignores failures.
+    pub fn finish(&self, request: &Request<'_>, object: &Value) -> Result<(), Status> {
+        let Some((message, reason)) = self.refusals.first() else { return Ok(()) };
+        let mut status = request.forbidden(object, "");
+        (status.message, status.reason) = (message.clone(), (*reason).to_owned());
+        Err(self.refusals.iter().fold(status, |status, (message, _)| status.because("", message, "")))
     }
 }
 
 /// The invocation of a policy with one parameter object.
 struct PolicyInvocation<'a> {
     request: &'a Request<'a>,
+    /// The version in which the policy sees the object.
+    kind: &'a Kind,
+    message: Option<&'static str>,
     activation: &'a Activation<'a>,
     policy: &'a MutatingPolicy,
     params: &'a Value,
@@ -238,13 +229,13 @@ impl PolicyInvocation<'_> {
         let mut bindings = self.activation.bindings(object, self.params)?;
         bindings.compose(self.policy.common.variables.iter().map(|(name, program)| (name.as_str(), program)));
         let patch = value(mutation, &bindings, budget)?;
-        let whole = self.request.subresource != "scale";
+        let connects = self.request.operation == Operation::Connect;
         let patched = match mutation.ty {
             PatchType::ApplyConfiguration => {
-                let merged = if whole {
-                    patch::apply_configuration(self.request.kind, object, &patch)
-                } else {
-                    patch::apply_configuration_to_message(SCALE, object, &patch)
+                let merged = match self.message {
+                    _ if connects => Err(CONNECT_UNSUPPORTED.to_owned()),
+                    Some(message) => patch::apply_configuration_to_message(message, object, &patch),
+                    None => patch::apply_configuration(self.kind, object, &patch),
                 };
                 merged.map_err(|why| format!("error applying patch: {why}"))?
             }
@@ -257,16 +248,35 @@ impl PolicyInvocation<'_> {
                 }
             }
         };
-        if whole { self.settled(object, patched) } else { settled_scale(object, patched) }
+        if patched == *object {
+            return Ok(patched);
+        }
+        if connects {
+            return Err(Fault::Policy(CONNECT_UNSUPPORTED.to_owned()));
+        }
+        check_size(&patched)?;
+        let (normalized, unknown) =
+            self.normalized(object, patched).map_err(|status| Fault::Status(Status::internal(status.message)))?;
+        if unknown.is_empty() { Ok(normalized) } else { Err(strict(&unknown)) }
     }
 
-    fn settled(&self, before: &Value, mut patched: Value) -> Result<Value, Fault> {
-        match normalize(self.request, before, &mut patched) {
-            Ok(odd) if odd.is_empty() => Ok(patched),
-            Ok(odd) => Err(strict(&odd)),
-            // The size of the object is subject to `failurePolicy`.
-            Err(status) if status.code == 413 => Err(Fault::Policy(status.message)),
-            Err(status) => Err(Fault::Status(Status::internal(status.message))),
+    /// The patched object with its defaults, and its unknown fields.
+    fn normalized(&self, before: &Value, mut patched: Value) -> Result<(Value, Vec<canonical::Warning>), Status> {
+        if !patched.is_object() || ["apiVersion", "kind"].iter().any(|key| patched[key] != before[key]) {
+            return Err(Status::bad_request("a mutation may not change the apiVersion or the kind of the object"));
+        }
+        match self.message {
+            Some(message) => {
+                let unknown = canonical::check_message(message, &patched)?;
+                restore_metadata(before, &mut patched);
+                Ok((patched, unknown))
+            }
+            // It may have fields that only the requested version declares. That version's schema prunes it afterwards.
+            None if self.kind.custom.is_some() && self.kind.version != self.request.kind.version => {
+                defaulting::apply(self.kind, &mut patched);
+                Ok((patched, Vec::new()))
+            }
+            None => normalize(self.kind, patched),
         }
     }
 }
@@ -277,16 +287,14 @@ fn value(mutation: &Mutation, bindings: &Bindings<'_>, budget: &mut Budget) -> R
     Ok(value.to_json().map_err(|why| format!("type mismatch: {why}"))?)
 }
 
-/// Validates a patched Scale, and restores its metadata and version.
-fn settled_scale(before: &Value, mut patched: Value) -> Result<Value, Fault> {
-    let odd = canonical::check_message(SCALE, &patched).map_err(|status| Fault::Status(Status::internal(status)))?;
-    if !odd.is_empty() {
-        return Err(strict(&odd));
+/// Restores the metadata of a subresource's object, except for labels and annotations, which a Binding passes to its pod.
+fn restore_metadata(before: &Value, patched: &mut Value) {
+    let mut metadata = before["metadata"].as_object().cloned().unwrap_or_default();
+    for key in ["labels", "annotations"] {
+        metadata.remove(key);
+        metadata.extend(patched["metadata"].get(key).map(|value| (key.to_owned(), value.clone())));
     }
-    for key in ["apiVersion", "kind", "metadata"] {
-        patched[key] = before[key].clone();
-    }
-    Ok(patched)
+    patched["metadata"] = Value::Object(metadata);
 }
 
 /// Unknown fields are errors.

@@ -10,10 +10,9 @@ use serde::de::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::activation::Activation;
-use super::bound::{Policy, binding_name, bound_policies, has_bindings};
+use super::bound::{BoundPolicy, Policy, binding_name};
 use super::compiler::{CommonSpec, failed};
-use super::params;
-use crate::request::Request;
+use crate::request::{Request, VersionedRequest};
 use crate::values::{list, text};
 
 /// Most failures of one request in the audit log; upstream's.
@@ -182,26 +181,35 @@ struct Failure {
     always: bool,
 }
 
-/// Evaluates all policies that apply to the request. `object` is null for a deletion.
-///
-/// # Errors
-/// The refusal of the first policy that denies the request, with the code that belongs to its `reason`.
-pub fn validate(request: &Request<'_>, object: &Value, warnings: &mut Vec<String>) -> Result<(), Status> {
-    if !has_bindings::<ValidatingPolicy>(request) {
-        return Ok(());
-    }
-    let activation = Activation::of(request, object);
-    let (mut denied, mut audited) = (Vec::new(), Vec::new());
-    for policy in bound_policies::<ValidatingPolicy>(request, object, &activation.namespace) {
+/// The results of the validating policies of one request.
+#[derive(Debug, Default)]
+pub struct Validation {
+    /// Messages and reasons.
+    denied: Vec<(String, String)>,
+    audited: Vec<Value>,
+    warnings: Vec<String>,
+}
+
+impl Validation {
+    /// Evaluates a policy, with both objects in its version. `object` is null for a deletion, `old` for a creation.
+    pub fn evaluate(
+        &mut self,
+        versioned: &VersionedRequest<'_>,
+        policy: &BoundPolicy<ValidatingPolicy>,
+        object: &Value,
+        old: &Value,
+    ) {
+        let Self { denied, audited, warnings } = self;
+        let (request, activation) = (versioned.request, Activation::of(versioned, policy, object, old));
         let mut notes = Notes::new();
-        for binding in &policy.bindings {
+        for (binding, params) in &policy.bindings {
             let name = binding_name(binding);
             let head = |what: &str| format!("{what} '{}' with binding '{name}'", policy.name);
             let mut deny = |message: &str, reason: &str| {
                 let message = format!("{} denied request: {message}", head("ValidatingAdmissionPolicy"));
                 denied.push((message, reason.to_owned()));
             };
-            let all = match params::of(request, &policy.policy.common.param_kind, &binding["spec"]["paramRef"]) {
+            let all = match params {
                 Ok(all) => all,
                 Err(_) if policy.policy.common.ignores_failures => continue,
                 Err(why) => {
@@ -229,11 +237,20 @@ pub fn validate(request: &Request<'_>, object: &Value, warnings: &mut Vec<String
             request.context.annotate(&format!("{}/{key}", policy.name), values.join(", "));
         }
     }
-    if !audited.is_empty() {
-        let failures = Value::Array(audited).to_string();
-        request.context.annotate("validation.policy.admission.k8s.io/validation_failure", failures);
+
+    /// Writes the audit annotation of the failures, and returns the warnings.
+    ///
+    /// # Errors
+    /// The refusal of the first policy that denies the request, with the code that belongs to its `reason`.
+    pub fn finish(self, request: &Request<'_>, object: &Value) -> Result<Vec<String>, Status> {
+        if !self.audited.is_empty() {
+            let failures = Value::Array(self.audited).to_string();
+            request.context.annotate("validation.policy.admission.k8s.io/validation_failure", failures);
+        }
+        self.denied
+            .first()
+            .map_or(Ok(self.warnings), |(message, reason)| Err(refusal(request, object, message, reason)))
     }
-    denied.first().map_or(Ok(()), |(message, reason)| Err(refusal(request, object, message, reason)))
 }
 
 fn refusal(request: &Request<'_>, object: &Value, message: &str, reason: &str) -> Status {

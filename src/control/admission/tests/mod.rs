@@ -18,6 +18,7 @@ use serde_json::json;
 use state::{Change, Command, Origin, Precondition, RequestId, State, Transaction};
 
 use super::*;
+use crate::policies::{Validation, bound_policies};
 use crate::values::text;
 
 fn kind_of(value: &Value) -> &'static Kind {
@@ -114,12 +115,31 @@ fn container(name: &str, requests: Value, limits: Value) -> Value {
     json!({"name": name, "image": "i", "resources": {"requests": requests, "limits": limits}})
 }
 
+/// The version of the request as the only one.
+fn own_form(request: &Request<'_>) -> [Arc<Kind>; 1] {
+    [Arc::clone(kind::by_kind(&request.kind.api_version(), &request.kind.kind).unwrap())]
+}
+
+fn validate_by_policies(request: &Request<'_>, object: &Value) -> Result<Vec<String>, Status> {
+    let (forms, mut validation) = (own_form(request), Validation::default());
+    let versioned = VersionedRequest { request, forms: &forms };
+    for policy in bound_policies(&versioned, object) {
+        validation.evaluate(&versioned, &policy, object, request.old.unwrap_or(&Value::Null));
+    }
+    validation.finish(request, object)
+}
+
+/// The validating plug-ins, then the policies.
+fn validate(request: &Request<'_>, object: &Value) -> Result<Vec<String>, Status> {
+    Ok([crate::validate(request, object)?, validate_by_policies(request, object)?].concat())
+}
+
 /// What the whole path says about an object; empty when it is let through.
 fn verdict(state: &State, value: &Value, old: Option<&Value>) -> String {
     let request = request(state, value, old);
     let mut value = value.clone();
     let outcome = mutate(&request, &mut value)
-        .and_then(|_| validate(&request, &value))
+        .and_then(|()| validate(&request, &value))
         .and_then(|_| charge(&request, &value, &mut QuotaCharges::default()));
     outcome.err().map(|status| status.message).unwrap_or_default()
 }

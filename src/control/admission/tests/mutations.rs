@@ -1,7 +1,8 @@
 //! Tests of MutatingAdmissionPolicies.
 
 use super::*;
-use crate::normalize::{GROWN_BYTES_MAX, normalize};
+use crate::normalize::{GROWN_BYTES_MAX, check_size};
+use crate::policies::{MutationRound, restore_immutable};
 
 fn policy(name: &str, mutations: Value, more: Value) -> Value {
     let mut spec = json!({"reinvocationPolicy": "Never", "mutations": mutations, "matchConstraints": {"resourceRules": [
@@ -41,13 +42,28 @@ fn web() -> Value {
     web
 }
 
+fn run_round(round: &mut MutationRound, request: &Request<'_>, value: &mut Value) -> Result<(), Status> {
+    let forms = own_form(request);
+    let versioned = VersionedRequest { request, forms: &forms };
+    for policy in bound_policies(&versioned, value) {
+        let before = value.clone();
+        if round.apply(&versioned, &policy, value, request.old.unwrap_or(&Value::Null))?
+            && request.subresource.is_empty()
+        {
+            restore_immutable(request, &before, value)?;
+        }
+    }
+    round.finish(request, value)
+}
+
 /// What both rounds make of the deployment, or why not.
 fn changed(objects: &[Value]) -> Result<Value, Status> {
     let (state, mut value) = (state(objects), web());
     let request = request(&state, &web(), None);
-    let round = mutate(&request, &mut value)?;
-    if round.changed() {
-        reinvoke(&request, &mut value, &round)?;
+    let mut round = MutationRound::first(None);
+    run_round(&mut round, &request, &mut value)?;
+    if let Some(mut round) = round.second().filter(|_| value != web()) {
+        run_round(&mut round, &request, &mut value)?;
     }
     Ok(value)
 }
@@ -255,11 +271,9 @@ fn mutations_honor_params_match_conditions_and_variables() {
 
 #[test]
 fn object_growth_through_mutations_is_bounded() {
-    let (state, value) = (State::default(), web());
     let mut grown = web();
     grown["metadata"]["annotations"] = json!({"a": "x".repeat(GROWN_BYTES_MAX)});
-    let status = normalize(&request(&state, &value, None), &value, &mut grown).unwrap_err();
-    assert_eq!((status.code, &*status.reason), (413, "RequestEntityTooLarge"));
+    assert!(check_size(&grown).is_err());
     // Cheap for the expression, and a hundred kilobytes each time.
     let long = "'xxxxxxxxxx'.replace('x', 'xxxxxxxxxx').replace('x', 'xxxxxxxxxx').replace('x', 'xxxxxxxxxx').replace('x', 'xxxxxxxxxx')";
     let one = |at: usize| apply(&format!("Object{{metadata: Object.metadata{{annotations: {{'a{at}': {long}}}}}}}"));
@@ -277,6 +291,6 @@ fn scale_subresource_is_mutated_as_a_scale_object() {
     let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {"name": "web", "namespace": "d"}, "spec": {"replicas": 3}});
     let before = scale.clone();
     let request = Request { subresource: "scale", name: "web", ..request(&state, &web(), Some(&before)) };
-    mutate_scale(&request, &mut scale).unwrap();
+    run_round(&mut MutationRound::first(Some("k8s.io.api.autoscaling.v1.Scale")), &request, &mut scale).unwrap();
     assert_eq!((&scale["spec"]["replicas"], &scale["kind"]), (&json!(6), &json!("Scale")));
 }

@@ -1,8 +1,6 @@
 //! Tests of webhooks: matching, reviews and responses.
 
-use crate::webhooks::{
-    AdmissionResponse, Configuration, Invocation, Webhook, WebhookRequest, apply_to, configurations,
-};
+use crate::webhooks::{AdmissionResponse, Configuration, Invocation, Webhook, apply_to, configurations};
 
 use super::*;
 
@@ -62,7 +60,7 @@ fn webhook_is_called_only_for_matching_rules_and_selectors() {
         (json!({"objectSelector": {"matchLabels": {"app": "y"}}}), "", Operation::Create, false),
     ] {
         let request = Request { subresource, operation, ..request(&state, &pod, None) };
-        let webhook_request = WebhookRequest { request: &request, forms: &forms };
+        let webhook_request = VersionedRequest { request: &request, forms: &forms };
         let found = one("ValidatingWebhookConfiguration", rest.clone()).matching_form(&webhook_request, &pod);
         assert_eq!(found, wanted.then_some(0), "{rest} {subresource} {operation:?}");
     }
@@ -74,7 +72,7 @@ fn equivalent_api_versions_match_the_same_webhook() {
     let scaler = object("autoscaling/v2", HPA, "h", json!({}));
     let request = request(&state, &scaler, None);
     let forms = forms("autoscaling/v2", HPA);
-    let webhook_request = WebhookRequest { request: &request, forms: &forms };
+    let webhook_request = VersionedRequest { request: &request, forms: &forms };
     let rules = json!([{"apiGroups": ["autoscaling"], "apiVersions": ["v1"], "resources": ["horizontalpodautoscalers"],
         "operations": ["CREATE"]}]);
     for (policy, wanted) in [("Equivalent", Some(1)), ("Exact", None)] {
@@ -98,7 +96,7 @@ fn admission_review_matches_upstream() {
     let pod = pod(json!({}));
     let (forms, options) = (forms("v1", "Pod"), json!({"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1"}));
     let request = Request { user: &user, dry_run: true, options: &options, ..request(&state, &pod, None) };
-    let webhook_request = WebhookRequest { request: &request, forms: &forms };
+    let webhook_request = VersionedRequest { request: &request, forms: &forms };
     let invocation = Invocation { request: &webhook_request, form: 0, object: &pod, old: &Value::Null };
     let (kind, resource) = (
         json!({"group": "", "version": "v1", "kind": "Pod"}),
@@ -180,7 +178,7 @@ fn match_conditions_select_webhooks_and_errors_fail_closed() {
     let pod = pod(json!({}));
     let request = request(&state, &pod, None);
     let forms = forms("v1", "Pod");
-    let webhook_request = WebhookRequest { request: &request, forms: &forms };
+    let webhook_request = VersionedRequest { request: &request, forms: &forms };
     let invocation = Invocation { request: &webhook_request, form: 0, object: &pod, old: &Value::Null };
     let broken = "expression 'object.spec.x == 1' resulted in error: no such key: x";
     for (conditions, policy, wanted) in [

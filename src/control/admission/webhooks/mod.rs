@@ -16,9 +16,9 @@ use serde_json::Value;
 use state::State;
 
 use crate::policies::compiler::MatchConditions;
-use crate::policies::matching::{in_namespace, resource, selects};
+use crate::policies::matching::{form_of_rules, in_namespace, resource, selects};
 use crate::policies::{activation, declarations};
-use crate::request::Request;
+use crate::request::{Request, VersionedRequest};
 use crate::values::{cached, list, text, value_of};
 
 pub use review::{AdmissionResponse, Invocation};
@@ -28,15 +28,6 @@ const MUTATING: &str = "mutatingwebhookconfigurations.admissionregistration.k8s.
 const VALIDATING: &str = "validatingwebhookconfigurations.admissionregistration.k8s.io";
 /// Default of `timeoutSeconds`; upstream's.
 const SECONDS_DEFAULT: u64 = 10;
-
-/// A request with all versions in which webhooks may receive its object.
-#[derive(Clone, Copy)]
-pub struct WebhookRequest<'a> {
-    /// The request.
-    pub request: &'a Request<'a>,
-    /// The kind that the client has used, then the other versions of the same resource.
-    pub forms: &'a [Arc<Kind>],
-}
 
 /// A webhook configuration. The state decodes it once for each revision.
 #[derive(Debug, Default)]
@@ -165,20 +156,10 @@ impl Webhook {
         (&self.configuration, &self.name)
     }
 
-    /// The version, as index of [`WebhookRequest::forms`], in which the webhook receives the object; `None` when its
+    /// The version, as index of [`VersionedRequest::forms`], in which the webhook receives the object; `None` when its
     /// rules or selectors do not match. `object` is null for a deletion.
-    pub fn matching_form(&self, webhook_request: &WebhookRequest<'_>, object: &Value) -> Option<usize> {
-        let (request, others) = (webhook_request.request, webhook_request.forms.iter().enumerate().skip(1));
-        let first =
-            webhook_request.forms.first().filter(|kind| list(&self.rules).any(|rule| takes(rule, kind, request)));
-        let form = match first {
-            Some(_) => 0,
-            None if self.exact => return None,
-            // Earlier rules first.
-            None => list(&self.rules)
-                .find_map(|rule| others.clone().find(|(_, kind)| takes(rule, kind, request)))
-                .map(|(at, _)| at)?,
-        };
+    pub fn matching_form(&self, versioned: &VersionedRequest<'_>, object: &Value) -> Option<usize> {
+        let (request, form) = (versioned.request, form_of_rules(|| list(&self.rules), self.exact, versioned)?);
         let everything = |selector: &Value| selector.as_object().is_none_or(serde_json::Map::is_empty);
         if !everything(&self.namespaces) {
             let namespace = request.namespace_object().and_then(value_of).unwrap_or_default();
@@ -230,18 +211,4 @@ impl Webhook {
     pub fn call_error(&self, why: impl std::fmt::Display) -> Status {
         Status::internal(format!("failed calling webhook {:?}: {why}", self.name))
     }
-}
-
-fn takes(rule: &Value, kind: &Kind, request: &Request<'_>) -> bool {
-    let any = |field: &str, given: &str| list(&rule[field]).any(|one| text(one) == "*" || text(one) == given);
-    let scope = match text(&rule["scope"]) {
-        "Cluster" => !kind.namespaced,
-        "Namespaced" => kind.namespaced,
-        _ => true,
-    };
-    scope
-        && any("operations", request.operation.as_str())
-        && any("apiGroups", &kind.group)
-        && any("apiVersions", &kind.version)
-        && list(&rule["resources"]).any(|one| resource(text(one), &kind.plural, request.subresource))
 }

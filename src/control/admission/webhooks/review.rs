@@ -7,8 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use objects::{Cause, Status};
 use serde_json::{Map, Value, json};
 
-use super::{Webhook, WebhookRequest};
+use super::Webhook;
 use crate::policies::activation;
+use crate::request::VersionedRequest;
 use crate::values::{list, text};
 
 /// Most characters of a webhook's message that clients receive.
@@ -17,8 +18,8 @@ const EXPLANATION_CHARS_MAX: usize = 4096;
 /// One call of a webhook.
 pub struct Invocation<'a> {
     /// The request.
-    pub request: &'a WebhookRequest<'a>,
-    /// The version of the objects, as index of [`WebhookRequest::forms`].
+    pub request: &'a VersionedRequest<'a>,
+    /// The version of the objects, as index of [`VersionedRequest::forms`].
     pub form: usize,
     /// The new object; null for a deletion.
     pub object: &'a Value,

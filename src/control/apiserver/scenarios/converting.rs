@@ -4,11 +4,11 @@ use super::custom::CRDS;
 use super::hooks::{Hook, MUTATING, Reply, configuration};
 use super::*;
 
-const V1: &str = "/apis/stable.example.com/v1/namespaces/d/sites";
-const V2: &str = "/apis/stable.example.com/v2/namespaces/d/sites";
+pub(super) const V1: &str = "/apis/stable.example.com/v1/namespaces/d/sites";
+pub(super) const V2: &str = "/apis/stable.example.com/v2/namespaces/d/sites";
 
 /// `v1` (stored) has `spec.address`, as `host:port`; `v2` has both by themselves.
-fn sites(client: &Value) -> Value {
+pub(super) fn sites(client: &Value) -> Value {
     let text = json!({"type": "string"});
     let version = |name: &str, spec: Value| {
         json!({"name": name, "served": true, "storage": name == "v1", "subresources": {"status": {}},
@@ -22,7 +22,7 @@ fn sites(client: &Value) -> Value {
         "versions": [version("v1", json!({"address": text})), version("v2", json!({"host": text, "port": text}))]}})
 }
 
-fn site(name: &str, version: &str, spec: Value) -> Value {
+pub(super) fn site(name: &str, version: &str, spec: Value) -> Value {
     json!({"apiVersion": format!("stable.example.com/{version}"), "kind": "Site", "metadata": {"name": name}, "spec": spec})
 }
 
@@ -48,7 +48,7 @@ fn answered(review: &Value, objects: Vec<Value>) -> Value {
         {"uid": review["request"]["uid"], "result": {"status": "Success"}, "convertedObjects": objects}})
 }
 
-async fn converting() -> Hook {
+pub(super) async fn converting() -> Hook {
     Hook::start(|review| {
         let request = &review["request"];
         let objects = request["objects"].as_array().unwrap();

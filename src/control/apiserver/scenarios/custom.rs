@@ -305,20 +305,6 @@ async fn refuse_never(world: &World, name: &str, matching: &str, version: &str) 
 }
 
 #[tokio::test]
-async fn with_webhook_conversion_a_policy_matches_only_its_listed_versions() {
-    let world = World::new().await;
-    let mut definition = crontabs();
-    // Nobody asks it: all that is written here is of the stored version.
-    definition["spec"]["conversion"] = json!({"strategy": "Webhook",
-        "webhook": {"conversionReviewVersions": ["v1"], "clientConfig": {"url": "https://127.0.0.1:1/"}}});
-    world.define(&definition).await;
-    for (version, code) in [("v2", 201), ("v1", 422)] {
-        refuse_never(&world, version, "Equivalent", version).await;
-        world.post(V1, &crontab(version, json!({"cron": "never"}))).await.expect(code);
-    }
-}
-
-#[tokio::test]
 async fn policy_cannot_be_bypassed_through_another_version() {
     let world = World::new().await;
     world.define(&crontabs()).await;
@@ -351,7 +337,7 @@ async fn cluster_scoped_custom_resource_has_no_namespace() {
         let path = format!("{V1}{below}");
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
             world.send(admin(), method, &path, &[], b"{}").await.expect(404);
-            world.by("eve", method, &path, &json!({})).await.expect(403);
+            world.by("eve", method, &path, &json!({})).await.expect(404);
         }
     }
     world.by("eve", "GET", &own, &Value::Null).await.expect(403);

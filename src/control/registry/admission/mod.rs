@@ -9,11 +9,14 @@
 //! webhooks see everything that controllers create: a webhook without endpoints would block the creation of its own
 //! endpoints.
 
+mod dispatcher;
 pub(crate) mod node;
-pub mod webhooks;
+mod policies;
+mod webhooks;
 
 use std::sync::{Mutex, PoisonError};
 
+use ::admission::policies::MutationRound;
 use ::admission::{Operation, QuotaCharges, Request, User};
 use objects::Status;
 use objects::lifecycle::{DeleteOptions, Propagation};
@@ -21,7 +24,8 @@ use serde_json::{Value, json};
 use state::{State, Stored};
 
 use crate::{Target, Writer, errors};
-use webhooks::{Notes, WebhookCalls};
+use dispatcher::{Dispatcher, Notes};
+use webhooks::Rounds;
 
 /// Namespaces that cannot be deleted.
 const PROTECTED: [&str; 3] = ["default", "kube-system", "kube-public"];
@@ -50,11 +54,11 @@ pub async fn delete(
     let write =
         Write { writer, target, state: &state, old: Some((old, value)), subresource: None, dry_run: options.dry_run };
     let request = Request { operation: Operation::Delete, ..write.request(&user, &shown) };
-    write.webhook_calls(request).admit(writer, None, &mut Value::Null).await
+    write.dispatcher(request).admit(writer, None, &mut Value::Null).await
 }
 
-/// Admits the object of a subresource that has its own kind, as a Binding; `message` is its protobuf message. Webhooks
-/// may change it.
+/// Admits the object of a subresource that has its own kind, as a Binding; `message` is its protobuf message. Policies
+/// and webhooks may change it.
 ///
 /// # Errors
 /// The refusal of a policy or a webhook.
@@ -88,7 +92,7 @@ pub async fn update_subresource(
 /// # Errors
 /// The refusal of a policy or a webhook.
 pub async fn connect(writer: &dyn Writer, target: &Target, mut options: Value) -> Result<(), Status> {
-    // Webhooks may not change them, so they have no message.
+    // Policies and webhooks may not change them, so they have no message.
     admit(writer, target, Operation::Connect, "", (None, &mut options), false).await
 }
 
@@ -106,10 +110,10 @@ async fn admit(
     let write = Write { writer, target, state: &state, old: None, subresource, dry_run };
     let (name, options) = (target.name.as_deref().unwrap_or(""), write.options(operation));
     let request = Request { operation, name, old, ..write.request(&user, &options) };
-    write.webhook_calls(request).admit(writer, Some(message), object).await
+    write.dispatcher(request).admit(writer, Some(message), object).await
 }
 
-impl WebhookCalls<'_> {
+impl Dispatcher<'_> {
     /// Sends an object that is not stored, or is being deleted, through policies and webhooks.
     async fn admit(
         mut self,
@@ -119,11 +123,7 @@ impl WebhookCalls<'_> {
     ) -> Result<(), Status> {
         self.message = message;
         let admitted = async {
-            if self.request.subresource == "scale" {
-                ::admission::mutate_scale(&self.request, object)?;
-            }
             self.mutate(object, |_| Ok(())).await?;
-            writer.add_warnings(::admission::validate_by_policies(&self.request, object)?);
             self.validate(object).await
         };
         let outcome = admitted.await;
@@ -131,7 +131,34 @@ impl WebhookCalls<'_> {
         outcome
     }
 
-    /// Adds the warnings and annotations of webhooks to the request.
+    /// Runs `plugins`, mutating policies and mutating webhooks, and after a change those again that ask for it. Returns
+    /// whether webhooks changed the object.
+    async fn mutate(
+        &self,
+        object: &mut Value,
+        plugins: impl Fn(&mut Value) -> Result<(), Status> + Send,
+    ) -> Result<bool, Status> {
+        let (mut policies, mut webhooks) = (MutationRound::first(self.message), Rounds::default());
+        plugins(object)?;
+        let by_policies = self.mutate_by_policies(object, &mut policies).await?;
+        let by_webhooks = self.mutate_by_webhooks(object, &mut webhooks).await?;
+        if !by_policies && !by_webhooks {
+            return Ok(false);
+        }
+        webhooks.after_first = Some(object.clone());
+        plugins(object)?;
+        if let Some(mut policies) = policies.second() {
+            self.mutate_by_policies(object, &mut policies).await?;
+        }
+        Ok(self.mutate_by_webhooks(object, &mut webhooks).await? || by_webhooks)
+    }
+
+    async fn validate(&self, object: &Value) -> Result<(), Status> {
+        self.validate_by_policies(object).await?;
+        self.validate_by_webhooks(object).await
+    }
+
+    /// Adds the warnings and annotations of policies and webhooks to the request.
     fn report(self, writer: &dyn Writer) {
         let Notes { warnings, annotations } = self.notes.into_inner().unwrap_or_else(PoisonError::into_inner);
         writer.add_warnings(warnings);
@@ -231,21 +258,14 @@ impl Write<'_> {
             None => node::create(self.writer.caller(), self.target, object),
             Some((_, old)) => node::update(self.writer.caller(), self.target, old, object),
         };
-        node(object)?;
-        let round = ::admission::mutate(&request, object)?;
-        let again = |object: &mut Value| {
+        let plugins = |object: &mut Value| {
             node(object)?;
-            ::admission::reinvoke(&request, object, &round)
+            ::admission::mutate(&request, object)
         };
-        let calls = self.webhook_calls(request);
-        let outcome = calls.mutate(object, again).await;
+        let calls = self.dispatcher(request);
+        let outcome = calls.mutate(object, plugins).await;
         calls.report(self.writer);
-        let changed = outcome?;
-        // Without a change by webhooks, `again` has not run yet.
-        if !changed && round.changed() {
-            again(object)?;
-        }
-        Ok(changed)
+        outcome
     }
 
     /// Validating admission, after the validation of the kind.
@@ -259,7 +279,7 @@ impl Write<'_> {
         let (user, options) = (user(self.writer), self.options(self.operation()));
         let request = self.request(&user, &options);
         self.writer.add_warnings(::admission::validate(&request, object)?);
-        let calls = self.webhook_calls(request);
+        let calls = self.dispatcher(request);
         let outcome = calls.validate(object).await;
         calls.report(self.writer);
         outcome
@@ -301,11 +321,11 @@ impl Write<'_> {
         }
     }
 
-    fn webhook_calls<'a>(&'a self, request: Request<'a>) -> WebhookCalls<'a> {
-        WebhookCalls {
+    fn dispatcher<'a>(&'a self, request: Request<'a>) -> Dispatcher<'a> {
+        Dispatcher {
             registry: self.writer.registry(),
             enabled: self.writer.calls_webhooks(self.target.kind.stored()),
-            request: Request { dry_run: request.dry_run || self.writer.registry().is_simulated(), ..request },
+            request,
             kind: &self.target.kind,
             message: None,
             revision: self.old.map(|(stored, _)| stored.revision.to_string()).unwrap_or_default(),

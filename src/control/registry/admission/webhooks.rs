@@ -1,22 +1,21 @@
 //! Calls to admission webhooks: mutating ones one after another, then validating ones concurrently.
 //!
-//! `::admission::webhooks` matches webhooks and interprets their responses. This file sends the requests, and converts
-//! objects into the version that a webhook wants and back. As upstream's
+//! `::admission::webhooks` matches webhooks and interprets their responses. This file sends the requests. As upstream's
 //! `plugin/webhook/{mutating,validating}/dispatcher.go`. No lock is held meanwhile: the preconditions of the
 //! transaction detect changes since the object was read.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
-use ::admission::webhooks::{self, Configuration, Invocation, Webhook, WebhookRequest};
-use ::admission::{Operation, Request};
+use ::admission::webhooks::{self, Configuration, Invocation, Webhook};
+use ::admission::{Operation, Request, VersionedRequest};
 use futures::future::{BoxFuture, join_all};
-use objects::{Kind, Status, canonical, defaulting, kind, patch};
-use serde_json::{Value, json};
+use objects::{Kind, Status, patch};
+use serde_json::Value;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::Registry;
+use super::dispatcher::Dispatcher;
 
 /// Fields of metadata that only the server writes; changes of webhooks are undone.
 const SERVER_FIELDS: [&str; 9] = [
@@ -31,44 +30,15 @@ const SERVER_FIELDS: [&str; 9] = [
     "selfLink",
 ];
 
-/// The webhook calls of one request.
-pub struct WebhookCalls<'a> {
-    /// Reaches webhooks and converts objects.
-    pub registry: &'a Registry,
-    /// Whether webhooks are called at all for this writer and kind.
-    pub enabled: bool,
-    /// The request, with its objects in the stored version.
-    pub request: Request<'a>,
-    /// The kind in the path of the request.
-    pub kind: &'a Arc<Kind>,
-    /// The protobuf message of its object, for a subresource with its own kind.
-    pub message: Option<&'static str>,
-    /// The resource version of the updated or deleted object; empty for none.
-    pub revision: String,
-    /// When the request has to be answered.
-    pub deadline: Instant,
-    /// Warnings and annotations of webhooks.
-    pub notes: Mutex<Notes>,
-}
-
-/// What webhooks return besides their verdicts.
-#[derive(Debug, Default)]
-pub struct Notes {
-    /// For the client.
-    pub warnings: Vec<String>,
-    /// For the audit log.
-    pub annotations: Vec<(String, String)>,
-}
-
 /// Webhooks that are called again, because the object was changed after their call (`reinvocationPolicy`).
 #[derive(Default)]
-struct Rounds {
+pub(super) struct Rounds {
     /// Those that have seen all changes so far.
     current: BTreeSet<(String, String)>,
     /// Those that have not.
     due: BTreeSet<(String, String)>,
     /// The object after the first round; `None` during that.
-    after_first: Option<Value>,
+    pub after_first: Option<Value>,
 }
 
 impl Rounds {
@@ -77,39 +47,18 @@ impl Rounds {
     }
 }
 
-impl WebhookCalls<'_> {
-    /// Calls the mutating webhooks for the object (null for a deletion), and returns whether they changed it. Then
-    /// `again` runs the built-in plugins once more, and webhooks with a reinvocation policy are called a second time.
+impl Dispatcher<'_> {
+    /// Calls the mutating webhooks for the object (null for a deletion), and returns whether they changed it.
     ///
     /// # Errors
-    /// The refusal of a webhook, the failure of a required one, and those of `again`.
-    pub async fn mutate(
-        &self,
-        object: &mut Value,
-        again: impl Fn(&mut Value) -> Result<(), Status> + Send,
-    ) -> Result<bool, Status> {
+    /// The refusal of a webhook, or the failure of a required one.
+    pub(super) async fn mutate_by_webhooks(&self, object: &mut Value, rounds: &mut Rounds) -> Result<bool, Status> {
         let configurations = self.configurations(true);
         if configurations.is_empty() {
             return Ok(false);
         }
-        let mut rounds = Rounds::default();
-        if !self.round(&configurations, object, &mut rounds).await? {
-            return Ok(false);
-        }
-        rounds.after_first = Some(object.clone());
-        again(object)?;
-        self.round(&configurations, object, &mut rounds).await?;
-        Ok(true)
-    }
-
-    async fn round(
-        &self,
-        configurations: &[Arc<Configuration>],
-        object: &mut Value,
-        rounds: &mut Rounds,
-    ) -> Result<bool, Status> {
-        let forms = self.forms();
-        let asked = WebhookRequest { request: &self.request, forms: &forms };
+        let (request, forms) = (self.webhook_request(), self.forms());
+        let asked = VersionedRequest { request: &request, forms: &forms };
         if rounds.after_first.as_ref().is_some_and(|before| before != object) {
             rounds.object_changed();
         }
@@ -143,13 +92,13 @@ impl WebhookCalls<'_> {
     ///
     /// # Errors
     /// The first refusal, or failure of a required webhook.
-    pub async fn validate(&self, object: &Value) -> Result<(), Status> {
+    pub(super) async fn validate_by_webhooks(&self, object: &Value) -> Result<(), Status> {
         let configurations = self.configurations(false);
         if configurations.is_empty() {
             return Ok(());
         }
-        let forms = self.forms();
-        let asked = WebhookRequest { request: &self.request, forms: &forms };
+        let (request, forms) = (self.webhook_request(), self.forms());
+        let asked = VersionedRequest { request: &request, forms: &forms };
         let mut shown: Vec<Option<(Value, Value)>> = vec![None; forms.len()];
         let mut chosen: Vec<(&Webhook, usize)> = Vec::new();
         for hook in configurations.iter().flat_map(|one| &one.webhooks) {
@@ -174,6 +123,11 @@ impl WebhookCalls<'_> {
         join_all(calls).await.into_iter().find_map(Result::err).map_or(Ok(()), Err)
     }
 
+    /// For webhooks, a write to a sandbox is a dry run.
+    fn webhook_request(&self) -> Request<'_> {
+        Request { dry_run: self.request.dry_run || self.registry.is_simulated(), ..self.request }
+    }
+
     fn configurations(&self, mutating: bool) -> Vec<Arc<Configuration>> {
         if self.enabled && webhooks::apply_to(self.request.kind) {
             webhooks::configurations(self.registry.original.as_ref().unwrap_or(self.request.state), mutating)
@@ -182,44 +136,9 @@ impl WebhookCalls<'_> {
         }
     }
 
-    /// The versions of the kind that are served, that of the request first.
-    fn forms(&self) -> Vec<Arc<Kind>> {
-        let custom;
-        let all = if self.kind.custom.is_some() {
-            custom = self.registry.custom_kinds.current();
-            custom.all()
-        } else {
-            kind::all()
-        };
-        let (resource, version) = (self.kind.resource(), self.kind.api_version());
-        let others = all.iter().filter(|one| one.resource() == resource && one.api_version() != version);
-        std::iter::once(self.kind).chain(others).cloned().collect()
-    }
-
-    /// The new and the old object in one of the versions.
-    async fn shown(&self, form: &Kind, object: &Value) -> Result<(Value, Value), Status> {
-        let old = self.request.old.unwrap_or(&Value::Null);
-        Ok((self.shown_as(form, object).await?, self.shown_as(form, old).await?))
-    }
-
-    async fn shown_as(&self, form: &Kind, value: &Value) -> Result<Value, Status> {
-        let mut shown = value.clone();
-        if value.is_null() || self.message.is_some() {
-            return Ok(shown);
-        }
-        if !self.revision.is_empty() {
-            shown["metadata"]["resourceVersion"] = json!(self.revision);
-        }
-        if form.custom.is_some() {
-            return self.registry.conversions.value(form, shown, self.deadline).await;
-        }
-        form.from_stored(&mut shown);
-        Ok(shown)
-    }
-
     /// Calls one webhook, and returns its patch; empty for none.
     async fn call(&self, hook: &Webhook, question: &Invocation<'_>) -> Result<Vec<u8>, Status> {
-        if let (true, Some(refusal)) = (self.request.dry_run, hook.dry_run_error()) {
+        if let (true, Some(refusal)) = (self.webhook_request().dry_run, hook.dry_run_error()) {
             return Err(refusal);
         }
         let uid = base::random::uid();
@@ -294,24 +213,5 @@ impl WebhookCalls<'_> {
         let changed = new != *object;
         *object = new;
         Ok(changed)
-    }
-
-    async fn to_stored(&self, form: &Kind, value: Value) -> Result<Value, Status> {
-        if let Some(message) = self.message {
-            canonical::check_message(message, &value)?;
-            return Ok(value);
-        }
-        let kind = self.request.kind;
-        // A custom resource is checked by the schema of the requested version.
-        let (form, value) = if kind.custom.is_some() {
-            (kind, self.registry.conversions.value(kind, value, self.deadline).await?)
-        } else {
-            (form, value)
-        };
-        let (mut value, _) = canonical::decode_value(form, value)?;
-        defaulting::apply(form, &mut value);
-        form.to_stored(&mut value);
-        canonical::canonicalize(kind, &mut value)?;
-        Ok(value)
     }
 }
