@@ -14,7 +14,7 @@ use network_model::floating;
 use objects::{Key, Resource};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
-use state::{Event, EventKind, State, Stored};
+use state::{Event, EventKind, State, Stored, Term};
 
 use super::floating_addresses::Allocator;
 use super::{EXCLUDED, SERVICE_NAME, endpoint_slices, nodes_of, services};
@@ -44,6 +44,11 @@ enum Decision {
     Leave,
     /// These.
     Addresses(BTreeSet<IpAddr>),
+    /// Those of all nodes, for `externalTrafficPolicy: Local` while none of them has a ready endpoint. Pods may need the
+    /// address to become ready, and tools wait for it.
+    WithoutEndpoints(BTreeSet<IpAddr>),
+    /// None, because no node can take its traffic.
+    NoEligibleNode,
     /// None, as long as an older Service has one of its ports.
     Wait { port: String, holder: Key },
 }
@@ -117,15 +122,34 @@ impl LoadBalancers {
             }
             older.sort_by(|one, other| one.0.cmp(&other.0));
             if is_local(&service) {
+                if awaits_first_slice(&state, key, &service) {
+                    return Ok(Requeue::Never);
+                }
                 serving = nodes_of(&state, key)?;
                 nodes.extend(serving.iter().filter_map(|name| state.get(&Key::new("nodes", "", name))).map(entrance));
-            } else {
+            }
+            if serving.is_empty() {
                 nodes = self.addresses().all(&state);
             }
         }
         let addresses = match decide(&service, &older, &nodes, &serving) {
             Decision::Leave => return Ok(Requeue::Never),
             Decision::Addresses(addresses) => addresses,
+            Decision::WithoutEndpoints(addresses) => {
+                let message = "externalTrafficPolicy is Local, but no node has a ready endpoint: the addresses \
+                               of all nodes are listed until one has";
+                self.context.record_event(COMPONENT, stored, false, "NoLocalEndpoints", message.to_owned());
+                addresses
+            }
+            Decision::NoEligibleNode => {
+                let message = format!(
+                    "There are no available nodes for LoadBalancer: a node must be Ready, have an address of the \
+                     Service's IP family, and not have the label {EXCLUDED}. With externalTrafficPolicy Local, only \
+                     the nodes of its endpoints count"
+                );
+                self.context.record_event(COMPONENT, stored, true, "UnAvailableLoadBalancer", message);
+                BTreeSet::new()
+            }
             Decision::Wait { port, holder } => {
                 let message = format!(
                     "Port {port} on the nodes is already used by the older Service {}/{}: this Service gets its \
@@ -154,6 +178,13 @@ impl LoadBalancers {
     }
 }
 
+/// Whether the endpoints of a Service are not known yet. One with a selector gets a slice even without pods.
+fn awaits_first_slice(state: &State, key: &Key, service: &Service) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|selector| !selector.is_empty())
+        && state.find(&endpoint_slices(), &key.namespace, Term::Label(SERVICE_NAME, &key.name)).next().is_none()
+}
+
 /// Decides by the older Services of this controller, all nodes, and the names of those with ready endpoints.
 fn decide(
     service: &Service,
@@ -175,14 +206,23 @@ fn decide(
             return Decision::Wait { port: format!("{port}/{protocol}"), holder: holder.clone() };
         }
     }
-    let families = spec.ip_families.as_deref().unwrap_or_default();
+    let chosen = addresses_for(service, nodes.iter().filter(|(name, _)| !is_local(service) || serving.contains(name)));
+    if !chosen.is_empty() {
+        return Decision::Addresses(chosen);
+    }
+    let all = addresses_for(service, nodes);
+    if all.is_empty() { Decision::NoEligibleNode } else { Decision::WithoutEndpoints(all) }
+}
+
+/// The addresses of `nodes` in the IP families of a Service.
+fn addresses_for<'a>(service: &Service, nodes: impl IntoIterator<Item = &'a Entrance>) -> BTreeSet<IpAddr> {
+    let families = service.spec.as_ref().and_then(|spec| spec.ip_families.as_deref()).unwrap_or_default();
     let fits = |address: &IpAddr| {
         // An older release stored Services without `ipFamilies`.
         let has = |family: &str| families.iter().any(|one| one == family);
         if address.is_ipv4() { families.is_empty() || has("IPv4") } else { has("IPv6") }
     };
-    let chosen = nodes.iter().filter(|(name, _)| !is_local(service) || serving.contains(name));
-    Decision::Addresses(chosen.flat_map(|(_, addresses)| addresses).copied().filter(fits).collect())
+    nodes.into_iter().flat_map(|(_, addresses)| addresses).copied().filter(fits).collect()
 }
 
 /// The addresses at which a node takes traffic; none while it is not Ready.
@@ -308,6 +348,10 @@ mod tests {
             (balancer(&[("TCP", 81)], json!({"ipFamilies": ["IPv6"]})), "fd00::1"),
             (balancer(&[("TCP", 81)], json!({"ipFamilies": ["IPv4"]})), "10.0.0.1 10.0.0.2"),
             (balancer(&[("TCP", 81)], json!({"externalTrafficPolicy": "Local"})), "10.0.0.2"),
+            (
+                balancer(&[("TCP", 81)], json!({"externalTrafficPolicy": "Local", "ipFamilies": ["IPv6"]})),
+                "without endpoints {fd00::1}",
+            ),
             (balancer(&[("UDP", 80)], json!({"ipFamilies": ["IPv4"]})), "10.0.0.1 10.0.0.2"),
             (balancer(&[("TCP", 81), ("TCP", 443)], json!({})), "waits for web with 443/TCP"),
             (balancer(&[("TCP", 80)], json!({"loadBalancerClass": "example.com/a"})), "left"),
@@ -316,6 +360,8 @@ mod tests {
         ] {
             let found = match decide(&asking, &older, &nodes, &serving) {
                 Decision::Leave => "left".to_owned(),
+                Decision::NoEligibleNode => "no node".to_owned(),
+                Decision::WithoutEndpoints(all) => format!("without endpoints {all:?}"),
                 Decision::Addresses(all) => all.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" "),
                 Decision::Wait { port, holder } => format!("waits for {} with {port}", holder.name),
             };

@@ -152,7 +152,7 @@ async fn floating_addresses_are_allocated_once_and_released_with_their_services(
     let late = create_service(&world, 5, 80, json!({}), "Cluster");
     settle().await;
     assert_eq!(shown(&world, &old), "10.0.0.11 10.0.0.12 10.0.0.13 NodeAddresses");
-    assert_eq!(shown(&world, &without_pods), "NodeAddresses");
+    assert_eq!(shown(&world, &without_pods), "10.0.0.11 10.0.0.12 10.0.0.13 NodeAddresses");
     let mut all = new.each_ref().map(|service| shown(&world, service));
     all.sort();
     assert_eq!(all, ["10.0.0.252 Assigned", "10.0.0.253 Assigned", "10.0.0.254 Assigned"]);

@@ -81,6 +81,12 @@ async fn visits(size: usize) -> Vec<(&'static str, u64)> {
     balancer["spec"] = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "clusterIP": "10.96.1.1",
         "selector": {"app": "web"}, "ports": [{"port": 80, "nodePort": 30080}], "healthCheckNodePort": 30081});
     measure("a new load balancer", 1, &|| drop(world.create(balancer.clone()))).await;
+    // The first Service that lists all nodes reads them once. The one above does so too when it loses its pod.
+    let mut on_all_nodes = service("on-all-nodes");
+    on_all_nodes["spec"] =
+        json!({"type": "LoadBalancer", "clusterIP": "10.96.1.2", "ports": [{"port": 81, "nodePort": 30082}]});
+    world.create(on_all_nodes);
+    idle(1).await;
     let silent_agent = json!({"conditions": ready, "nodeInfo": {"kubeletVersion": AGENT_VERSION}});
     measure("a dead node", 4, &|| set_status(&world, &own_node, silent_agent.clone())).await;
     assert_eq!(endpoints()["notReadyAddresses"][0]["ip"], "10.244.0.9");

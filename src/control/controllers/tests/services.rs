@@ -281,6 +281,28 @@ async fn load_balancers_have_the_addresses_of_ready_nodes() {
     world
         .until("the other takes over", |world| shown(world, &first).is_empty() && shown(world, &second).len() == 1)
         .await;
+
+    let mut local = balanced("10.96.0.79", 30_082);
+    (local["externalTrafficPolicy"], local["healthCheckNodePort"]) = (json!("Local"), json!(30_083));
+    local["ports"][0]["port"] = json!(81);
+    let local = world.create(service("local", local));
+    let has_event = |world: &World, reason: &str| {
+        world
+            .list("events", "default")
+            .iter()
+            .any(|one| one["reason"] == reason && one["involvedObject"]["name"] == "local")
+    };
+    world
+        .until("an address without pods", |world| {
+            shown(world, &local) == ["10.0.0.2"] && has_event(world, "NoLocalEndpoints")
+        })
+        .await;
+    set("n2", &|status| status["conditions"] = json!([{"type": "Ready", "status": "False"}]));
+    world
+        .until("an event without nodes", |world| {
+            shown(world, &local).is_empty() && has_event(world, "UnAvailableLoadBalancer")
+        })
+        .await;
     world.stop().await;
 }
 
