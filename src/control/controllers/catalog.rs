@@ -71,6 +71,7 @@ const CATALOG: &[Entry] = &[
     after_indexes(|with| Arc::new(volumes::Claims::new(with.context(), with.indexes()))).in_plans(12),
     after_indexes(|with| Arc::new(volumes::Volumes::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::EphemeralClaims::new(with.context(), with.indexes()))).in_plans(13),
+    after_indexes(|with| Arc::new(volumes::AttributesClassProtection::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::Snapshots::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeMoves::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeAttachments::new(with.context(), with.indexes()))),

@@ -42,6 +42,11 @@ impl Indexes {
         self.oldest(state, relation, |count| count)
     }
 
+    /// Whether any object has a relation, in `state` or a later one.
+    pub fn any(&self, state: &State, relation: &Relation) -> bool {
+        self.current(state).entries.contains_key(relation)
+    }
+
     /// As [`Indexes::find`], but only as many as `limit` returns for the number of all such objects.
     pub fn oldest<'a>(
         &self,

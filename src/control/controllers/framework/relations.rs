@@ -47,6 +47,8 @@ pub(crate) enum Relation {
     Moving,
     /// A volume that is being made from the snapshot with this handle.
     CopyOf(String),
+    /// A claim or volume that names this VolumeAttributesClass.
+    UsesAttributesClass(String),
     /// An attachment to this node.
     AttachedTo(String),
     /// An attachment of this volume.
@@ -107,7 +109,29 @@ pub(crate) fn of(stored: &Stored) -> Vec<Relation> {
         }
         _ => None,
     };
-    relations.unwrap_or_default()
+    let mut relations = relations.unwrap_or_default();
+    relations.extend(attributes_classes(stored).into_iter().map(Relation::UsesAttributesClass));
+    relations
+}
+
+/// The VolumeAttributesClasses that a claim or volume has, or is changing to.
+pub(crate) fn attributes_classes(stored: &Stored) -> Vec<String> {
+    let names = match stored.key.resource.as_str() {
+        CLAIMS => stored.typed::<PersistentVolumeClaim>().ok().map(|claim| {
+            let status = claim.status.as_ref();
+            vec![
+                claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone()),
+                status.and_then(|status| status.current_volume_attributes_class_name.clone()),
+                status.and_then(|it| it.modify_volume_status.as_ref()?.target_volume_attributes_class_name.clone()),
+            ]
+        }),
+        VOLUMES => stored
+            .typed::<PersistentVolume>()
+            .ok()
+            .map(|volume| vec![volume.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone())]),
+        _ => None,
+    };
+    names.into_iter().flatten().flatten().filter(|name| !name.is_empty()).collect()
 }
 
 fn of_pod(pod: &Stored) -> Vec<Relation> {

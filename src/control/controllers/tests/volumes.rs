@@ -34,6 +34,16 @@ async fn bound_claim_and_volume_are_deleted_only_after_the_pod_that_uses_them() 
         .await;
     let bound = world.value(&wanted).unwrap();
     assert_eq!((&bound["spec"]["volumeName"], &bound["status"]["capacity"]["storage"]), (&json!("v"), &json!("1Gi")));
+    world.edit(&wanted, |claim| {
+        (claim["metadata"]["annotations"], claim["metadata"]["finalizers"]) = (json!({}), json!([]))
+    });
+    world
+        .until("its finalizer and annotation are restored", |world| {
+            let metadata = &world.value(&wanted).unwrap()["metadata"];
+            metadata["finalizers"] == bound["metadata"]["finalizers"]
+                && metadata["annotations"]["pv.kubernetes.io/bind-completed"] == "yes"
+        })
+        .await;
     let pod =
         world.create(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"},
         "spec": {"containers": [{"name": "c", "image": "a"}],
@@ -88,6 +98,45 @@ async fn pending_claim_gets_the_default_class_and_a_lost_volume_is_reported() {
     world.until("bound", |world| phase(&world.value(&wanted)) == "Bound").await;
     world.put(vec![Change::Delete { key: volume }]);
     world.until("lost", |world| phase(&world.value(&wanted)) == "Lost").await;
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn attributes_class_is_protected_from_its_level_on_and_deleted_after_its_last_user() {
+    use objects::records::level;
+
+    let world = World::start(&["n1"]).await;
+    let class = |name: &str, finalizers: Value| {
+        world.create(json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttributesClass",
+            "metadata": {"name": name, "finalizers": finalizers}, "driverName": "a.example.com", "parameters": {"a": "1"}}))
+    };
+    let protection = json!(["kubernetes.io/vac-protection"]);
+    // Also shows that the controller has seen all earlier changes.
+    let delete_unused = async || {
+        let unused = class("unused", protection.clone());
+        world.delete(&unused, Propagation::Background);
+        world.until("an unused class is deleted", |world| world.value(&unused).is_none()).await;
+    };
+    let is_protected = |key: &Key| world.value(key).unwrap()["metadata"]["finalizers"] == protection;
+    let classes = ["gold", "silver"].map(|name| class(name, json!([])));
+    delete_unused().await;
+    assert!(!classes.iter().any(is_protected), "an older leader would never remove the finalizer");
+    let record = level::record(state::level::PROTECTION_FINALIZERS, "u", base::clock::now()).unwrap();
+    world.put(vec![Change::Put { key: level::record_key(), object: Arc::new(record) }]);
+    world.until("the finalizers", |_| classes.iter().all(is_protected)).await;
+
+    let mut of_driver = volume("v", "other", "Retain");
+    of_driver["spec"].as_object_mut().unwrap().remove("hostPath");
+    of_driver["spec"]["csi"] = json!({"driver": "a.example.com", "volumeHandle": "h"});
+    for (class, mut user) in classes.iter().zip([claim("data", Some("by-hand")), of_driver]) {
+        user["spec"]["volumeAttributesClassName"] = json!(&*class.name);
+        let user = world.create(user);
+        world.delete(class, Propagation::Background);
+        delete_unused().await;
+        assert!(world.value(class).is_some(), "{user} uses it");
+        world.delete(&user, Propagation::Background);
+        world.until("the class is deleted", |world| world.value(class).is_none()).await;
+    }
     world.stop().await;
 }
 

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use admission::storage_protection::CLAIM_FINALIZER;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -22,7 +23,6 @@ use crate::framework::runner::{Controller, Requeue, keys_of, versions};
 use crate::{Context, Error, EventText};
 
 const COMPONENT: &str = "persistentvolume-controller";
-const PROTECTION: &str = "kubernetes.io/pvc-protection";
 const GROWS: &str = "FileSystemResizePending";
 /// The condition of a claim whose volume is a plain folder.
 const UNLIMITED: &str = "WithoutLimit";
@@ -70,7 +70,7 @@ impl Claims {
         let mut draft = Draft::new();
         if stored.meta().deleting {
             if !is_in_use(&state, &self.indexes, key) {
-                draft.edit(stored, |value| finalizers::remove(value, PROTECTION))?;
+                draft.edit(stored, |value| finalizers::remove(value, CLAIM_FINALIZER))?;
                 draft.commit(&self.context.store).await?;
             }
             return Ok(Requeue::Never);
@@ -120,7 +120,11 @@ impl Claims {
             draft.edit(volume, |value| placement::claims::bind_volume(value, &claim))?;
         }
         draft.edit(stored, |value| {
-            finalizers::add(value, PROTECTION);
+            finalizers::add(value, CLAIM_FINALIZER);
+            // A client that replaces the claim drops it.
+            if value["status"]["phase"] == "Bound" {
+                value["metadata"]["annotations"][BIND_COMPLETED] = json!("yes");
+            }
             match &step {
                 Step::Bind(_) => {
                     if let Some(volume) = &bound {

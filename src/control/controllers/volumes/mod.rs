@@ -5,6 +5,7 @@
 //! rules of `placement::claims`.
 
 mod attachments;
+mod attributes_classes;
 mod claims;
 mod classes;
 mod ephemeral;
@@ -13,6 +14,7 @@ mod released;
 mod snapshots;
 
 pub(crate) use attachments::VolumeAttachments;
+pub(crate) use attributes_classes::AttributesClassProtection;
 pub(crate) use claims::Claims;
 pub(crate) use classes::StorageClasses;
 pub(crate) use ephemeral::EphemeralClaims;

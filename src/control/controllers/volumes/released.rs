@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use admission::storage_protection::VOLUME_FINALIZER;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -22,7 +23,6 @@ use crate::framework::writes::background;
 use crate::{Context, Error, EventText};
 
 const COMPONENT: &str = "persistentvolume-controller";
-const PROTECTION: &str = "kubernetes.io/pv-protection";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
 /// What a volume is, by its claim.
@@ -61,7 +61,7 @@ impl Volumes {
             let abandoned = node.is_some_and(|node| state.get(&Key::new("nodes", "", node)).is_none());
             draft.edit(stored, |value| {
                 if usage != Use::Bound {
-                    finalizers::remove(value, PROTECTION);
+                    finalizers::remove(value, VOLUME_FINALIZER);
                 }
                 if abandoned {
                     finalizers::remove(value, DATA_FINALIZER);
@@ -90,7 +90,7 @@ impl Volumes {
         };
         let now = time::format(base::clock::now());
         let changed = draft.edit(stored, |value| {
-            finalizers::add(value, PROTECTION);
+            finalizers::add(value, VOLUME_FINALIZER);
             if value["status"]["phase"] != phase {
                 let mut status = json!({"phase": phase, "lastPhaseTransitionTime": now});
                 if failed {

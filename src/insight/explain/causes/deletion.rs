@@ -14,7 +14,8 @@ use crate::summaries::{self, Basic};
 use crate::text::names;
 
 /// Finalizers of Barque's own controllers, which wait for other objects and must not be removed by hand.
-const OWN: [(&str, &str); 5] = [
+const OWN: [(&str, &str); 6] = [
+    ("kubernetes.io/vac-protection", "its claims and volumes to stop using it"),
     ("kubernetes.io/pv-protection", "its claim to be deleted"),
     (claims::DATA_FINALIZER, "its node to release the data"),
     ("batch.kubernetes.io/job-tracking", "its Job to count it"),
