@@ -17,7 +17,7 @@ pub(crate) fn image_ref(reference: &str, image: &Image) -> String {
 }
 
 /// An image's name with its registry, without tag and digest.
-fn repository(reference: &str) -> String {
+pub(super) fn repository(reference: &str) -> String {
     let (registry, path) = logins::split(reference);
     let path = path.split([':', '@']).next().unwrap_or_default();
     let is_official = registry == logins::DOCKER_HUB && !path.contains('/');

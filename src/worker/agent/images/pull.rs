@@ -117,7 +117,7 @@ impl Puller<'_> {
 
     /// In this order: a pull is under way until its image is recorded.
     fn is_private(&self, image: &Image) -> bool {
-        let may_be_new = self.context.images.private_pulls.may_have_brought(self.reference, &image.id);
+        let may_be_new = self.context.images.private_pulls.may_have_brought(self.reference, image);
         let pulled = self.lock_pulled();
         pulled.is_private(&image.id) || (may_be_new && pulled.ids().all(|id| id != image.id))
     }
