@@ -96,9 +96,36 @@ impl Launch<'_> {
             Ok::<_, String>((env, mounts, devices, seccomp_file.transpose()?, subpath_mounts))
         })
         .await?;
+        if subpath_mounts.as_ref().is_none_or(SubpathMounts::was_denied) {
+            self.warn_of_unprotected_subpaths().await;
+        }
         let files_lock = files_lock.filter(|_| self.refreshed_mounts().any(has_subpath));
         let spec = self.spec(env, mounts, devices, seccomp_file)?;
         Ok((spec, MountGuard { _subpath_mounts: subpath_mounts, _files: files_lock }))
+    }
+
+    /// Records an event if the container has subpaths in volumes that pods can write to.
+    async fn warn_of_unprotected_subpaths(&self) {
+        let mut subpaths = self.container.volume_mounts.iter().flatten().filter(|mount| has_subpath(mount));
+        let Some(mount) = subpaths.find(|mount| !self.refreshed_mounts().any(|it| it.name == mount.name)) else {
+            return;
+        };
+        // Simulated containers mount nothing.
+        if self.context.runtime.info().await.is_ok_and(|info| info.engine != "docker") {
+            return;
+        }
+        let message = format!(
+            "The subPath of volume {:?} is not protected against a symbolic link that replaces it while the container \
+             starts. For untrusted pods, run the agent as root in Docker's mount namespace",
+            mount.name
+        );
+        self.context.record_event(
+            &view::pod_ref(self.pod),
+            Some(&self.container.name),
+            true,
+            "UnprotectedSubPath",
+            message,
+        );
     }
 
     fn spec(

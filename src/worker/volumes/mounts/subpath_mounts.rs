@@ -21,12 +21,18 @@ static NEXT: AtomicU64 = AtomicU64::new(0);
 pub struct SubpathMounts {
     folder: PathBuf,
     mount_points: Vec<PathBuf>,
+    denied: bool,
 }
 
 impl SubpathMounts {
     /// Without a mount yet; mount points will be made in `folder`.
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, mount_points: Vec::new() }
+        Self { folder, mount_points: Vec::new(), denied: false }
+    }
+
+    /// Whether the agent lacked the permission for a mount, so that the engine resolves that subpath again.
+    pub fn was_denied(&self) -> bool {
+        self.denied
     }
 
     /// Mounts `subpath`, which was found at `path`, and returns the mount point; `path` itself where the agent may not
@@ -43,7 +49,10 @@ impl SubpathMounts {
         let source = format!("/proc/self/fd/{}", subpath.as_raw_fd());
         match mount(Some(source.as_str()), &mount_point, None::<&str>, MsFlags::MS_BIND, None::<&str>) {
             Ok(()) => Ok(mount_point),
-            Err(Errno::EPERM) => Ok(path),
+            Err(Errno::EPERM) => {
+                self.denied = true;
+                Ok(path)
+            }
             Err(errno) => Err(errno.into()),
         }
     }
