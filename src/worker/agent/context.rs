@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use client::{Client, RevisionFloor};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use placement::Amounts;
 use pod_network::PodNetwork;
 use pods::config::{ConfigCache, TokenCache};
@@ -169,8 +169,9 @@ impl Context {
         }
     }
 
-    /// Admits a pod if it fits beside those admitted before. One that runs already is always admitted.
-    pub fn admit(&self, pod: &Arc<Pod>, runs_already: bool) -> Result<(), Failure> {
+    /// Admits a pod if it fits beside those admitted before. One that runs already is always admitted. Extended resources
+    /// are those of `node`, if it was read.
+    pub fn admit(&self, pod: &Arc<Pod>, runs_already: bool, node: Option<&Node>) -> Result<(), Failure> {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let mut pods = self.lock_pods();
         if !runs_already {
@@ -181,7 +182,8 @@ impl Context {
             })?;
             self.pressure.borrow().admit(pod)?;
             let others = pods.values().filter(|entry| entry.uses_resources).map(|entry| entry.pod.as_ref());
-            admit(pod, others, &self.allocatable)?;
+            let other = Amounts::of(node.and_then(|node| node.status.as_ref()?.allocatable.as_ref())).other;
+            admit(pod, others, &Amounts { other, ..self.allocatable.clone() })?;
         }
         pods.insert(uid, PodEntry::new(pod, true));
         Ok(())

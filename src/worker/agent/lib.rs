@@ -38,6 +38,7 @@ mod server;
 mod shared_limits;
 mod shutdown;
 mod stats;
+mod status_patch;
 mod usage;
 
 pub use certificates::{Authorities, Certificates, StoredCertificate, Trust, issue_node_credential};

@@ -2,11 +2,14 @@
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
 use super::annotations;
-use super::status::{NodeFacts, NodeProblems, acknowledged_until, is_marked_unreachable, rollback_message};
+use super::status::{
+    NodeFacts, NodeProblems, acknowledged_until, extended_resource_changes, is_marked_unreachable, rollback_message,
+};
 use crate::context::Context;
 use crate::data_folder::STOP;
 use crate::limits::{NODE_STATUS_INTERVAL, STATUS_DEADLINE, WRITE_PAUSE};
 use crate::managed_fields::without_managed_fields;
+use crate::status_patch::CONTENT_TYPE;
 use base::{Backoff, Stopping, blocking};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
 use http::Method;
@@ -45,6 +48,8 @@ pub(crate) async fn keep_registered(
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
     let mut written: Option<(Instant, Reported)> = None;
     let mut written_version = Value::Null;
+    // The version of the Node in the reflector before the last write.
+    let mut handled_version = Value::Null;
     loop {
         let runtime = context.runtime_cache.snapshot().error.clone();
         let connected = network.borrow_and_update().connected().filter(|_| is_real);
@@ -81,7 +86,10 @@ pub(crate) async fn keep_registered(
         let state = (problems, facts.ipv6, facts.volumes_in_use.clone());
         let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL)
             || !context.volumes.are_listed(&facts.volumes_in_use);
-        if due || missing || marked {
+        let seen_version = seen.as_deref().map_or(&Value::Null, |node| &node["metadata"]["resourceVersion"]);
+        let resources_changed = *seen_version != handled_version
+            && seen.as_deref().is_some_and(|node| !extended_resource_changes(&node["status"]).is_empty());
+        if due || missing || marked || resources_changed {
             match stopping.unless(Box::pin(write(&context, &facts, &state.0))).await {
                 None => return,
                 Some(Ok(node)) => {
@@ -91,6 +99,7 @@ pub(crate) async fn keep_registered(
                         context.shutdown.record_announcement(&facts.volumes_in_use);
                     }
                     written_version = node["metadata"]["resourceVersion"].clone();
+                    handled_version = seen_version.clone();
                     let found = node["metadata"]["uid"].as_str().map(str::to_owned);
                     uid.send_if_modified(|known| {
                         let changed = *known != found;
@@ -106,7 +115,7 @@ pub(crate) async fn keep_registered(
                     }
                     written = Some((Instant::now(), state));
                     // The reflector receives this write only a little later.
-                    if (is_first || missing || marked) && !stopping.sleep(WRITE_PAUSE.0).await {
+                    if (is_first || missing || marked || resources_changed) && !stopping.sleep(WRITE_PAUSE.0).await {
                         return;
                     }
                 }
@@ -223,10 +232,9 @@ async fn write(context: &Context, facts: &NodeFacts, problems: &NodeProblems) ->
     // After a start the reflector may not have the Node yet, and with it the acknowledgement.
     let rollback = unacknowledged_rollback(context, Some(&node));
     let problems = NodeProblems { rollback, ..problems.clone() };
-    let status = facts.status(&node["status"], &problems, room, base::clock::now());
-    let patch = json!({"metadata": {"uid": node["metadata"]["uid"]}, "status": status});
+    let patch = facts.patch(&node, &problems, room, base::clock::now());
     let call = Call::new(Method::PATCH, format!("{path}/status"))
-        .body("application/merge-patch+json", patch.to_string())
+        .body(CONTENT_TYPE, patch.to_string())
         .deadline(STATUS_DEADLINE)
         .repeatable();
     context.client.json(call).await

@@ -1,6 +1,6 @@
 //! The Node object and its status. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use client::Rollback;
@@ -12,6 +12,7 @@ use runtime::Info;
 use serde_json::{Map, Value, json};
 
 use crate::pressure::{Conditions, Pressure};
+use crate::status_patch::status_patch;
 use crate::{MachineStop, Options};
 
 /// The reported kubelet version: that of the API, and Barque's after the plus sign.
@@ -30,6 +31,9 @@ const LIMITS_NOT_ENFORCED: &str = "LimitsNotEnforced";
 const RESERVATION_NOT_ENFORCED: &str = "ReservationNotEnforced";
 /// Whether an eviction threshold is above the capacity of its resource; absent on other nodes.
 const THRESHOLD_IGNORED: &str = "EvictionThresholdIgnored";
+/// The conditions that are removed when they no longer hold.
+const TRANSIENT_CONDITIONS: [&str; 5] =
+    [UNKNOWN_PODS, WENT_BACK, THRESHOLD_IGNORED, RESERVATION_NOT_ENFORCED, LIMITS_NOT_ENFORCED];
 /// The annotation of a Node that acknowledges all rollbacks up to a time, in seconds since 1970.
 const ACKNOWLEDGED: &str = "barque.io/rollback-acknowledged";
 
@@ -94,8 +98,14 @@ impl NodeFacts {
         })
     }
 
-    /// The Node's status; `last` is the present one, and `volume_room` the bytes that local volumes may take.
-    pub fn status(&self, last: &Value, problems: &NodeProblems, volume_room: Option<u64>, now: Timestamp) -> Value {
+    /// The patch that writes [`Self::status`] to `node`.
+    pub fn patch(&self, node: &Value, problems: &NodeProblems, volume_room: Option<u64>, now: Timestamp) -> Value {
+        let status = self.status(&node["status"], problems, volume_room, now);
+        status_patch(node["metadata"]["uid"].as_str().unwrap_or_default(), status, |_| true, &TRANSIENT_CONDITIONS)
+    }
+
+    /// The agent's part of the status; `last` is the present one, and `volume_room` the bytes that local volumes may take.
+    fn status(&self, last: &Value, problems: &NodeProblems, volume_room: Option<u64>, now: Timestamp) -> Value {
         let kibibytes = |bytes: i64| Quantity::from_bytes(bytes / 1024 * 1024).to_string();
         let list = |amounts: &Amounts| {
             let mut list = json!({
@@ -117,11 +127,15 @@ impl NodeFacts {
         let external = external.map(|address| ("ExternalIP", address.to_string()));
         let addresses = own.chain(external).chain([("Hostname", self.options.node.clone())]);
         let addresses = addresses.map(|(kind, address)| json!({"type": kind, "address": address}));
+        let mut allocatable = list(&self.allocatable);
+        for (name, amount) in extended_resource_changes(last) {
+            allocatable[name] = amount.clone();
+        }
         json!({
             "capacity": list(&self.capacity),
-            "allocatable": list(&self.allocatable),
+            "allocatable": allocatable,
             "addresses": addresses.collect::<Vec<_>>(),
-            "conditions": own_and_others(last, problems, self.info.features.unenforced.message(), now),
+            "conditions": own_conditions(last, problems, self.info.features.unenforced.message(), now),
             "daemonEndpoints": {"kubeletEndpoint": {"Port": self.port}},
             "volumesInUse": if self.volumes_in_use.is_empty() { Value::Null } else { json!(self.volumes_in_use) },
             "nodeInfo": {
@@ -138,6 +152,15 @@ impl NodeFacts {
             },
         })
     }
+}
+
+/// How `allocatable` must change to follow the extended resources that others have put into the `capacity` of a Node's
+/// `status`. Null removes a resource.
+pub(crate) fn extended_resource_changes(status: &Value) -> BTreeMap<&str, &Value> {
+    let (capacity, allocatable) = (&status["capacity"], &status["allocatable"]);
+    let names = [capacity, allocatable].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
+    let extended = names.map(String::as_str).filter(|name| name.contains('/') && *name != claims::ROOM);
+    extended.filter(|name| capacity[name] != allocatable[name]).map(|name| (name, &capacity[name])).collect()
 }
 
 /// The problems of the node that its conditions report.
@@ -195,8 +218,8 @@ fn policy_condition(last: &Value, problems: &NodeProblems) -> (&'static str, &'s
     }
 }
 
-/// The conditions of this agent, after those of others.
-fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
+/// The conditions of this agent.
+fn own_conditions(last: &Value, problems: &NodeProblems, unenforced: Option<String>, now: Timestamp) -> Value {
     let ready = match &problems.runtime {
         _ if problems.shutdown == Some(MachineStop::Reboot) => {
             ("False", placement::ready_reason::REBOOTING, "The machine is rebooting.".to_owned())
@@ -245,25 +268,15 @@ fn own_and_others(last: &Value, problems: &NodeProblems, unenforced: Option<Stri
     let reservation =
         problems.reservation.clone().map(|message| (RESERVATION_NOT_ENFORCED, ("True", "SystemUnprotected", message)));
     let limits = limits.into_iter().chain(reservation).chain(ignored);
-    let own: Vec<_> = network.into_iter().chain(limits).chain(unknown).chain(rollback).chain(own).collect();
-    let others = last["conditions"].as_array().into_iter().flatten();
-    let mut list: Vec<Value> = others
-        .filter(|it| {
-            ![UNKNOWN_PODS, WENT_BACK, THRESHOLD_IGNORED, RESERVATION_NOT_ENFORCED, LIMITS_NOT_ENFORCED]
-                .iter()
-                .any(|name| it["type"] == *name)
-                && !own.iter().any(|(name, _)| it["type"] == *name)
-        })
-        .cloned()
-        .collect();
-    list.extend(own.into_iter().map(|(name, (status, reason, message))| {
+    let own = network.into_iter().chain(limits).chain(unknown).chain(rollback).chain(own);
+    let list = own.map(|(name, (status, reason, message))| {
         let mut condition = json!({
             "type": name, "status": status, "reason": reason, "message": message, "lastHeartbeatTime": time::format(now),
         });
         condition["lastTransitionTime"] = conditions::transition_time(last, &condition, now);
         condition
-    }));
-    Value::Array(list)
+    });
+    list.collect()
 }
 
 /// Whether the cluster has marked this node as unreachable or not ready. Its status is then written at once.
@@ -279,6 +292,15 @@ pub(crate) fn is_marked_unreachable(node: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl NodeFacts {
+        /// The status of a Node with the status `last` after the agent's write.
+        fn written(&self, last: &Value, problems: &NodeProblems) -> Value {
+            let node = json!({"status": last});
+            let patch = self.patch(&node, problems, None, Timestamp::UNIX_EPOCH);
+            objects::patch::strategic_message("k8s.io.api.core.v1.Node", &node, &patch).unwrap()["status"].take()
+        }
+    }
 
     fn facts() -> NodeFacts {
         let mut options = Options::new("n1", "c", "/d", ([127, 0, 0, 1], 1).into(), [10, 0, 0, 7].into());
@@ -313,7 +335,7 @@ mod tests {
 
     #[test]
     fn status_reports_capacity_allocatable_and_addresses() {
-        let status = facts().status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let status = facts().written(&Value::Null, &NodeProblems::default());
         assert_eq!(
             status["capacity"],
             json!({"cpu": "2500m", "memory": "4Gi", "ephemeral-storage": "10Gi", "pods": "110"})
@@ -327,7 +349,7 @@ mod tests {
         assert_eq!(status["nodeInfo"]["containerRuntimeVersion"], "docker://20.10");
         let mut outside = facts();
         outside.options.external_address = Some([203, 0, 113, 7].into());
-        let status = outside.status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let status = outside.written(&status, &NodeProblems::default());
         let addresses: Vec<_> = status["addresses"].as_array().unwrap().iter().map(|one| &one["address"]).collect();
         assert_eq!(addresses, ["10.0.0.7", "fd00::7", "203.0.113.7", "n1"]);
         let labels = &facts().node()["metadata"]["labels"];
@@ -340,8 +362,8 @@ mod tests {
     fn unenforced_reservation_sets_a_condition_while_it_lasts() {
         let find = |status: &Value| conditions::field(status, RESERVATION_NOT_ENFORCED, "message").to_owned();
         let problems = NodeProblems { reservation: Some("why".into()), ..NodeProblems::default() };
-        let during = facts().status(&Value::Null, &problems, None, Timestamp::UNIX_EPOCH);
-        let after = facts().status(&during, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let during = facts().written(&Value::Null, &problems);
+        let after = facts().written(&during, &NodeProblems::default());
         assert_eq!([find(&during), find(&after)], ["why", ""]);
         assert!(conditions::is_true(&during, "Ready"));
     }
@@ -358,11 +380,11 @@ mod tests {
             (Some(Err("nft is missing".to_owned())), None, Some("bridge: nft is missing")),
         ] {
             let problems = NodeProblems { network, policies: policies.map(str::to_owned), ..NodeProblems::default() };
-            let status = facts().status(&marked, &problems, None, Timestamp::UNIX_EPOCH);
+            let status = facts().written(&marked, &problems);
             let problem = policy_enforcement::problem(&status);
             assert!(policy_enforcement::is_supported(&status) && problem.is_some() == expected.is_some(), "{status}");
             assert!(problem.unwrap_or_default().ends_with(expected.unwrap_or_default()), "{status}");
-            let restarted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+            let restarted = facts().written(&status, &NodeProblems::default());
             assert_eq!(policy_enforcement::problem(&restarted), problem.filter(|_| policies.is_none()));
         }
     }
@@ -374,7 +396,7 @@ mod tests {
             {"type": "Ready", "status": "True", "lastTransitionTime": "then"},
             {"type": "DiskPressure", "status": "Unknown", "lastTransitionTime": "then"},
         ]});
-        let status = facts().status(&known, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let status = facts().written(&known, &NodeProblems::default());
         let find =
             |name: &str| status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == name).unwrap().clone();
         assert_eq!(find(PODS_ON_BRIDGE), json!({"type": PODS_ON_BRIDGE, "status": "False"}), "not known yet");
@@ -394,10 +416,9 @@ mod tests {
             policies: None,
             unknown_pods: Some("d/web-0".into()),
         };
-        let down = facts().status(&known, &problems, None, Timestamp::UNIX_EPOCH)["conditions"].clone();
+        let down = facts().written(&known, &problems)["conditions"].clone();
         assert!(down.to_string().contains("d/web-0"));
-        let stopped =
-            facts().status(&json!({"conditions": down}), &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let stopped = facts().written(&json!({"conditions": down}), &NodeProblems::default());
         assert!(!stopped.to_string().contains(UNKNOWN_PODS));
         assert!(down.to_string().contains("too high") && !stopped.to_string().contains(THRESHOLD_IGNORED));
         assert!(down.to_string().contains("container runtime is down: no engine"));
@@ -412,10 +433,10 @@ mod tests {
     fn missing_memory_cgroup_controller_sets_a_node_condition_until_it_is_enabled() {
         let mut without = facts();
         without.info.features.unenforced.memory = true;
-        let status = without.status(&Value::Null, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let status = without.written(&Value::Null, &NodeProblems::default());
         let found = status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == LIMITS_NOT_ENFORCED);
         assert!(found.unwrap()["message"].as_str().unwrap().contains("cgroup_enable=memory cgroup_memory=1"));
-        let rebooted = facts().status(&status, &NodeProblems::default(), None, Timestamp::UNIX_EPOCH);
+        let rebooted = facts().written(&status, &NodeProblems::default());
         assert!(!rebooted.to_string().contains(LIMITS_NOT_ENFORCED));
     }
 
@@ -423,7 +444,7 @@ mod tests {
     fn a_runtime_that_is_down_is_reported_with_the_state_of_its_containers() {
         for (containers_survive, reason) in [(false, "KubeletNotReady"), (true, "ContainerRuntimeUnreachable")] {
             let problems = NodeProblems { runtime: Some("no engine".into()), containers_survive, ..Default::default() };
-            let status = facts().status(&Value::Null, &problems, None, Timestamp::UNIX_EPOCH);
+            let status = facts().written(&Value::Null, &problems);
             assert_eq!(["status", "reason"].map(|name| conditions::field(&status, "Ready", name)), ["False", reason]);
         }
     }

@@ -45,11 +45,12 @@ fn rejection(reason: String, message: &str) -> Failure {
     Failure { reason, message: format!("Pod was rejected: {message}") }
 }
 
-/// Whether the pod selects nodes by their labels or names.
-pub(crate) fn selects_nodes(pod: &Pod) -> bool {
+/// Whether the pod selects nodes by their labels or names, or requests extended resources.
+pub(crate) fn needs_node_object(pod: &Pod) -> bool {
     let spec = view::spec(pod);
     let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
     spec.node_selector.as_ref().is_some_and(|it| !it.is_empty())
+        || !Amounts::requested_by(pod).other.is_empty()
         || affinity.is_some_and(|it| it.required_during_scheduling_ignored_during_execution.is_some())
 }
 

@@ -45,6 +45,20 @@ enum Role {
 const OWN_CONDITIONS: [&str; 6] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodResizePending", "PodResizeInProgress"];
 
+/// The conditions that are removed when they no longer hold.
+pub(crate) const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
+/// The reason of the condition DisruptionTarget when this agent sets it.
+const TERMINATED_BY_AGENT: &str = "TerminationByKubelet";
+
+/// Whether this agent writes a condition. As a kubelet, it takes over PodScheduled.
+pub(crate) fn is_own_condition(condition: &Value) -> bool {
+    match condition["type"].as_str().unwrap_or_default() {
+        "PodScheduled" => true,
+        "DisruptionTarget" => condition["reason"] == TERMINATED_BY_AGENT,
+        name => OWN_CONDITIONS.contains(&name),
+    }
+}
+
 /// The pod's status as a merge patch: fields to be removed are null.
 pub(crate) fn status(input: &StatusInput<'_>) -> Value {
     let running = input.observed.containers.iter().any(|container| container.state.is_running());
@@ -257,7 +271,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     }
     let disruption = record.eviction.as_ref().filter(|it| it.is_disruption);
     if let Some(eviction) = disruption {
-        list.push(made("DisruptionTarget", true, Some(("TerminationByKubelet", eviction.failure.message.clone()))));
+        list.push(made("DisruptionTarget", true, Some((TERMINATED_BY_AGENT, eviction.failure.message.clone()))));
     }
     let foreign = last["conditions"].as_array().into_iter().flatten();
     let foreign = foreign.filter(|it| disruption.is_none() || it["type"] != "DisruptionTarget");

@@ -2,7 +2,8 @@
 //! status again only when another client has overwritten it or the cluster may have lost it.
 
 use crate::limits::{STATUS_DEADLINE, WRITE_PAUSE};
-use crate::pod::status::equal_except_times;
+use crate::pod::status::{TRANSIENT_CONDITIONS, equal_except_times, is_own_condition};
+use crate::status_patch::{CONTENT_TYPE, status_patch};
 use base::Backoff;
 use base::task::Task;
 use client::{Call, Client, RevisionFloor};
@@ -11,8 +12,8 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use objects::pod_phase;
 use runtime::PodRef;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -86,7 +87,7 @@ impl WrittenStatus {
 const OWN_FIELDS: [&str; 4] = ["phase", "containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
 /// Combines the `status` in the API with the `newest` one of this agent: takes the agent's own fields from `newest`,
-/// and conditions that `status` lacks, because an older write may just have removed them. A pod that has succeeded or
+/// and those of its own conditions that `status` does not have yet. A pod that has succeeded or
 /// failed keeps its phase, whoever set it.
 fn merged(status: Option<&PodStatus>, newest: &Value) -> Result<PodStatus, serde_json::Error> {
     let mut status = serde_json::to_value(status.cloned().unwrap_or_default())?;
@@ -97,7 +98,7 @@ fn merged(status: Option<&PodStatus>, newest: &Value) -> Result<PodStatus, serde
         }
     }
     let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
-    for condition in newest["conditions"].as_array().into_iter().flatten() {
+    for condition in newest["conditions"].as_array().into_iter().flatten().filter(|it| is_own_condition(it)) {
         if !conditions.iter().any(|it| it["type"] == condition["type"]) {
             conditions.push(condition.clone());
         }
@@ -196,8 +197,6 @@ async fn write_all(
     mut wanted: watch::Receiver<Encoded>,
     done: watch::Sender<WrittenStatus>,
 ) {
-    // TODO: patch only the agent's own conditions, as the kubelet does; writing all of them can revert another client's
-    // change.
     let path = format!("/api/v1/namespaces/{}/pods/{}/status", pod.namespace, pod.name);
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
     if wanted.changed().await.is_err() {
@@ -208,12 +207,10 @@ async fn write_all(
         loop {
             let Ok(permit) = permits.acquire().await else { return };
             let status = wanted.borrow_and_update().clone();
-            let patch = format!(r#"{{"metadata":{{"uid":{}}},"status":{}}}"#, json!(pod.uid), status.0);
+            let patch = status_patch(&pod.uid, status.decode(), is_own_condition, &TRANSIENT_CONDITIONS).to_string();
             // Repeatable: only this agent writes these fields.
-            let call = Call::new(Method::PATCH, &*path)
-                .body("application/merge-patch+json", patch)
-                .deadline(STATUS_DEADLINE)
-                .repeatable();
+            let call =
+                Call::new(Method::PATCH, &*path).body(CONTENT_TYPE, patch).deadline(STATUS_DEADLINE).repeatable();
             let response = client.request(call).await;
             drop(permit);
             match response.and_then(|it| if it.status.is_success() { Ok(it.body) } else { Err(it.refusal()) }) {
@@ -250,6 +247,7 @@ async fn write_all(
 mod tests {
     use super::*;
     use futures::FutureExt;
+    use serde_json::json;
 
     #[test]
     fn status_counts_as_overwritten_only_if_a_newer_pod_version_differs() {

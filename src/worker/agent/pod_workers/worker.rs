@@ -11,7 +11,7 @@ use crate::limits::{
     AFFINITY_DEADLINE, BACKOFF_EVENTS_MAX, FINAL_STATUS_DEADLINE, FIRST_STATUS_DELAY, HOLLOW_FIRST_STATUS_DELAY,
     HOLLOW_RESYNC_INTERVAL, PULL_SECONDS, RESIZE_RETRY, RETRY_SECONDS, WORKER_QUEUE_MAX,
 };
-use crate::pod::admission::{check_affinity, selects_nodes};
+use crate::pod::admission::{check_affinity, needs_node_object};
 use crate::pod::backoff::RetryState;
 use crate::pod::record::{ImageState, PodRecord};
 use crate::pod::resize;
@@ -313,13 +313,13 @@ impl Worker {
             // Unless it is rejected, it waits for the boot.
             let Some(rejection) = shutdown::rejection(pod) else { return };
             Err(rejection)
-        } else if is_new && selects_nodes(pod) {
+        } else if is_new && needs_node_object(pod) {
             Box::pin(check_node(&self.context, pod)).await
         } else {
-            Ok(())
+            Ok(None)
         };
         // An earlier agent may have admitted it with less reserved.
-        match selected.and_then(|()| self.context.admit(pod, !is_new)) {
+        match selected.and_then(|node| self.context.admit(pod, !is_new, node.as_deref())) {
             Ok(()) => {
                 self.record.admitted = true;
                 self.record.start_time.get_or_insert(now);
@@ -629,10 +629,11 @@ impl Worker {
 }
 
 /// Checks a pod's node affinity against the Node as it is now: a cached one may lack a label that was just added.
-async fn check_node(context: &Context, pod: &Pod) -> Result<(), Failure> {
+/// Returns the Node, if it could be read.
+async fn check_node(context: &Context, pod: &Pod) -> Result<Option<Box<Node>>, Failure> {
     let call = client::Call::get(format!("/api/v1/nodes/{}", context.options.node)).deadline(AFFINITY_DEADLINE);
     let node = context.client.json(call).await.ok().and_then(|node| views::from_value::<Node>(node).ok());
-    node.map_or(Ok(()), |node| check_affinity(pod, &node))
+    node.map(|node| check_affinity(pod, &node).map(|()| Box::new(node))).transpose()
 }
 
 /// Waits until a pod is deleted or has ended, or its container is to have another image: a pull may take an hour.

@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// Merges a patch into an object, with no other write in between.
-    fn patch(&self, path: &str, patch: &Value) -> Response<Body> {
+    fn patch(&self, path: &str, patch: &Value, strategic: bool) -> Response<Body> {
         let mut store = self.store.lock().unwrap();
         let Some(mut object) = store.objects.get(path).cloned() else { return absent() };
         let uid = &patch["metadata"]["uid"];
@@ -141,7 +141,12 @@ impl Cluster {
         if is_outdated || (!uid.is_null() && *uid != object["metadata"]["uid"]) {
             return reply(409, &json!({"reason": "Conflict", "code": 409}));
         }
-        merge(&mut object, patch);
+        if strategic {
+            let kind = objects::kind::by_kind("v1", if is_in(path, "pods") { "Pod" } else { "Node" }).unwrap();
+            object = objects::patch::strategic(kind, &object, patch).unwrap();
+        } else {
+            merge(&mut object, patch);
+        }
         reply(200, &self.write(&mut store, path, object))
     }
 
@@ -189,7 +194,7 @@ impl Cluster {
         Response::new(BodyExt::boxed(StreamBody::new(frames)))
     }
 
-    fn answer(&self, method: &str, path: &str, query: &str, body: Value) -> Response<Body> {
+    fn answer(&self, method: &str, path: &str, query: &str, body: Value, strategic: bool) -> Response<Body> {
         let (object_path, subresource) = match path.strip_suffix("/status") {
             Some(path) => (path, true),
             None => (path, false),
@@ -240,7 +245,7 @@ impl Cluster {
                 if let Some(rival) = self.rival.lock().unwrap().take_if(|_| !in_use.is_null()) {
                     self.change(&rival, |node| node["status"]["volumesInUse"] = in_use.clone());
                 }
-                self.patch(object_path, &body)
+                self.patch(object_path, &body, strategic)
             }
             "DELETE" => match self.get(path) {
                 Some(object) if body["preconditions"]["uid"] != object["metadata"]["uid"] => {
@@ -348,5 +353,6 @@ async fn handle(cluster: Arc<Cluster>, request: Request<Incoming>) -> Result<Res
         let takes = *cluster.status_write.lock().unwrap();
         tokio::time::sleep(takes).await;
     }
-    Ok(cluster.answer(head.method.as_str(), head.uri.path(), head.uri.query().unwrap_or_default(), body))
+    let strategic = head.headers.get("content-type").is_some_and(|it| it == "application/strategic-merge-patch+json");
+    Ok(cluster.answer(head.method.as_str(), head.uri.path(), head.uri.query().unwrap_or_default(), body, strategic))
 }

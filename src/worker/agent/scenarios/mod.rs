@@ -5,6 +5,7 @@ mod config;
 mod docker;
 mod drivers;
 mod engine_restart;
+mod extended_resources;
 mod failover;
 mod fake_cluster;
 mod health;
@@ -433,7 +434,6 @@ async fn an_overwritten_status_is_corrected() {
     agent.stop().await;
 }
 
-/// A status replaces all conditions, and so removes those that were added since the agent read the pod.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_condition_that_is_added_during_a_status_write_is_kept() {
     let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
@@ -450,6 +450,7 @@ async fn a_condition_that_is_added_during_a_status_write_is_kept() {
         let condition = json!({"type": "DisruptionTarget", "status": "True"});
         pod["status"]["conditions"].as_array_mut().unwrap().push(condition);
     });
+    let mut changes = cluster.changes();
     eventually("the pod has it, and no further status is written", async || {
         let before = sent();
         heartbeats(&cluster, 10).await;
@@ -457,6 +458,9 @@ async fn a_condition_that_is_added_during_a_status_write_is_kept() {
         (sent() == before && status.contains("DisruptionTarget") && !status.contains("Unknown")).then_some(())
     })
     .await;
+    while let Ok((path, event)) = changes.try_recv() {
+        assert!(path != POD || event.to_string().contains("DisruptionTarget"), "a write removed it: {event}");
+    }
     // Two are needed. An agent and another client that overwrite each other send dozens.
     assert!(sent() - before < 10, "{} statuses for one condition", sent() - before);
     agent.stop().await;
