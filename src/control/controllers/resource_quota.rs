@@ -16,6 +16,7 @@ use registry::value_of;
 use serde_json::Value;
 use state::{Event, EventKind, Revision, State};
 
+use crate::extensions::custom_resources::{CustomResources, crds};
 use crate::framework::reads;
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::framework::watches::Cursor;
@@ -27,6 +28,7 @@ const QUOTAS: &str = "resourcequotas";
 /// The controller.
 pub(crate) struct ResourceQuotas {
     context: Context,
+    custom_resources: CustomResources,
     tallies: Mutex<Tallies>,
 }
 
@@ -101,7 +103,7 @@ impl Tallies {
 
 impl ResourceQuotas {
     pub fn new(context: Context) -> Self {
-        Self { context, tallies: Mutex::default() }
+        Self { context, custom_resources: CustomResources::default(), tallies: Mutex::default() }
     }
 
     fn tallies(&self) -> MutexGuard<'_, Tallies> {
@@ -137,7 +139,11 @@ impl Controller for ResourceQuotas {
     fn resources(&self) -> Vec<Resource> {
         // Events are never counted, and there are many.
         let counted = kind::stored().filter(|kind| kind.namespaced && kind.kind != "Event");
-        counted.map(|kind| kind.resource()).collect()
+        counted.map(|kind| kind.resource()).chain([crds()]).collect()
+    }
+
+    fn dynamic_resources(&self, state: &State) -> Vec<(Resource, Revision)> {
+        self.custom_resources.watched(state)
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
@@ -156,10 +162,7 @@ impl Controller for ResourceQuotas {
             // Other quotas may count it.
             return quotas();
         }
-        match kind::by_resource(&key.resource) {
-            Some(kind) if admission::quota::needs_recalculation(kind, event) => quotas(),
-            _ => Vec::new(),
-        }
+        if !key.namespace.is_empty() && admission::quota::needs_recalculation(event) { quotas() } else { Vec::new() }
     }
 
     fn is_paced(&self) -> bool {

@@ -29,7 +29,7 @@ pub struct Tally {
     quota: Value,
     hard: Amounts,
     resources: BTreeSet<Resource>,
-    /// The usage of built-in objects, except pods that are being deleted, whose usage depends on the time.
+    /// The usage of all objects, except pods that are being deleted, whose usage depends on the time.
     used: Amounts,
     /// Whether something was subtracted from a sum that had reached the largest quantity.
     is_inexact: bool,
@@ -48,9 +48,8 @@ impl Tally {
             is_inexact: false,
         };
         for resource in tally.resources.clone() {
-            let Some(kind) = kind::by_resource(&resource) else { continue };
             for stored in state.list_in(&resource, namespace) {
-                let more = tally.lasting_usage(kind, stored);
+                let more = tally.lasting_usage(stored);
                 add(&mut tally.used, &more);
             }
         }
@@ -62,9 +61,9 @@ impl Tally {
         !self.is_inexact && self.quota["spec"] == quota["spec"]
     }
 
-    /// The built-in resources whose events [`Tally::apply`] needs.
+    /// The resources whose events [`Tally::apply`] needs.
     pub fn resources(&self) -> impl Iterator<Item = &Resource> {
-        self.resources.iter().filter(|resource| kind::by_resource(resource).is_some())
+        self.resources.iter()
     }
 
     /// Accounts for a change after the state that was counted. Each must be applied exactly once.
@@ -73,18 +72,17 @@ impl Tally {
         if *key.namespace != *self.namespace || !self.resources.contains(&key.resource) {
             return;
         }
-        let Some(kind) = kind::by_resource(&key.resource) else { return };
-        if event.kind == EventKind::Updated && !needs_recalculation(kind, event) {
+        if event.kind == EventKind::Updated && !needs_recalculation(event) {
             return;
         }
-        let less = event.previous.as_ref().map(|previous| self.lasting_usage(kind, previous)).unwrap_or_default();
+        let less = event.previous.as_ref().map(|previous| self.lasting_usage(previous)).unwrap_or_default();
         for (name, amount) in less {
             let sum = self.used.entry(name).or_insert(Quantity::ZERO);
             self.is_inexact |= sum.to_bytes() == i64::MAX;
             *sum = sum.minus(amount);
         }
         if event.kind != EventKind::Deleted {
-            let more = self.lasting_usage(kind, &event.current);
+            let more = self.lasting_usage(&event.current);
             add(&mut self.used, &more);
         }
     }
@@ -93,22 +91,13 @@ impl Tally {
     /// changed since that state, so that no charge is lost.
     pub fn status(&self, state: &State, now: Timestamp) -> Recalculation {
         let (mut used, mut again_at) = (self.used.clone(), None);
-        for resource in &self.resources {
-            match kind::by_resource(resource) {
-                Some(kind) if is_pod(kind) => {
-                    for pod in state.find(resource, &self.namespace, Term::Deleting).filter_map(|pod| value_of(pod)) {
-                        let more = self.usage_at(kind, &pod, now);
-                        let end = overdue_at(&pod).filter(|at| *at >= now && !more.is_empty());
-                        again_at = [again_at, end].into_iter().flatten().min();
-                        add(&mut used, &more);
-                    }
-                }
-                // Custom resources are not watched.
-                None if !self.is_scoped() => {
-                    let number = i64::try_from(state.list_in(resource, &self.namespace).count()).unwrap_or(i64::MAX);
-                    used.insert(format!("count/{resource}"), Quantity::from_units(number));
-                }
-                _ => {}
+        let pods = Resource::from("pods");
+        if let Some(kind) = kind::by_resource(&pods).filter(|_| self.resources.contains(&pods)) {
+            for pod in state.find(&pods, &self.namespace, Term::Deleting).filter_map(|pod| value_of(pod)) {
+                let more = self.usage_at(kind, &pod, now);
+                let end = overdue_at(&pod).filter(|at| *at >= now && !more.is_empty());
+                again_at = [again_at, end].into_iter().flatten().min();
+                add(&mut used, &more);
             }
         }
         Recalculation { status: json!({"hard": to_value(&self.hard), "used": to_value(&used)}), again_at }
@@ -119,7 +108,12 @@ impl Tally {
     }
 
     /// What an object adds to `used`.
-    fn lasting_usage(&self, kind: &Kind, stored: &Stored) -> Amounts {
+    fn lasting_usage(&self, stored: &Stored) -> Amounts {
+        let Some(kind) = kind::by_resource(&stored.key.resource) else {
+            // Custom objects are only counted, and are in no scope.
+            let count = Quantity::from_units(i64::from(!self.is_scoped()));
+            return Amounts::from([(format!("count/{}", stored.key.resource), count)]);
+        };
         if is_pod(kind) && stored.meta().deleting {
             return Amounts::new();
         }
@@ -144,20 +138,20 @@ fn is_pod(kind: &Kind) -> bool {
 }
 
 /// Whether a change may have released resources. Additional usage was charged when it was written.
-pub fn needs_recalculation(kind: &Kind, event: &Event) -> bool {
+pub fn needs_recalculation(event: &Event) -> bool {
     match event.kind {
         EventKind::Deleted => true,
         EventKind::Created => false,
-        EventKind::Updated => match (kind.group.as_str(), kind.kind.as_str()) {
-            ("", "Pod") => event.previous.as_ref().is_some_and(|before| {
+        EventKind::Updated => match event.key().resource.as_str() {
+            "pods" => event.previous.as_ref().is_some_and(|before| {
                 let (old, new) = (before.meta(), event.current.meta());
                 // Any new phase counts: a pod that was created together with its quota may not have been charged.
                 old.deleting != new.deleting
                     || old.generation != new.generation
                     || old.field("status.phase") != new.field("status.phase")
             }),
-            ("", "Service" | "PersistentVolumeClaim") => true,
-            ("", "ResourceQuota") => !only_charged(event),
+            "services" | "persistentvolumeclaims" => true,
+            "resourcequotas" => !only_charged(event),
             _ => false,
         },
     }

@@ -48,7 +48,9 @@ pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
         ("", "Service") => {
             let kind = text(&object["spec"]["type"]);
             let open = matches!(kind, "NodePort" | "LoadBalancer");
-            let ports = if open { list(&object["spec"]["ports"]).count() } else { 0 };
+            let allocates = kind == "NodePort" || object["spec"]["allocateLoadBalancerNodePorts"] != false;
+            let has_node_port = |port: &&Value| allocates || port["nodePort"].as_i64().is_some_and(|port| port != 0);
+            let ports = if open { list(&object["spec"]["ports"]).filter(has_node_port).count() } else { 0 };
             used.insert("services".into(), one);
             used.insert("services.nodeports".into(), Quantity::from_units(i64::try_from(ports).unwrap_or(i64::MAX)));
             used.insert("services.loadbalancers".into(), Quantity::from_units(i64::from(kind == "LoadBalancer")));
