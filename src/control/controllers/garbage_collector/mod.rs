@@ -33,8 +33,9 @@ const DELETED_MAX: usize = 1024;
 pub(crate) struct GarbageCollector {
     context: Context,
     custom_resources: CustomResources,
-    /// The uids of the owners that were deleted last, newest first. They need not be looked for in other namespaces.
-    deleted: Mutex<VecDeque<Box<str>>>,
+    /// The uids and namespaces of the owners that were deleted last, newest first. They need not be looked for in
+    /// other namespaces, and are known to be gone even if their definition is gone too.
+    deleted: Mutex<VecDeque<(Box<str>, Arc<str>)>>,
 }
 
 impl GarbageCollector {
@@ -49,7 +50,10 @@ impl GarbageCollector {
         };
         let meta = stored.meta();
         let custom_resources = self.custom_resources.of(&state);
-        let owner_state = |owner: &Owner| owner_state(&state, &custom_resources, &key.namespace, owner);
+        let owner_state = |owner: &Owner| match owner_key(&custom_resources, &key.namespace, owner) {
+            None if self.was_deleted(&key.namespace, owner) => OwnerState::Dangling,
+            _ => owner_state(&state, &custom_resources, &key.namespace, owner),
+        };
         let dependents: Vec<&Arc<Stored>> = {
             let near = |one: &&Arc<Stored>| key.namespace.is_empty() || one.key.namespace == key.namespace;
             let mut all = state.find_all(Term::Owner(&meta.uid)).filter(near);
@@ -107,7 +111,7 @@ impl GarbageCollector {
         let namespace = &stored.key.namespace;
         for owner in &stored.meta().owners {
             if owner_state(state, custom_resources, namespace, owner) == OwnerState::Dangling
-                && !self.deleted().contains(&owner.uid)
+                && !self.was_deleted(namespace, owner)
                 && owner_key(custom_resources, namespace, owner).is_some_and(|key| is_elsewhere(state, &key, owner))
             {
                 let Owner { api_version, kind, name, uid, .. } = owner;
@@ -120,7 +124,11 @@ impl GarbageCollector {
         }
     }
 
-    fn deleted(&self) -> MutexGuard<'_, VecDeque<Box<str>>> {
+    fn was_deleted(&self, namespace: &str, owner: &Owner) -> bool {
+        self.deleted().iter().any(|(uid, scope)| *uid == owner.uid && (scope.is_empty() || **scope == *namespace))
+    }
+
+    fn deleted(&self) -> MutexGuard<'_, VecDeque<(Box<str>, Arc<str>)>> {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -158,7 +166,7 @@ impl Controller for GarbageCollector {
         if is_deleted && !keys.is_empty() {
             let mut deleted = self.deleted();
             deleted.truncate(DELETED_MAX - 1);
-            deleted.push_front(meta.uid.clone());
+            deleted.push_front((meta.uid.clone(), Arc::clone(&event.key().namespace)));
         }
         if !meta.deleting && versions(event).all(|object| object.meta().owners.is_empty()) {
             return keys;
