@@ -128,6 +128,16 @@ impl Queue {
         self.add_at(key, now + delay);
     }
 
+    /// As [`Queue::failed`], for a write that admission refused. A key that was added meanwhile is ready at once: that
+    /// change may have been the release of a quota.
+    pub fn refused(&mut self, key: Key, now: Instant) {
+        let was_added = self.active.get(&key) == Some(&true);
+        self.failed(key.clone(), now);
+        if was_added {
+            self.add(key);
+        }
+    }
+
     /// Makes the keys ready that are due.
     pub fn advance(&mut self, now: Instant) {
         while let Some((at, key)) = self.later.first().cloned() {
@@ -200,6 +210,18 @@ mod tests {
         queue.take();
         queue.failed(key("a"), now);
         assert!(queue.next_due().unwrap() <= now + DELAY_MIN);
+    }
+
+    #[test]
+    fn change_during_a_refused_sync_is_not_delayed_by_the_backoff() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        queue.add(key("a"));
+        queue.take();
+        queue.add(key("a"));
+        queue.refused(key("a"), now);
+        assert_eq!(queue.take(), Some(key("a")));
+        queue.refused(key("a"), now);
+        assert_eq!(queue.take(), None);
     }
 
     #[test]

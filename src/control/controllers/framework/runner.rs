@@ -310,7 +310,7 @@ fn requeue(name: &str, queue: &mut Queue, key: Key, outcome: Outcome) -> Control
             } else {
                 tracing::warn!(controller = name, object = %key, %error, "sync failed, retrying");
             }
-            queue.failed(key, now);
+            if matches!(error, Error::Invalid(_)) { queue.refused(key, now) } else { queue.failed(key, now) }
         }
         // A panic over one object must not keep the controller from all others.
         Outcome::Panicked(message) => {

@@ -18,6 +18,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// The same for all intermediate counts, while at least [`BUSY_FROM`] sets were written within this time.
 pub(super) const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 const BUSY_FROM: usize = 100;
+/// The shortest and the longest delay before refused pods are tried again.
+const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// What to do about the number of pods.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +118,12 @@ pub(super) fn status(
     (status, waits().filter(|wait| *wait > 0).min())
 }
 
+/// The delay before refused pods are tried again: as long as they have been refused, so that it doubles.
+pub(super) fn retry_delay(status: &Value, now: Timestamp) -> Duration {
+    let since = objects::time::parse(conditions::field(status, "ReplicaFailure", "lastTransitionTime")).unwrap_or(now);
+    now.duration_since(since).unsigned_abs().clamp(RETRY.0, RETRY.1)
+}
+
 /// The least time from one write of a set's status to the next. Each write causes one of the Deployment, so when many sets
 /// change at once, as after the failure of a rack, their intermediate counts would take the CPU from their pods.
 /// `recent` is the number of sets that were written within [`BUSY_INTERVAL`].
@@ -174,6 +182,13 @@ mod tests {
             restarts: 0,
             deletion_cost: 0,
         }
+    }
+
+    #[test]
+    fn refused_pods_are_retried_soon_at_first_and_then_less_often() {
+        let status = json!({"conditions": [{"type": "ReplicaFailure", "lastTransitionTime": "1970-01-01T00:00:00Z"}]});
+        let delay = |second| retry_delay(&status, Timestamp::from_second(second).unwrap()).as_secs();
+        assert_eq!([0, 4, 600].map(delay), [1, 4, 30]);
     }
 
     #[test]

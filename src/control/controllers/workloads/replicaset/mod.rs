@@ -24,9 +24,6 @@ use crate::pods::{self, PodInfo, from_template, is_terminal};
 use crate::{Context, Error};
 use decide::{Scale, Spec};
 
-/// Delay before refused pods are tried again, unless a quota or a service account changes before.
-const RETRY: Duration = Duration::from_secs(30);
-
 pub(crate) const REPLICA_SETS: ControllerRefs =
     ControllerRefs { owners: "replicasets.apps", kind: "ReplicaSet", managed: "pods", can_adopt: is_unfinished };
 
@@ -100,11 +97,12 @@ impl ReplicaSets {
         let labelled: Vec<(PodInfo, &IndexedMeta)> =
             infos.into_iter().zip(owned.iter().map(|pod| pod.meta())).collect();
         let (status, wait) = decide::status(&set["status"], spec, &labelled, base::clock::now());
+        let retry = decide::retry_delay(&status, base::clock::now());
         let postponed = self.write_status(&owner, status).await?;
         let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
         Ok(match (postponed, wait) {
-            _ if failure.is_some() => Requeue::Refused(postponed.or(wait).unwrap_or(RETRY)),
             (Some(delay), _) => Requeue::Soon(delay),
+            _ if failure.is_some() => Requeue::Refused(wait.map_or(retry, |wait| wait.min(retry))),
             (None, Some(wait)) => Requeue::After(wait),
             (None, None) => Requeue::Never,
         })
