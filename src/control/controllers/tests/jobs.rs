@@ -185,3 +185,15 @@ async fn an_indexed_job_runs_each_index_until_it_succeeds() {
     assert_eq!(world.value(&key).unwrap()["status"]["completedIndexes"], "0-2");
     world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn finished_job_of_another_controller_is_deleted_after_its_ttl() {
+    let world = started().await;
+    let key = world.create(job(json!({"managedBy": "example.com/queue", "ttlSecondsAfterFinished": 0})));
+    let mut value = world.value(&key).unwrap();
+    value["status"] = json!({"conditions": [{"type": "Failed", "status": "True"}]});
+    let object = Arc::new(Object::new(kind::by_resource(&key.resource).unwrap(), &value).unwrap());
+    world.put(vec![Change::Put { key: key.clone(), object }]);
+    world.until("the Job is gone", |world| world.value(&key).is_none()).await;
+    world.stop().await;
+}

@@ -175,7 +175,7 @@ pub(super) fn counted<'a>(
 ) -> Value {
     let mut status = if status.is_object() { status.clone() } else { json!({}) };
     let (indexed, limit) = (is_indexed(spec), completions(spec));
-    let is_met = outcome(&status) == Some("SuccessCriteriaMet");
+    let decided = outcome(&status);
     let (mut completed, mut lost) = (completed(spec, &status), failed(spec, &status));
     let (mut succeeded, mut failures) = (number(&status, "succeeded"), number(&status, "failed"));
     for pod in ended {
@@ -187,8 +187,10 @@ pub(super) fn counted<'a>(
                 succeeded += 1;
                 completed.extend(index);
             }
-            // Pods that were deleted because the Job has succeeded have not failed.
-            Some(End::Failed) if is_met && !pod.is_terminal() => {}
+            // A pod that is stopped because the outcome is certain fails only with its Job, and never fails its index.
+            _ if decided.is_some() && !pod.is_terminal() => {
+                failures += i64::from(decided == Some("FailureTarget") && pod.action != FailureAction::Ignore);
+            }
             Some(End::Failed) if pod.action == FailureAction::Ignore => {}
             Some(End::Failed) => {
                 failures += 1;
@@ -247,6 +249,9 @@ pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], now: Timestamp) -
     status["ready"] = json!(active.iter().filter(|pod| pod.ready).count());
     status["terminating"] = json!(terminating);
     status["uncountedTerminatedPods"] = json!({});
+    if status["startTime"].is_null() && spec["suspend"] != true {
+        status["startTime"] = json!(time::format(now));
+    }
     let waiting = pending_replacement(spec, &status, pods)
         .into_values()
         .filter(|pod| pod.action != FailureAction::Ignore)
@@ -309,9 +314,6 @@ impl Plan {
             set(&mut self.status, "Suspended", false, "JobResumed", "Job resumed", now);
             self.record(false, "Resumed", "Job resumed");
         }
-        if self.status["startTime"].is_null() {
-            self.status["startTime"] = json!(time::format(now));
-        }
         let deadline = spec["activeDeadlineSeconds"].as_i64();
         let started = at(&self.status["startTime"]).unwrap_or(now);
         self.wait = deadline.map(|seconds| (seconds - (now.as_second() - started.as_second())).max(1));
@@ -327,8 +329,8 @@ impl Plan {
             active.iter().copied().partition(|pod| !is_indexed(spec) || needed(&mut held, pod));
         self.delete = stray.iter().take(BURST_REPLICAS).map(|pod| pod.name.clone()).collect();
         if keep.len() > wanted {
-            // Surplus pods: those that have progressed least, in an indexed Job those with the highest indexes.
-            keep.sort_by_key(|pod| (Reverse(pod.index), pod.ready, pod.phase, Reverse(pod.at)));
+            // Surplus pods: those that have progressed least, then those with the highest indexes.
+            keep.sort_by_key(|pod| (pod.ready, pod.phase, Reverse((pod.restarts, pod.index, pod.at))));
             self.delete.extend(keep.iter().take((keep.len() - wanted).min(BURST_REPLICAS)).map(|pod| pod.name.clone()));
             return;
         }
@@ -429,8 +431,8 @@ fn wanted(spec: &Value, status: &Value, active: usize) -> i64 {
     let succeeded = number(status, "succeeded");
     match spec["completions"].as_i64() {
         Some(completions) => (completions - succeeded).min(parallelism),
-        // Pods that share a work queue: once one has succeeded, no other is created.
-        None if succeeded > 0 => count(active).min(parallelism),
+        // Pods that share a work queue: once one has succeeded, no other is created or stopped.
+        None if succeeded > 0 => count(active),
         None => parallelism,
     }
     .max(0)

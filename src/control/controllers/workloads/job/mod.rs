@@ -1,6 +1,6 @@
 //! Jobs: run pods until enough have succeeded.
 //!
-//! Jobs that name another controller (`managedBy`) are ignored.
+//! Jobs that name another controller (`managedBy`) are ignored, except for their TTL.
 
 mod decide;
 mod indexes;
@@ -41,6 +41,8 @@ const MANAGER: &str = "kubernetes.io/job-controller";
 /// Annotation and label with the index of a pod of an indexed Job, and the environment variable that contains it.
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
+/// The length to which a `generateName` is cut.
+const GENERATED_PREFIX_MAX: usize = 58;
 /// Annotations with the earlier failures of a pod's index: those that count, and those that a policy ignores.
 const FAILURES: [&str; 2] =
     ["batch.kubernetes.io/job-index-failure-count", "batch.kubernetes.io/job-index-ignored-failure-count"];
@@ -66,11 +68,11 @@ impl Jobs {
         };
         let (stored, job) = (&owner.stored, &*owner.value);
         let spec = &job["spec"];
-        if !matches!(spec["managedBy"].as_str(), None | Some(MANAGER)) {
-            return Ok(Requeue::Never);
-        }
         if let Some(finished) = decide::finished(&job["status"]) {
             return self.finished(&state, stored, decide::ttl_left(spec, finished, now), now).await;
+        }
+        if !matches!(spec["managedBy"].as_str(), None | Some(MANAGER)) {
+            return Ok(Requeue::Never);
         }
         if JOBS.claim(store, &state, &owner).await? {
             return Ok(Requeue::Now);
@@ -141,7 +143,10 @@ impl Jobs {
         let is_last = ending(stored) || self.context.store.current().get(&namespace).is_some_and(|it| ending(it));
         let kept = if is_last { BTreeMap::new() } else { decide::pending_replacement(spec, status, &infos) };
         let kept: HashSet<&str> = kept.into_values().map(|info| &*info.name).collect();
-        let due = |info: &JobPod| info.tracked && info.end(spec).is_some() && !kept.contains(&*info.name);
+        // A Job that is over does not wait for the phase of its deleted pods.
+        let is_over = ending(stored) || decide::outcome(status).is_some();
+        let has_ended = |info: &JobPod| info.end(spec).is_some() || (is_over && info.deleting);
+        let due = |info: &JobPod| info.tracked && has_ended(info) && !kept.contains(&*info.name);
         let ended = || owned.iter().filter(|(_, info)| due(info));
         let (mut draft, count) = edit_batch(ended().map(|(pod, _)| pod), remove_finalizer)?;
         if count == 0 {
@@ -211,7 +216,9 @@ fn pod_from_template(job: &Stored, spec: &Value) -> Result<Value, Error> {
 /// ones.
 fn set_index(mut pod: Value, job: &str, new: NewPod, limited: bool) -> Value {
     let Some(index) = new.index else { return pod };
-    pod["metadata"]["generateName"] = json!(format!("{job}-{index}-"));
+    let suffix = format!("-{index}-");
+    let length = GENERATED_PREFIX_MAX - suffix.len();
+    pod["metadata"]["generateName"] = json!(format!("{job:.length$}{suffix}"));
     for part in ["annotations", "labels"] {
         map_at(map_at(&mut pod, "metadata"), part)[INDEX] = json!(index.to_string());
     }
@@ -223,7 +230,7 @@ fn set_index(mut pod: Value, job: &str, new: NewPod, limited: bool) -> Value {
     }
     let hostname = format!("{job}-{index}");
     // Jobs of earlier releases may have names that are no host names.
-    if pod["spec"]["hostname"].is_null() && names::dns_label(&hostname).is_empty() {
+    if names::dns_label(&hostname).is_empty() {
         pod["spec"]["hostname"] = json!(hostname);
     }
     let variable = json!({"name": INDEX_VARIABLE, "valueFrom":

@@ -105,6 +105,7 @@ fn pods_are_created_until_enough_have_succeeded() {
             "+0 - SuccessCriteriaMet:CompletionsReached Complete:CompletionsReached",
         ),
         // Pods that share a queue.
+        (json!({"completions": null, "parallelism": 1}), json!({"succeeded": 1}), "SRR", "+0 - "),
         (queue.clone(), json!({}), "R", "+1 - "),
         (queue.clone(), json!({"succeeded": 1}), "SR", "+0 - "),
         (
@@ -218,6 +219,7 @@ fn each_index_runs_until_it_has_succeeded_once() {
         (json!({}), "", "R0 P0 R1", vec![], "P0"),
         (json!({}), "0", "R0 R9 R", vec![1, 2], "R0 R9 R"),
         (json!({"parallelism": 1}), "", "R0 R1", vec![], "R1"),
+        (json!({"parallelism": 1}), "", "P0 R1", vec![], "P0"),
         (json!({"parallelism": 0}), "", "R3 R1", vec![], "R3 R1"),
         (json!({}), "", "L0 R1", vec![0], ""),
         (waits, "", "L0 R1", vec![], ""),
@@ -310,6 +312,26 @@ fn success_policy_completes_a_job_before_all_indexes_succeed() {
     let later = counted(&spec, &found.status, &numbered("L0 F2"), now());
     assert_eq!(later["failed"], 1);
     assert_eq!(shown(&plan(&spec, &later, &[], now())), "+0 - SuccessCriteriaMet:SuccessPolicy Complete:SuccessPolicy");
+}
+
+#[test]
+fn pods_stopped_by_the_outcome_fail_only_with_their_job_and_fail_no_index() {
+    for policy in ["Failed", "TerminatingOrFailed"] {
+        let spec = indexed(json!({"backoffLimitPerIndex": 0, "podReplacementPolicy": policy}));
+        for (outcome, failed) in [("FailureTarget", Some(1)), ("SuccessCriteriaMet", None)] {
+            let status = json!({"conditions": [{"type": outcome, "status": "True"}]});
+            let status = counted(&spec, &status, &numbered("L0"), now());
+            assert_eq!((status["failed"].as_i64(), status["failedIndexes"].as_str()), (failed, Some("")));
+        }
+    }
+}
+
+#[test]
+fn index_is_in_the_name_and_the_hostname_of_every_indexed_pod() {
+    let (job, new) = ("j".repeat(60), NewPod { index: Some(3), ..NewPod::default() });
+    let pod = set_index(json!({"spec": {"hostname": "mine"}}), &job, new, false);
+    assert_eq!(pod["metadata"]["generateName"], format!("{}-3-", &job[..55]));
+    assert_eq!(pod["spec"]["hostname"], format!("{job}-3"));
 }
 
 #[test]

@@ -117,6 +117,7 @@ fn absent_fields_get_upstreams_values() {
         ("Job", json!({}), "/spec/completionMode", json!("NonIndexed")),
         ("Job", json!({}), "/spec/suspend", json!(false)),
         ("Job", json!({}), "/spec/podReplacementPolicy", json!("TerminatingOrFailed")),
+        ("Job", json!({}), "/metadata/labels/controller-uid", json!("u")),
         ("Job", json!({}), "/spec/selector", json!({"matchLabels": {"batch.kubernetes.io/controller-uid": "u"}})),
         ("Job", json!({}), "/spec/template/metadata/labels/job-name", json!("a")),
         ("Job", json!({"spec": {"manualSelector": true}}), "/spec/selector", json!(null)),

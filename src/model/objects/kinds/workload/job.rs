@@ -82,6 +82,8 @@ fn fill_spec(spec: &mut Map<String, Value>) {
 fn prepare_create(job: &mut Value) {
     job["status"] = json!({});
     let (uid, name) = (job["metadata"]["uid"].clone(), job["metadata"]["name"].clone());
+    let own = &job["metadata"]["labels"];
+    let inherits_labels = is_empty(own) || *own == job["spec"]["template"]["metadata"]["labels"];
     let spec = ensure_map(job, "spec");
     if spec.get("manualSelector") == Some(&json!(true)) {
         return;
@@ -99,6 +101,9 @@ fn prepare_create(job: &mut Value) {
     }
     if let Some(labels) = ensure_struct(spec, "selector").and_then(|selector| ensure_struct(selector, "matchLabels")) {
         labels.insert(UID_LABELS[0].into(), uid);
+    }
+    if inherits_labels {
+        job["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"].clone();
     }
 }
 
