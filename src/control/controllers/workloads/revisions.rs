@@ -184,7 +184,12 @@ impl RevisionHistory {
     ) -> Result<(), Error> {
         let limit = owner.value["spec"]["revisionHistoryLimit"].as_i64().unwrap_or(10);
         // A negative limit means no limit.
-        for name in self.surplus(usize::try_from(limit).unwrap_or(usize::MAX), live) {
+        let mut limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        // As upstream, old revisions that are in use count against the limit of a DaemonSet only.
+        if owner.value["kind"] == "DaemonSet" {
+            limit = limit.saturating_sub(live.len().saturating_sub(1));
+        }
+        for name in self.surplus(limit, live) {
             let key = objects::Key::new(RESOURCE, &owner.stored.key.namespace, name);
             let Some(revision) = state.get(&key).map(Arc::clone) else { continue };
             let mut draft = Draft::new();

@@ -183,7 +183,7 @@ pub(super) fn status(
     let (all, ready) = (count(&|_| true), count(&|pod| is_ready(&pod.info)));
     let updated = count(&|pod| !pod.info.terminating && pod.revision == wanted.update);
     // When the update is complete, its revision becomes the current one.
-    let complete = wanted.rolling.is_some() && [all, ready, updated] == [wanted.replicas; 3];
+    let complete = [all, ready, updated] == [wanted.replicas; 3];
     let current = if complete { &wanted.update } else { &wanted.current };
     let mut status = json!({
         "observedGeneration": generation,
@@ -345,7 +345,7 @@ mod tests {
             (json!({}), "RRR", "3 3 3 3 3", "new", None),
             (json!({}), "RRRR", "4 4 4 0 4", "old", None),
             (json!({"minReadySeconds": 8}), "RRr", "3 3 0 1 2", "old", Some(3)),
-            (json!({"updateStrategy": {"type": "OnDelete"}}), "RRR", "3 3 3 0 3", "old", None),
+            (json!({"updateStrategy": {"type": "OnDelete"}}), "RRR", "3 3 3 3 3", "new", None),
         ] {
             assert_eq!(shown(&set(spec.clone()), seen), (counts.to_owned(), current.to_owned(), wait), "{spec} {seen}");
         }

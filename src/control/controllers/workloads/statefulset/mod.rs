@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use objects::{Key, Resource};
+use objects::{Key, Resource, Status};
 use registry::{Draft, Registry, value_of};
 use serde_json::Value;
 use state::{Event, EventKind, State, Stored};
@@ -65,11 +65,12 @@ impl StatefulSets {
         if !deleting && history.ensure_latest(&self.context, &state, &owner, REVISION_LABEL).await? {
             return Ok(Requeue::Now);
         }
-        let Some(update) = history.all.last() else {
-            return Ok(Requeue::Never);
-        };
-        let current = history.named(set["status"]["currentRevision"].as_str().unwrap_or("")).unwrap_or(update);
-        let wanted = Spec::of(set, &current.name, &update.name);
+        // A set that is being deleted may have lost its revisions already.
+        let [current, update] =
+            ["currentRevision", "updateRevision"].map(|field| set["status"][field].as_str().unwrap_or(""));
+        let update = history.all.last().filter(|_| !deleting).map_or(update, |latest| &latest.name);
+        let current = if deleting || history.named(current).is_some() { current } else { update };
+        let wanted = Spec::of(set, current, update);
         let pods = read_pods(&state, stored)?;
         let replicas: Vec<Replica> = pods.iter().map(|(_, replica)| replica.clone()).collect();
         let mut refused = None;
@@ -89,7 +90,7 @@ impl StatefulSets {
         let (status, wait) = decide::status(&wanted, &set["status"], generation, &replicas, base::clock::now());
         update_status(store, stored, set, status).await?;
         let mut live: HashSet<&str> = replicas.iter().map(|replica| replica.revision.as_str()).collect();
-        live.extend([current.name.as_str(), update.name.as_str()]);
+        live.extend([current, update]);
         history.truncate(&self.context, &state, &owner, &live).await?;
         match (refused, wait) {
             (Some(error), _) => Err(error),
@@ -216,6 +217,10 @@ async fn draft_all(
     claims: Vec<Value>,
     pod: Value,
 ) -> Result<Vec<Arc<str>>, Error> {
+    let [namespace, name] = ["namespace", "name"].map(|field| pod["metadata"][field].as_str().unwrap_or(""));
+    if state.get(&Key::new(pods::pods(), namespace, name)).is_some() {
+        return Err(Status::already_exists("", "pods", name).into());
+    }
     let mut names = Vec::with_capacity(claims.len());
     for claim in claims {
         names.push(draft.create(registry, state, kind_named("v1", "PersistentVolumeClaim")?, claim).await?.name);
@@ -261,6 +266,10 @@ impl Controller for StatefulSets {
             // A new pod may wait for the deletion of a claim, and an existing one may need the claim again.
             CLAIMS if event.kind == EventKind::Deleted => sets_of_claim(state, event.key()),
             CLAIMS => Vec::new(),
+            // A set may wait for the name of a pod that is not its own.
+            "pods" if event.kind == EventKind::Deleted => {
+                self.owners.keys_for_event(event).into_iter().chain(set_of_pod_name(state, event.key())).collect()
+            }
             _ => self.owners.keys_for_event(event),
         }
     }
@@ -272,6 +281,12 @@ impl Controller for StatefulSets {
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {
         self.owners.track(key, self.reconcile(key).boxed()).boxed()
     }
+}
+
+/// The set whose pods have names like this one, which is `SET-ORDINAL`.
+fn set_of_pod_name(state: &State, pod: &Key) -> Option<Key> {
+    let key = Key::new(STATEFUL_SETS.resource(), &pod.namespace, pod.name.rsplit_once('-')?.0);
+    state.get(&key).is_some().then_some(key)
 }
 
 /// The sets that a claim may belong to by its name, which is `TEMPLATE-SET-ORDINAL`.
