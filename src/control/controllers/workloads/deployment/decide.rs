@@ -50,21 +50,21 @@ pub(super) fn step(observed: &Observed<'_>) -> Step {
     let old: Vec<&ReplicaSet> = observed.sets.iter().filter(|set| new.is_none_or(|new| new.name != set.name)).collect();
     let all: Vec<&ReplicaSet> = observed.sets.iter().collect();
     let collisions = wanted.status["collisionCount"].as_i64();
-    let mut step = Step { status: progress::counts(wanted, new, &all, collisions, now), ..Step::default() };
+    let mut step = Step { status: progress::counts(wanted, new, &all, collisions), ..Step::default() };
     if wanted.deleting {
+        progress::report_availability(wanted, &mut step.status, now);
         return step;
     }
     progress::report_pause(wanted, &mut step.status, now);
     if let Some(new) = new {
         refresh(observed, new, &old, &mut step);
     }
-    if wanted.paused {
+    if wanted.paused || scaling::is_scaling_event(wanted, observed.sets) {
         step.resizes = scaling::scale(wanted, new, &old);
-        step.delete = scaling::surplus_history(wanted, &old);
-        return step;
-    }
-    if scaling::is_scaling_event(wanted, observed.sets) {
-        step.resizes = scaling::scale(wanted, new, &old);
+        if wanted.paused {
+            step.delete = scaling::surplus_history(wanted, &old);
+        }
+        progress::report_availability(wanted, &mut step.status, now);
         return step;
     }
     match new {
@@ -83,7 +83,9 @@ pub(super) fn step(observed: &Observed<'_>) -> Step {
             }
         }
     }
-    progress::report_progress(wanted, new, &all, &mut step.status, now);
+    progress::report_availability(wanted, &mut step.status, now);
+    let created = step.create.as_ref().map(|set| ReplicaSet::of(set, 0, 0));
+    progress::report_progress(wanted, new.or(created.as_ref()), &all, &mut step.status, now);
     step.sync_in = step.sync_in.or_else(|| progress::deadline_in(wanted, &step.status, now));
     step
 }
@@ -119,7 +121,7 @@ fn create(observed: &Observed<'_>, old: &[&ReplicaSet], step: &mut Step) {
     let wanted = observed.wanted;
     let collisions = wanted.status["collisionCount"].as_i64();
     let hash = revisions::template_hash(&wanted.template, collisions);
-    let name = format!("{}-{hash}", wanted.name);
+    let name = revision::set_name(wanted, &hash);
     if (observed.is_taken)(&name) {
         // Another set has the name: the next sync uses another hash.
         step.status["collisionCount"] = Value::from(collisions.unwrap_or(0) + 1);

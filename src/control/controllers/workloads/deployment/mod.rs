@@ -41,6 +41,18 @@ const DEPLOYMENTS: ControllerRefs = ControllerRefs {
     can_adopt: |_, _| true,
 };
 
+/// The reference to the Deployment of a pod with this controller, if that is the ReplicaSet of an existing Deployment.
+pub(crate) fn deployment_of<'a>(
+    state: &'a State,
+    namespace: &str,
+    controller: &objects::Owner,
+) -> Option<&'a objects::Owner> {
+    let find = |refs: &ControllerRefs, owner: &objects::Owner| {
+        state.get(&Key::new(refs.resource(), namespace, &owner.name)).filter(|found| found.meta().uid == owner.uid)
+    };
+    find(&REPLICA_SETS, controller)?.meta().controller().filter(|owner| find(&DEPLOYMENTS, owner).is_some())
+}
+
 /// The controller.
 pub(crate) struct Deployments {
     context: Context,
@@ -224,7 +236,10 @@ fn observe(state: &State, wanted: &Deployment, owned: &[Arc<Stored>]) -> Result<
         let wait = value["spec"]["minReadySeconds"].as_i64().unwrap_or(0);
         let alive = pods_of(stored).iter().filter(|pod| pod.is_active());
         let available = alive.clone().filter(|pod| pod.available_in(wait, now) == Some(0)).count();
-        sets.push(ReplicaSet::of(&value, count(alive.count()), count(available)));
+        sets.push(ReplicaSet {
+            created: stored.created,
+            ..ReplicaSet::of(&value, count(alive.count()), count(available))
+        });
     }
     let new = revision::find_new(wanted, &sets).map(|set| set.name.clone());
     let is_old = |set: &&Arc<Stored>| new.as_deref() != Some(&*set.key.name);

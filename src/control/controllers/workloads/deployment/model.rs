@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use state::Revision;
 
 /// Label with the hash of the template, on ReplicaSets and pods.
 pub(super) const HASH_LABEL: &str = "pod-template-hash";
@@ -37,8 +38,8 @@ pub(super) struct Deployment {
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReplicaSet {
     pub name: String,
-    /// Creation time and name: the order of upstream's `ReplicaSetsByCreationTimestamp`.
-    pub created: (String, String),
+    /// The revision that created it. Unlike its creation time, this orders sets of the same second.
+    pub created: Revision,
     pub deleting: bool,
     pub generation: i64,
     /// `spec.replicas`.
@@ -102,7 +103,7 @@ impl ReplicaSet {
         let text = |value: &Value| value.as_str().unwrap_or("").to_owned();
         Self {
             name: text(&metadata["name"]),
-            created: (text(&metadata["creationTimestamp"]), text(&metadata["name"])),
+            created: Revision::default(),
             deleting: metadata["deletionTimestamp"].is_string(),
             generation: metadata["generation"].as_i64().unwrap_or(0),
             replicas: spec["replicas"].as_i64().unwrap_or(1),

@@ -17,13 +17,12 @@ const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 /// Reason of the condition and of the event when the new set is rejected.
 pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
 
-/// The counts and the condition `Available`; the other conditions are unchanged.
+/// The counts; the conditions are unchanged.
 pub(super) fn counts(
     wanted: &Deployment,
     new: Option<&ReplicaSet>,
     all: &[&ReplicaSet],
     collisions: Option<i64>,
-    now: Timestamp,
 ) -> Value {
     let sum = |field: &str| all.iter().map(|set| set.count(field)).sum::<i64>();
     let available = sum("availableReplicas");
@@ -42,13 +41,17 @@ pub(super) fn counts(
     if let Some(known) = wanted.status.get("conditions") {
         status["conditions"] = known.clone();
     }
-    if available >= wanted.min_available() {
-        set(&mut status, AVAILABLE, "True", "MinimumReplicasAvailable", "Deployment has minimum availability.", now);
+    status
+}
+
+/// Sets the condition `Available` by the counts.
+pub(super) fn report_availability(wanted: &Deployment, status: &mut Value, now: Timestamp) {
+    if status["availableReplicas"].as_i64().unwrap_or(0) >= wanted.min_available() {
+        set(status, AVAILABLE, "True", "MinimumReplicasAvailable", "Deployment has minimum availability.", now);
     } else {
         let message = "Deployment does not have minimum availability.";
-        set(&mut status, AVAILABLE, "False", "MinimumReplicasUnavailable", message, now);
+        set(status, AVAILABLE, "False", "MinimumReplicasUnavailable", message, now);
     }
-    status
 }
 
 /// Sets the condition `Progressing` when the new set is created, or when it exists and there is no such condition yet.
@@ -180,4 +183,8 @@ fn force(status: &mut Value, kind: &str, value: &str, reason: &str, message: &st
         "type": kind, "status": value, "reason": reason, "message": message, "lastUpdateTime": time::format(now),
     });
     conditions::set(status, condition, now);
+    // As upstream, the condition that changed last is the last.
+    if let Some(all) = status["conditions"].as_array_mut() {
+        all.sort_by_key(|one| one["type"] == kind);
+    }
 }

@@ -28,6 +28,8 @@ const EXCLUDED: [&str; 6] = [
 ];
 /// Length in bytes of the list of earlier numbers; the oldest are removed.
 const HISTORY_MAX: usize = 2000;
+/// The longest name of a set.
+const NAME_MAX: usize = 253;
 
 /// Whether two templates are equal except for the hash label (`EqualIgnoreHash`).
 pub(super) fn same_template(left: &Value, right: &Value) -> bool {
@@ -45,7 +47,7 @@ fn without_hash(template: &Value) -> Value {
 /// The set of the current template; the oldest if there are several (`FindNewReplicaSet`).
 pub(super) fn find_new<'a>(wanted: &Deployment, sets: &'a [ReplicaSet]) -> Option<&'a ReplicaSet> {
     let same = sets.iter().filter(|set| same_template(&set.template, &wanted.template));
-    same.min_by(|left, right| left.created.cmp(&right.created))
+    same.min_by_key(|set| set.created)
 }
 
 /// The number of the current template's revision: above those of all old sets.
@@ -86,6 +88,12 @@ pub(super) fn annotate_size(wanted: &Deployment, annotations: &mut BTreeMap<Stri
     annotations.insert(MAX_REPLICAS.into(), wanted.max_pods().to_string());
 }
 
+/// The name of the set of a template. That of the Deployment is cut to fit (`generateReplicaSetName`).
+pub(super) fn set_name(wanted: &Deployment, hash: &str) -> String {
+    let length = NAME_MAX - 1 - hash.len();
+    format!("{:.length$}-{hash}", wanted.name)
+}
+
 /// The object of a new set, without owner reference.
 pub(super) fn new_replica_set(wanted: &Deployment, hash: &str, number: i64, replicas: i64) -> Value {
     let mut template = wanted.template.clone();
@@ -98,7 +106,7 @@ pub(super) fn new_replica_set(wanted: &Deployment, hash: &str, number: i64, repl
         "apiVersion": "apps/v1",
         "kind": "ReplicaSet",
         "metadata": {
-            "name": format!("{}-{hash}", wanted.name),
+            "name": set_name(wanted, hash),
             "namespace": wanted.namespace,
             "labels": template["metadata"]["labels"],
             "annotations": annotations,

@@ -42,7 +42,7 @@ pub(super) fn roll(wanted: &Deployment, new: &ReplicaSet, old: &[&ReplicaSet]) -
 /// Scales old sets down: by their unavailable pods first, then by as many available ones as are not needed.
 fn scale_down_old(wanted: &Deployment, new: &ReplicaSet, old: &[&ReplicaSet]) -> Vec<Resize> {
     let mut old: Vec<&ReplicaSet> = old.iter().copied().filter(|set| set.replicas > 0).collect();
-    old.sort_by(|left, right| left.created.cmp(&right.created));
+    old.sort_by_key(|set| set.created);
     let asked: i64 = old.iter().map(|set| set.replicas).sum::<i64>() + new.replicas;
     let new_missing = (new.replicas - new.lasting_available()).max(0);
     let most = asked - wanted.min_available() - new_missing;
@@ -84,7 +84,7 @@ pub(super) fn scale(wanted: &Deployment, new: Option<&ReplicaSet>, old: &[&Repli
     let to = |set: &ReplicaSet, size: i64| Resize { name: set.name.clone(), from: set.replicas, to: size };
     let active: Vec<&ReplicaSet> = old.iter().copied().chain(new).filter(|set| set.replicas > 0).collect();
     // The only active set, or the latest when none is active, is scaled alone (`FindActiveOrLatest`).
-    let latest = || new.or_else(|| old.iter().copied().max_by(|left, right| left.created.cmp(&right.created)));
+    let latest = || new.or_else(|| old.iter().copied().max_by_key(|set| set.created));
     match active.len() {
         0 => return latest().map(|set| vec![to(set, wanted.replicas)]).unwrap_or_default(),
         1 => return vec![to(active[0], wanted.replicas)],

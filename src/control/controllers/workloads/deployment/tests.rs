@@ -101,7 +101,7 @@ impl World {
         self.sets.retain(|(set, _)| !step.delete.contains(&set.name));
         if let Some(value) = &step.create {
             let mut set = ReplicaSet::of(value, 0, 0);
-            set.created = (format!("{:06}", self.clock), set.name.clone());
+            set.created = state::Revision(self.clock.unsigned_abs());
             self.sets.push((set, Vec::new()));
         }
         self.deployment["status"] = step.status.clone();
@@ -324,7 +324,7 @@ fn set(name: &str, replicas: i64, most: i64, created: i64) -> ReplicaSet {
         .map(|(key, text)| (key.to_owned(), text.to_owned()));
     ReplicaSet {
         name: name.into(),
-        created: (format!("{created:03}"), name.into()),
+        created: state::Revision(created.unsigned_abs()),
         replicas,
         alive: replicas,
         available: replicas,
