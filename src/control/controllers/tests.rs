@@ -7,6 +7,7 @@ mod backlog;
 mod certificates;
 mod cost;
 mod custom_dns;
+mod custom_owners;
 mod data_keys;
 mod encryption;
 mod floating_addresses;

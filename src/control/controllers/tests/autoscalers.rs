@@ -392,3 +392,37 @@ async fn autoscaler_scale_updates_go_through_admission() {
     world.rolled_out(&web, 2).await;
     world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn recurring_pods_with_the_targets_labels_do_not_prevent_scaling_down() {
+    for resources in [json!({"requests": {"cpu": "100m"}}), json!({})] {
+        let (world, outside, web) = start(4).await;
+        outside.load.store(1, Ordering::Relaxed);
+        autoscaler(&world, "web", json!({"behavior": {"scaleDown": {"stabilizationWindowSeconds": 45}}}));
+        for _ in 0..4 {
+            let pod = world.create(json!({"apiVersion": "v1", "kind": "Pod",
+                "metadata": {"name": "mail", "namespace": "default", "labels": {"app": "web"}},
+                "spec": {"containers": [{"name": "c", "image": "i", "resources": resources}]}}));
+            tokio::time::sleep(LONG / 4).await;
+            world.put(vec![Change::Delete { key: pod }]);
+            tokio::time::sleep(LONG / 4).await;
+        }
+        assert!(replicas(&world, &web).as_i64().unwrap() < 4, "{resources}");
+        world.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn budget_polls_the_scale_of_an_owner_in_an_aggregated_api() {
+    let (world, outside, _) = start(0).await;
+    let resources = [json!({"name": "herds", "kind": "Herd"}), json!({"name": "herds/scale", "namespaced": true})];
+    outside.set("/apis/farm.example/v1", json!({"resources": resources}));
+    register(&world, "v1.farm.example");
+    let budget = custom_owners::budget_for(&world, "farm.example/v1", "Herd");
+    for size in [1, 3] {
+        let scale = json!({"kind": "Scale", "metadata": {"uid": "w"}, "spec": {"replicas": size}});
+        outside.set("/apis/farm.example/v1/namespaces/default/herds/w/scale", scale);
+        world.until("the expected pods", |world| world.value(&budget).unwrap()["status"]["expectedPods"] == size).await;
+    }
+    world.stop().await;
+}

@@ -8,4 +8,5 @@ pub(crate) mod disruption;
 pub(crate) mod job;
 pub(crate) mod replicaset;
 pub(crate) mod revisions;
+pub(crate) mod scale;
 pub(crate) mod statefulset;

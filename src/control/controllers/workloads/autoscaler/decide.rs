@@ -203,7 +203,10 @@ pub(super) fn by_metrics(evidence: &Evidence<'_>, history: &mut History) -> Opti
         EventText::new(true, &metric.failure_reason(), format!("{}: {}", metric.description(), failure.message))
     }));
     let Some((metric, proposed)) = largest.filter(|(_, replicas)| failures.is_empty() || *replicas >= current) else {
-        history.recommend(spec, current, now);
+        // The pods of a CronJob would restart the stabilization window every time.
+        if !failures.iter().all(|(_, failure)| failure.is_foreign) {
+            history.recommend(spec, current, now);
+        }
         let first = verdict.warnings.first()?.clone();
         let message = format!("the HPA was unable to compute the replica count: {}", first.message);
         verdict.set(ACTIVE, false, &first.reason, &message);

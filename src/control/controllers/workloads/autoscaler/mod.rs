@@ -17,9 +17,7 @@ mod proposal;
 mod readings;
 mod replicas;
 mod rivals;
-mod servers;
 mod spec;
-mod target;
 
 #[cfg(test)]
 mod tests;
@@ -42,15 +40,15 @@ use tokio::time::Instant;
 use crate::framework::owner_index::changes_spec;
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::pods::{is_terminal, pods};
+use crate::workloads::scale::servers::Servers;
+use crate::workloads::scale::target::{self, Place, Target};
 use crate::{Context, Error, EventText};
 use decide::{ABLE, ACTIVE, Evidence, Outcome, Verdict};
 use history::History;
 use proposal::{Reading, Workload};
-use replicas::{Replica, Rollout};
+use replicas::Rollouts;
 use rivals::Rivals;
-use servers::Servers;
 use spec::{Metric, ROUND, Spec};
-use target::{Place, Target};
 
 const AUTOSCALERS: &str = "horizontalpodautoscalers.autoscaling";
 const NAME: &str = "horizontal-pod-autoscaler";
@@ -80,7 +78,7 @@ struct Memory {
     version: (String, i64),
     /// With the uid of the target.
     history: Option<(String, History)>,
-    rollout: Rollout,
+    rollouts: Rollouts,
     /// By the position of their metric: the outcomes that came from a server, and when it was asked. The proposals are
     /// kept rather than the values, which would be applied again to the pods that they have added.
     fetched: HashMap<usize, (Instant, Outcome)>,
@@ -162,7 +160,7 @@ impl Autoscalers {
         let (selector, began) = (target.selector(), Instant::now());
         self.rivals.set(key, subject.reference, selector.clone().ok());
         if memory.history.as_ref().is_some_and(|(uid, _)| uid != target.uid()) {
-            (memory.history, memory.rollout, memory.fetched) = Default::default();
+            (memory.history, memory.rollouts, memory.fetched) = Default::default();
         }
         let (_, history) = memory.history.get_or_insert_with(|| {
             let exhausted = decide::exhausted(&subject.status, base::clock::now());
@@ -191,7 +189,7 @@ impl Autoscalers {
         let supplies = join_all(requests).await;
         let has_waited = supplies.iter().any(|supply| matches!(supply, Supply::Fetched(_)));
         let selected = if has_waited { self.selected(&key.namespace, &selector) } else { selected };
-        let pods = selected.iter().map(|pod| Replica::of(pod)).collect::<Result<Vec<Replica>, Error>>()?;
+        let pods = replicas::read(&self.context.store.current(), target.uid(), &selected)?;
         let workload = Workload { spec, current, pods: &pods, now: base::clock::now() };
         let mut outcomes = Vec::new();
         for (index, (metric, supply)) in spec.metrics.iter().zip(supplies).enumerate() {
@@ -210,7 +208,7 @@ impl Autoscalers {
             });
         }
         let (is_rolling, is_new_leader) =
-            (memory.rollout.observe(&pods, workload.now), self.started.elapsed() < WARM_UP);
+            (memory.rollouts.observe(target.uid(), &pods, workload.now), self.started.elapsed() < WARM_UP);
         let evidence = Evidence { spec, current, outcomes: &outcomes, is_rolling, is_new_leader, now: Instant::now() };
         Ok(decide::by_metrics(&evidence, history))
     }

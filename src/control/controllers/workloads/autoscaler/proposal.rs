@@ -46,11 +46,13 @@ pub(super) struct Failure {
     pub message: String,
     /// Whether only the samples of pods are missing, as they are at first on a new leader.
     pub lacks_samples: bool,
+    /// Whether the cause is a pod that only shares the target's labels.
+    pub is_foreign: bool,
 }
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self { message, lacks_samples: false }
+        Self { message, lacks_samples: false, is_foreign: false }
     }
 }
 
@@ -147,7 +149,8 @@ impl Workload<'_> {
         }
         let [mut measured, mut unready, mut missing] = [Sums::default(); 3];
         for pod in active {
-            let requests = if is_relative { pod.request(resource, container)?.into() } else { 0 };
+            let failure = |message| Failure { message, lacks_samples: false, is_foreign: pod.is_foreign };
+            let requests = if is_relative { pod.request(resource, container).map_err(failure)?.into() } else { 0 };
             let idle = Sums { pods: 1, usage: 0, requests };
             match samples.get(&pod.info.name) {
                 _ if pod.info.phase == Phase::Pending => unready = unready.plus(idle),
@@ -162,7 +165,7 @@ impl Workload<'_> {
                  this lasts, check the pods and their nodes",
                 unready.pods, missing.pods
             );
-            return Err(Failure { message, lacks_samples: true });
+            return Err(Failure { message, lacks_samples: true, is_foreign: false });
         }
         if is_relative && measured.requests <= 0 {
             return Err(format!("the requests for {resource} are zero; raise resources.requests.{resource}").into());
@@ -172,6 +175,7 @@ impl Workload<'_> {
         let all = if ratio > 1.0 { measured.plus(missing).plus(unready) } else { measured.plus(missing.busy(goal)) };
         let is_reversed = (all.ratio(goal) > 1.0) != (ratio > 1.0);
         let replicas = if is_reversed { self.current } else { self.resize(all.ratio(goal), all.pods) };
+        let replicas = if ratio < 1.0 && missing.pods > 0 { replicas.min(self.current) } else { replicas };
         let average = measured.average();
         let average =
             if resource == "memory" { Quantity::from_bytes(average / 1000).to_string() } else { text(average) };
@@ -216,15 +220,16 @@ impl Workload<'_> {
     /// The replicas that bring a ratio of usage to target, measured on `pods`, to one.
     ///
     /// A rollout runs more or fewer pods than `current`, and neither is demand: when scaling up, surplus pods do not
-    /// count, and absent ones count as idle. The result never points against the ratio.
+    /// count, and absent ones count as idle. Only the load of foreign pods can point against the ratio.
     fn resize(&self, ratio: f64, pods: i64) -> i64 {
         if self.spec.tolerates(ratio) {
             return self.current;
         }
+        let foreign = self.pods.iter().filter(|pod| pod.is_foreign && pod.info.is_active()).count() as i64;
         if ratio < 1.0 {
-            return whole(ratio * pods as f64).min(self.current);
+            return whole(ratio * pods as f64).min(self.current + foreign);
         }
-        let needed = ratio * pods.min(self.current) as f64;
+        let needed = ratio * pods.min(self.current + foreign) as f64;
         let is_tolerated = pods < self.current && self.spec.tolerates(needed / self.current as f64);
         if is_tolerated { self.current } else { whole(needed).max(self.current) }
     }

@@ -14,8 +14,8 @@ use store::usage::{ContainerUsage, UsageTable};
 
 use super::proposal::{Reading, Sample};
 use super::replicas::Replica;
-use super::servers::Server;
 use super::spec::Source;
+use crate::workloads::scale::servers::Server;
 
 /// Older values of a metrics API are not used. Cloud providers publish some metrics five minutes late.
 const AGE_MAX: SignedDuration = SignedDuration::from_secs(600);

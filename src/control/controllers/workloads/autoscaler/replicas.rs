@@ -7,12 +7,14 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use objects::quantity::Quantity;
+use objects::{Key, Owner, kind};
 use serde::Deserialize;
-use state::Stored;
+use state::{State, Stored};
 
 use crate::Error;
 use crate::framework::reads;
 use crate::pods::{Phase, PodInfo};
+use crate::workloads::deployment::deployment_of;
 
 /// The time after its start in which a pod's CPU usage may still be that of its initialization. Upstream's default.
 pub(super) const INITIALIZATION: SignedDuration = SignedDuration::from_secs(300);
@@ -27,7 +29,43 @@ pub(super) struct Replica {
     pub info: PodInfo,
     /// Identifies its template; empty if its owner has no rollouts.
     pub revision: String,
+    /// The uid of its Deployment, or else of its controller; empty without one.
+    pub workload: Box<str>,
+    /// Whether it only shares the target's labels. Its usage counts, as upstream, but it is not one of the replicas.
+    pub is_foreign: bool,
     pub details: Arc<Details>,
+}
+
+/// Reads the pods that the selector of the target with this uid matches.
+pub(super) fn read(state: &State, target: &str, selected: &[Arc<Stored>]) -> Result<Vec<Replica>, Error> {
+    let mut pods = Vec::with_capacity(selected.len());
+    for stored in selected {
+        let mut pod = Replica::of(stored)?;
+        if let Some(owner) = stored.meta().controller() {
+            pod.workload.clone_from(&deployment_of(state, &stored.key.namespace, owner).unwrap_or(owner).uid);
+            pod.is_foreign = !belongs_to(state, &stored.key.namespace, owner, target);
+        } else {
+            pod.is_foreign = true;
+        }
+        pods.push(pod);
+    }
+    // Operators need not link pods to their custom resource.
+    if pods.iter().all(|pod| pod.is_foreign) {
+        for (pod, stored) in pods.iter_mut().zip(selected) {
+            pod.is_foreign = stored.meta().controller().is_some_and(|owner| &*owner.kind == "Job");
+        }
+    }
+    Ok(pods)
+}
+
+/// Whether the controller of a pod is the target, or a scalable workload that the target controls.
+fn belongs_to(state: &State, namespace: &str, controller: &Owner, target: &str) -> bool {
+    let chain = std::iter::successors(Some(controller), |owner| {
+        let kind = kind::by_kind(&owner.api_version, &owner.kind).filter(|kind| kind.has_scale)?;
+        state.get(&Key::new(kind.resource(), namespace, &owner.name))?.meta().controller()
+    });
+    // At most a ReplicaSet, a Deployment and a custom resource.
+    chain.take(3).any(|owner| *owner.uid == *target)
 }
 
 /// What autoscalers need beyond [`PodInfo`]; kept with each revision of a pod.
@@ -121,7 +159,7 @@ impl Replica {
             }))
         })?;
         let revision = REVISION_LABELS.iter().find_map(|label| stored.meta().label(label)).unwrap_or("").to_owned();
-        Ok(Self { info: PodInfo::of(stored)?, revision, details })
+        Ok(Self { info: PodInfo::of(stored)?, revision, workload: Box::default(), is_foreign: false, details })
     }
 
     /// Whether it runs, is ready and is not being deleted.
@@ -161,7 +199,31 @@ impl Replica {
 
 /// Detects rollouts from the pods alone, so that it works for any kind of target.
 #[derive(Debug, Default)]
-pub(super) struct Rollout {
+pub(super) struct Rollouts {
+    /// By [`Replica::workload`]: a custom resource may have several, each with its own template.
+    workloads: BTreeMap<Box<str>, Rollout>,
+}
+
+impl Rollouts {
+    /// Whether any of the target's own pods are being replaced.
+    pub fn observe(&mut self, target: &str, pods: &[Replica], now: Timestamp) -> bool {
+        let mut groups: BTreeMap<&str, Vec<&Replica>> = BTreeMap::new();
+        for pod in pods.iter().filter(|pod| !pod.is_foreign && !pod.info.is_terminal()) {
+            groups.entry(&pod.workload).or_default().push(pod);
+        }
+        // With `Recreate`, a workload has no pods for a moment.
+        self.workloads.retain(|uid, _| groups.is_empty() || **uid == *target || groups.contains_key(&**uid));
+        let mut is_rolling = false;
+        for (uid, pods) in groups {
+            is_rolling |= self.workloads.entry(uid.into()).or_default().observe(&pods, now);
+        }
+        is_rolling
+    }
+}
+
+/// The rollouts of one workload.
+#[derive(Debug, Default)]
+struct Rollout {
     /// The last revision that all pods had.
     revision: Option<String>,
     is_active: bool,
@@ -170,8 +232,8 @@ pub(super) struct Rollout {
 impl Rollout {
     /// Whether pods are being replaced. A rollout that is paused, partitioned or stuck counts only until its newest pod
     /// is past [`INITIALIZATION`].
-    pub fn observe(&mut self, pods: &[Replica], now: Timestamp) -> bool {
-        let pods = || pods.iter().filter(|pod| !pod.info.is_terminal());
+    fn observe(&mut self, pods: &[&Replica], now: Timestamp) -> bool {
+        let pods = || pods.iter().copied();
         let revisions: BTreeSet<&str> = pods().map(|pod| pod.revision.as_str()).collect();
         let is_mixed = revisions.len() > 1;
         let is_new = |revision: &&str| self.revision.as_deref().is_some_and(|known| known != *revision);

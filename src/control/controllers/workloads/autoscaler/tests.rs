@@ -15,7 +15,7 @@ use super::decide::{self, ABLE, ACTIVE, AT_ZERO, Evidence, LIMITED, Outcome, Ver
 use super::history::{Direction, History};
 use super::proposal::{Failure, Proposal, Reading, Sample, Workload};
 use super::readings;
-use super::replicas::{Replica, Rollout};
+use super::replicas::{Replica, Rollouts};
 use super::spec::Spec;
 
 fn ago(seconds: i64) -> Timestamp {
@@ -227,12 +227,14 @@ fn a_rollout_lasts_until_its_pods_have_settled_or_it_is_stuck() {
             vec![(vec![old(), new(1, "False")], true), (vec![new(10, "True")], true), (vec![new(30, "True")], false)],
         ),
         ("recreate", vec![(vec![old()], false), (vec![], false), (vec![new(1, "False")], true)]),
+        ("foreign pod", vec![(vec![old(), Replica { is_foreign: true, ..new(1, "False") }], false)]),
+        ("two workloads", vec![(vec![old(), Replica { workload: "other".into(), ..new(1, "False") }], false)]),
         ("stuck", vec![(vec![old(), new(299, "False")], true), (vec![old(), new(300, "False")], false)]),
         ("scaled up", vec![(vec![new(100, "True")], false), (vec![new(100, "True"), new(1, "False")], false)]),
     ] {
-        let mut rollout = Rollout::default();
+        let mut rollouts = Rollouts::default();
         for (step, (pods, expected)) in steps.into_iter().enumerate() {
-            assert_eq!(rollout.observe(&pods, ago(0)), expected, "{what}, step {step}");
+            assert_eq!(rollouts.observe("", &pods, ago(0)), expected, "{what}, step {step}");
         }
     }
 }
@@ -285,7 +287,7 @@ fn partial_samples_cause_no_scale_down_during_a_rollout_or_under_a_new_leader() 
         let verdict = judge(Evidence { is_rolling, is_new_leader, ..evidence(&spec, 4, &outcomes, now) });
         assert_eq!(verdict.unwrap().desired, Some(expected));
     }
-    let waiting = [Some(Err(Failure { message: "none".into(), lacks_samples: true }))];
+    let waiting = [Some(Err(Failure { message: "none".into(), lacks_samples: true, is_foreign: false }))];
     assert!(judge(Evidence { is_new_leader: true, ..evidence(&spec, 4, &waiting, now) }).is_none());
     assert_eq!(judge(evidence(&spec, 4, &waiting, now)).unwrap().warnings.len(), 1);
 }

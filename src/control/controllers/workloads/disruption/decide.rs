@@ -4,7 +4,6 @@
 //! pod in the transaction that lowers `disruptionsAllowed`. Pods that other clients list there count as unhealthy for
 //! two minutes, or until they are deleted.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -23,23 +22,22 @@ pub(super) struct BudgetPod {
     pub terminating: bool,
     /// Whether it is ready and not being deleted.
     pub healthy: bool,
-    /// The controller that manages it.
-    pub controller: PodController,
 }
 
-/// The controller of a pod, with the number of pods that it should have.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PodController {
-    /// The pod has no controller.
-    None,
-    /// Its uid and `spec.replicas`.
-    Scaled(Box<str>, i64),
-    /// The resource of a controller without the scale subresource.
-    Unscaled(String),
+/// Whether a budget refers to the replicas of its pods' controllers, rather than to the pods that exist.
+pub(super) fn needs_replicas(spec: &Value) -> bool {
+    !spec["maxUnavailable"].is_null() || spec["minAvailable"].is_string()
 }
 
-/// The status after `old`, of a budget of this generation.
-pub(super) fn status(old: &Value, spec: &Value, generation: i64, pods: &[BudgetPod], now: Timestamp) -> Value {
+/// The status after `old`, of a budget of this generation. `replicas` is read only if it [`needs_replicas`].
+pub(super) fn status(
+    old: &Value,
+    spec: &Value,
+    generation: i64,
+    pods: &[BudgetPod],
+    replicas: Result<i64, String>,
+    now: Timestamp,
+) -> Value {
     let mut status = old.clone();
     if !status.is_object() {
         status = json!({});
@@ -49,7 +47,7 @@ pub(super) fn status(old: &Value, spec: &Value, generation: i64, pods: &[BudgetP
     let healthy = count(pods.iter().filter(|pod| pod.healthy && !is_disrupted(pod)).count());
     status["disruptedPods"] = Value::Object(disrupted);
     status["observedGeneration"] = json!(generation);
-    let (expected, desired) = match expected(spec, pods) {
+    let (expected, desired) = match expected(spec, pods, replicas) {
         Ok(found) => found,
         Err(why) => {
             status["disruptionsAllowed"] = json!(0);
@@ -96,35 +94,20 @@ fn allow(status: &mut Value, allowed: bool, reason: &str, message: &str, now: Ti
 }
 
 /// The number of expected pods, and how many of them must be healthy.
-fn expected(spec: &Value, pods: &[BudgetPod]) -> Result<(i64, i64), String> {
+fn expected(spec: &Value, pods: &[BudgetPod], replicas: Result<i64, String>) -> Result<(i64, i64), String> {
     let (most, least) = (&spec["maxUnavailable"], &spec["minAvailable"]);
     if !most.is_null() {
-        let expected = scale(pods)?;
+        let expected = replicas?;
         return Ok((expected, (expected - share(most, expected)?).max(0)));
     }
     match least.as_i64() {
         Some(number) => Ok((count(pods.len()), number)),
-        None if least.is_null() => Ok((count(pods.len()), 0)),
+        None if least.is_null() => Ok((0, 0)),
         None => {
-            let expected = scale(pods)?;
+            let expected = replicas?;
             Ok((expected, share(least, expected)?))
         }
     }
-}
-
-/// The sum of the replicas of all controllers; pods without a controller do not count.
-fn scale(pods: &[BudgetPod]) -> Result<i64, String> {
-    let mut replicas: BTreeMap<&str, i64> = BTreeMap::new();
-    for pod in pods {
-        match &pod.controller {
-            PodController::None => {}
-            PodController::Scaled(uid, number) => drop(replicas.insert(uid, *number)),
-            PodController::Unscaled(resource) => {
-                return Err(format!("{resource} does not implement the scale subresource"));
-            }
-        }
-    }
-    Ok(replicas.values().fold(0, |sum, number| sum.saturating_add(*number)))
 }
 
 /// A number, or a percentage of `whole`, rounded up.
@@ -152,15 +135,17 @@ mod tests {
             name: place.to_string().into(),
             terminating: false,
             healthy: letter.is_ascii_uppercase(),
-            controller: match letter.to_ascii_lowercase() {
-                'x' => PodController::None,
-                'j' => PodController::Unscaled("jobs.batch".into()),
-                // Two sets: one of four pods, one of ten.
-                'a' => PodController::Scaled("a".into(), 4),
-                _ => PodController::Scaled("b".into(), 10),
-            },
         };
         text.chars().enumerate().map(one).collect()
+    }
+
+    /// `a` and `b` are pods of sets of four and of ten, `j` of a Job, and `x` has no controller.
+    fn replicas(text: &str) -> Result<i64, String> {
+        let has = |letter: char| text.to_lowercase().contains(letter);
+        if has('j') {
+            return Err("jobs.batch does not implement the scale subresource".into());
+        }
+        Ok(4 * i64::from(has('a')) + 10 * i64::from(has('b')))
     }
 
     #[test]
@@ -168,6 +153,7 @@ mod tests {
         // A capital is a healthy pod. Expected, desired, healthy, allowed.
         for (spec, seen, expected) in [
             (json!({}), "", "0 0 0 0"),
+            (json!({}), "AA", "0 0 2 0"),
             (json!({"minAvailable": 2}), "", "0 2 0 0"),
             (json!({"minAvailable": 2}), "AAAa", "4 2 3 1"),
             (json!({"minAvailable": 2}), "AAaa", "4 2 2 0"),
@@ -187,7 +173,7 @@ mod tests {
             (json!({"maxUnavailable": "0%"}), "AAAA", "4 4 4 0"),
             (json!({"maxUnavailable": i64::MAX}), "A", "4 0 1 1"),
         ] {
-            let found = status(&json!({}), &spec, 3, &pods(seen), Timestamp::UNIX_EPOCH);
+            let found = status(&json!({}), &spec, 3, &pods(seen), replicas(seen), Timestamp::UNIX_EPOCH);
             let number = |field: &str| found[field].to_string();
             let shown =
                 ["expectedPods", "desiredHealthy", "currentHealthy", "disruptionsAllowed"].map(number).join(" ");
@@ -206,13 +192,13 @@ mod tests {
             (json!({"minAvailable": "50%"}), "jobs.batch does not implement the scale subresource"),
             (json!({"minAvailable": "many"}), "jobs.batch"),
         ] {
-            let found = status(&old, &spec, 1, &pods("AJ"), Timestamp::UNIX_EPOCH);
+            let found = status(&old, &spec, 1, &pods("AJ"), replicas("AJ"), Timestamp::UNIX_EPOCH);
             let condition = |field: &str| conditions::field(&found, "DisruptionAllowed", field);
             assert_eq!((&found["disruptionsAllowed"], condition("reason")), (&json!(0), "SyncFailed"));
             assert!(condition("message").contains(why), "{found}");
             assert_eq!((&found["currentHealthy"], &found["disruptedPods"]), (&json!(5), &json!({})));
         }
-        let found = status(&old, &json!({"maxUnavailable": "-5%"}), 1, &pods("A"), Timestamp::UNIX_EPOCH);
+        let found = status(&old, &json!({"maxUnavailable": "-5%"}), 1, &pods("A"), Ok(4), Timestamp::UNIX_EPOCH);
         assert_eq!(conditions::field(&found, "DisruptionAllowed", "reason"), "SyncFailed");
     }
 
@@ -227,15 +213,15 @@ mod tests {
         let spec = json!({"minAvailable": 1});
         // Pod 0 was listed just now, pod 1 long ago, and pod 9 does not exist.
         let old = told(&[("0", 1000), ("1", 870), ("9", 1000)]);
-        let found = status(&old, &spec, 1, &pods("AAA"), at(1001));
+        let found = status(&old, &spec, 1, &pods("AAA"), Ok(4), at(1001));
         assert_eq!(found["disruptedPods"], told(&[("0", 1000)])["disruptedPods"]);
         assert_eq!((&found["currentHealthy"], &found["disruptionsAllowed"]), (&json!(2), &json!(1)));
         assert_eq!(next(&found, at(1001)), Some(Duration::from_secs(119)));
-        let found = status(&found, &spec, 1, &pods("AAA"), at(1120));
+        let found = status(&found, &spec, 1, &pods("AAA"), Ok(4), at(1120));
         assert_eq!((&found["disruptedPods"], &found["currentHealthy"]), (&json!({}), &json!(3)));
         assert_eq!(next(&found, at(1120)), None);
         let mut deleted = pods("aAA");
         deleted[0].terminating = true;
-        assert_eq!(status(&old, &spec, 1, &deleted, at(1001))["disruptedPods"], json!({}));
+        assert_eq!(status(&old, &spec, 1, &deleted, Ok(4), at(1001))["disruptedPods"], json!({}));
     }
 }

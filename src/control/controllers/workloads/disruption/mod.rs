@@ -1,52 +1,88 @@
 //! PodDisruptionBudgets: keep `disruptionsAllowed` up to date. The API lowers it with each eviction.
 
 mod decide;
+mod owners;
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::selector::Labels;
-use objects::{Key, Owner, Resource, kind};
+use objects::{Key, Resource, kind};
 use serde_json::Value;
-use state::{Event, State, Stored, Term};
+use state::{Event, Revision, State, Stored, Term};
 
+use crate::extensions::custom_resources::{CustomResources, crds};
 use crate::framework::controller_refs::selector_of;
 use crate::framework::owner_index::changes_spec;
 use crate::framework::runner::{Controller, Requeue, keys_of, versions};
 use crate::framework::selector_index::SelectorIndex;
 use crate::framework::writes::update_status;
 use crate::pods::{PodInfo, changes_replica, pods};
+use crate::workloads::scale::servers::Servers;
 use crate::{Context, Error};
-use decide::{BudgetPod, PodController};
+use decide::BudgetPod;
+use owners::Owners;
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
-/// Controllers of pods with the scale subresource.
+/// The interval at which replicas are read again that depend on another server.
+const POLL: Duration = Duration::from_secs(15);
+/// Built-in controllers of pods with the scale subresource.
 const SCALED: [&str; 4] = ["deployments.apps", "replicasets.apps", "statefulsets.apps", "replicationcontrollers"];
 
 /// The controller.
 pub(crate) struct DisruptionBudgets {
     context: Context,
     selectors: SelectorIndex,
+    servers: Servers,
+    custom_resources: CustomResources,
+    /// The budgets that a change of a CustomResourceDefinition may concern.
+    with_custom_owners: Mutex<BTreeSet<Key>>,
 }
 
 impl DisruptionBudgets {
     pub fn new(context: Context) -> Self {
-        Self { context, selectors: SelectorIndex::new(selector_of) }
+        Self {
+            selectors: SelectorIndex::new(selector_of),
+            servers: Servers::new(Arc::clone(&context.registry.extensions)),
+            custom_resources: CustomResources::default(),
+            with_custom_owners: Mutex::default(),
+            context,
+        }
+    }
+
+    fn with_custom_owners(&self) -> MutexGuard<'_, BTreeSet<Key>> {
+        self.with_custom_owners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let state = self.context.store.current();
+        self.with_custom_owners().remove(key);
         let Some(stored) = state.get(key) else {
             return Ok(Requeue::Never);
         };
         let budget = stored.typed::<Value>()?;
         // A budget selects no pods without a selector, and all with an empty one.
         let selector = Labels::from_value(&budget["spec"]["selector"]).unwrap_or_else(|_| Labels::nothing());
-        let (selected, now) = (read_pods(&state, &key.namespace, &selector)?, base::clock::now());
-        let status = decide::status(&budget["status"], &budget["spec"], stored.meta().generation, &selected, now);
-        let next = decide::next(&status, now);
+        let select = |state: &State| state.select(&pods(), &key.namespace, &selector).cloned().collect::<Vec<_>>();
+        let (mut selected, mut replicas) = (select(&state), Ok(0));
+        let mut owners =
+            Owners { registry: &self.context.registry, servers: &self.servers, state: &state, needs_polling: false };
+        if decide::needs_replicas(&budget["spec"]) {
+            let is_custom = selected.iter().any(|pod| has_custom_owner(pod));
+            self.with_custom_owners().extend(is_custom.then(|| key.clone()));
+            replicas = owners.replicas(&selected).await;
+            if is_custom {
+                // Pods may have failed while a server was asked.
+                selected = select(&self.context.store.current());
+            }
+        }
+        let selected = selected.iter().map(|pod| read_pod(pod)).collect::<Result<Vec<_>, Error>>()?;
+        let (generation, now) = (stored.meta().generation, base::clock::now());
+        let status = decide::status(&budget["status"], &budget["spec"], generation, &selected, replicas, now);
+        let next = decide::next(&status, now).into_iter().chain(owners.needs_polling.then_some(POLL)).min();
         update_status(&self.context.store, stored, &budget, status).await?;
         Ok(next.map_or(Requeue::Never, Requeue::After))
     }
@@ -61,47 +97,14 @@ impl DisruptionBudgets {
     }
 }
 
-/// Reads the pods that a budget selects.
-fn read_pods(state: &State, namespace: &str, selector: &Labels) -> Result<Vec<BudgetPod>, Error> {
-    let mut controllers: HashMap<Option<&str>, PodController> = HashMap::new();
-    let mut selected = Vec::new();
-    for pod in state.select(&pods(), namespace, selector) {
-        let (info, owner) = (PodInfo::of(pod)?, pod.meta().controller().map(|owner| &*owner.uid));
-        let controller = match controllers.get(&owner) {
-            Some(known) => known.clone(),
-            None => pod_controller(state, pod)?,
-        };
-        controllers.entry(owner).or_insert_with(|| controller.clone());
-        let healthy = info.ready_since.is_some() && !info.terminating;
-        selected.push(BudgetPod { name: info.name.into(), terminating: info.terminating, healthy, controller });
-    }
-    Ok(selected)
+fn read_pod(pod: &Stored) -> Result<BudgetPod, Error> {
+    let info = PodInfo::of(pod)?;
+    let healthy = info.ready_since.is_some() && !info.terminating;
+    Ok(BudgetPod { name: info.name.into(), terminating: info.terminating, healthy })
 }
 
-/// The controller of a pod; of one that belongs to a Deployment the Deployment, not its ReplicaSet.
-fn pod_controller(state: &State, pod: &Stored) -> Result<PodController, Error> {
-    let Some(owner) = pod.meta().controller() else {
-        return Ok(PodController::None);
-    };
-    let find = |owner: &Owner| {
-        let kind = kind::by_kind(&owner.api_version, &owner.kind)?;
-        let key = Key::new(kind.resource(), &pod.key.namespace, &owner.name);
-        state.get(&key).filter(|found| found.meta().uid == owner.uid)
-    };
-    let Some(mut found) = find(owner) else {
-        // The pod will be garbage collected.
-        return Ok(PodController::None);
-    };
-    if found.key.resource.as_str() == "replicasets.apps"
-        && let Some(above) = found.meta().controller().and_then(find)
-    {
-        found = above;
-    }
-    if !SCALED.contains(&found.key.resource.as_str()) {
-        return Ok(PodController::Unscaled(found.key.resource.to_string()));
-    }
-    let number = found.typed::<Value>()?["spec"]["replicas"].as_i64().unwrap_or(1);
-    Ok(PodController::Scaled(found.meta().uid.clone(), number))
+fn has_custom_owner(pod: &Stored) -> bool {
+    pod.meta().controller().is_some_and(|owner| kind::by_kind(&owner.api_version, &owner.kind).is_none())
 }
 
 impl Controller for DisruptionBudgets {
@@ -110,7 +113,11 @@ impl Controller for DisruptionBudgets {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        [BUDGETS, "pods"].into_iter().chain(SCALED).map(Resource::from).collect()
+        [BUDGETS, "pods"].into_iter().chain(SCALED).map(Resource::from).chain([crds()]).collect()
+    }
+
+    fn dynamic_resources(&self, state: &State) -> Vec<(Resource, Revision)> {
+        self.custom_resources.watched(state)
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
@@ -130,6 +137,7 @@ impl Controller for DisruptionBudgets {
                 let keys: Vec<Key> = versions(event).flat_map(|pod| self.selectors.selecting(pod)).collect();
                 if keys.is_empty() || changes_replica(event) { keys } else { Vec::new() }
             }
+            _ if key.resource == crds() => self.with_custom_owners().iter().cloned().collect(),
             // Budgets read the replicas and the owner of a controller, not its status.
             _ => {
                 let changes_owner = versions(event).any(|one| one.meta().owners != event.current.meta().owners);
@@ -138,6 +146,11 @@ impl Controller for DisruptionBudgets {
                 if is_relevant { self.budgets_of(state, &event.current) } else { Vec::new() }
             }
         }
+    }
+
+    /// Budgets that wait for a server must not hold up the others.
+    fn concurrency(&self) -> usize {
+        64
     }
 
     fn is_paced(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The target of an autoscaler: any object with a scale subresource, be it built in, custom, or of an aggregated API.
+//! A target: any object with a scale subresource, be it built in, custom, or of an aggregated API.
 
 use std::sync::Arc;
 
@@ -13,25 +13,26 @@ use state::{State, Stored};
 use super::servers::{Server, Servers};
 
 /// Where a target is kept.
-pub(super) enum Place {
+pub(crate) enum Place {
     Stored(Arc<Kind>, Arc<Stored>),
     Aggregated(Server),
 }
 
 /// A target as it was read.
-pub(super) struct Target {
+pub(crate) struct Target {
     pub place: Place,
     /// The path of its Scale, for a target of an aggregated API.
     path: String,
     scale: Value,
 }
 
-fn split(api_version: &str) -> (&str, &str) {
+/// The group and the version.
+pub(crate) fn split(api_version: &str) -> (&str, &str) {
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
 /// A built-in or custom kind. As upstream, any version will do: the best one is that with a scale subresource.
-fn kind_named(registry: &Registry, api_version: &str, name: &str) -> Option<Arc<Kind>> {
+pub(crate) fn kind_named(registry: &Registry, api_version: &str, name: &str) -> Option<Arc<Kind>> {
     let ((group, version), custom) = (split(api_version), registry.custom_kinds.current());
     let built_in = kind::all().iter().filter(|kind| kind.group == group && kind.kind == name).cloned();
     let versions: Vec<Arc<Kind>> = built_in.chain(custom.versions(group, name).cloned()).collect();
@@ -39,7 +40,7 @@ fn kind_named(registry: &Registry, api_version: &str, name: &str) -> Option<Arc<
 }
 
 /// The resource of a kind, as the custom metrics API names it; guessed for kinds of aggregated APIs.
-pub(super) fn resource_of(registry: &Registry, api_version: &str, name: &str) -> String {
+pub(crate) fn resource_of(registry: &Registry, api_version: &str, name: &str) -> String {
     let plural = kind_named(registry, api_version, name)
         .map_or_else(|| format!("{}s", name.to_lowercase()), |kind| kind.plural.clone());
     Resource::new(split(api_version).0, &plural).to_string()

@@ -1,4 +1,4 @@
-//! Requests of autoscalers to aggregated API servers, limited for each server so that a slow one delays no other.
+//! Requests to aggregated API servers, limited for each server so that a slow one delays no other.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -19,7 +19,7 @@ const ERROR_LENGTH_MAX: usize = 500;
 
 /// An aggregated API server, by its APIService.
 #[derive(Debug, Clone)]
-pub(super) struct Server {
+pub(crate) struct Server {
     name: String,
     /// `/apis/GROUP/VERSION`.
     base: String,
@@ -39,7 +39,7 @@ impl Server {
 }
 
 /// Sends the requests.
-pub(super) struct Servers {
+pub(crate) struct Servers {
     extensions: Arc<dyn ExtensionServers>,
     /// By APIService, while it has requests.
     turns: Mutex<HashMap<String, Weak<Semaphore>>>,

@@ -1,0 +1,4 @@
+//! Access to the scale subresource of any object, for autoscalers and disruption budgets.
+
+pub(crate) mod servers;
+pub(crate) mod target;
