@@ -10,7 +10,7 @@ import tempfile
 import threading
 import time
 import urllib.parse
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 Json = dict[str, Any]
@@ -73,6 +73,15 @@ class Api:
         if response.code >= 300:
             raise ApiError(f"{method} {path} failed with {response.code}: {response.body.get('message')}")
         return response.body
+
+    def watch(self, path: str) -> Iterator[Json]:
+        """The events of a collection, beginning with its present objects."""
+        connection = http.client.HTTPSConnection(self._address, timeout=TIMEOUT_SECONDS, context=self._tls)
+        connection.request("GET", f"{path}?watch=1&resourceVersion=0&timeoutSeconds=3600", headers={"Accept": JSON})
+        response = connection.getresponse()
+        if response.status != 200:
+            raise ApiError(f"the watch of {path} failed with {response.status}")
+        return map(json.loads, response)
 
 
 def until(what: str, condition: Callable[[], T | None]) -> T:

@@ -9,6 +9,8 @@ set -euo pipefail
 
 ADDRESS=10.244.0.1
 UNTHROTTLED=(--kube-api-qps 5000 --kube-api-burst 5000)
+# Enabled by default in the API level that Barque serves.
+NEWER_DEFAULTS=(--feature-gates DeploymentReplicaSetTerminatingReplicas=true)
 
 serve() { # PROGRAMS SUITE
   ip link set lo up
@@ -19,6 +21,16 @@ serve() { # PROGRAMS SUITE
     await kubectl get --raw /readyz
     # Logs the score of each node.
     start_scheduler "$1" "${UNTHROTTLED[@]}" --vmodule schedule_one=10
+  elif [ "$2" = controllers ]; then
+    # The address of the suite's metrics server.
+    ip address add 192.0.2.10/32 dev lo
+    # Without Events, a cluster whose controllers have settled writes nothing. The suite binds pods itself.
+    start_api_server "$1" $ADDRESS --enable-aggregator-routing --runtime-config /v1/events=false,events.k8s.io/v1=false \
+      "${NEWER_DEFAULTS[@]}"
+    await kubectl get --raw /readyz
+    start_controllers "$1" "${UNTHROTTLED[@]}" --node-monitor-grace-period 10h --node-startup-grace-period 10h \
+      --horizontal-pod-autoscaler-sync-period 5s "${NEWER_DEFAULTS[@]}"
+    await kubectl get serviceaccount default
   else
     start_api_server "$1" $ADDRESS
     await kubectl get --raw /readyz

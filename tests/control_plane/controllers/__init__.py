@@ -1,0 +1,1 @@
+"""The differential suite of controllers: generated steps, and the settled state after each."""
