@@ -87,5 +87,5 @@ pub fn apply(data: &[u8]) {
 pub fn field_set(data: &[u8]) {
     let Ok(value) = serde_json::from_slice(data) else { return };
     let Ok(set) = FieldSet::decode(&value) else { return };
-    assert_eq!(FieldSet::decode(&set.encode()).expect("its own form"), set);
+    assert_eq!(FieldSet::decode(&set.clone().into_value()).expect("its own form"), set);
 }

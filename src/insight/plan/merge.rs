@@ -46,6 +46,7 @@ pub(crate) fn merge(kind: &Kind, live: &Value, manifest: &Value) -> Result<Value
     }]);
     let mut merged = apply(Some(&base), manifest)?;
     restore_keys(kind, &mut merged);
+    remove_nulled(&mut merged, manifest);
     merged["metadata"]["managedFields"] = live["metadata"]["managedFields"].clone();
     // kubectl replaces this field as a whole, so the defaults of the former strategy go.
     if let Some(strategy) =
@@ -54,6 +55,16 @@ pub(crate) fn merge(kind: &Kind, live: &Value, manifest: &Value) -> Result<Value
         merged["spec"]["strategy"] = strategy.clone();
     }
     Ok(merged)
+}
+
+/// For kubectl a null in a map of strings removes the key, whereas server-side apply makes it an empty string.
+fn remove_nulled(merged: &mut Value, manifest: &Value) {
+    let Value::Object(map) = merged else { return };
+    map.retain(|key, value| {
+        let Some(given) = manifest.get(key) else { return true };
+        remove_nulled(value, given);
+        !given.is_null() || value.as_str() != Some("")
+    });
 }
 
 /// Numbers the repeated keys of [`LENIENT_LISTS`], which server-side apply would refuse.

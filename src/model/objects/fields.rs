@@ -45,6 +45,8 @@ pub struct Field {
     pub map_keys: Vec<&'static str>,
     /// Whether server-side apply owns the struct or map as a whole.
     pub atomic: bool,
+    /// Whether it is owned field by field although its type is atomic elsewhere.
+    pub granular: bool,
     /// How a strategic-merge patch treats the field; `None` replaces lists and merges structs and maps.
     pub patch_strategy: Option<PatchStrategy>,
     /// JSON name of the key by which a strategic-merge patch pairs list elements.
@@ -255,6 +257,7 @@ fn field(columns: &[&'static str]) -> Option<Field> {
         },
         map_keys: keys.split(',').filter(|key| !key.is_empty()).collect(),
         atomic: structure == "atomic",
+        granular: structure == "granular",
         patch_strategy: some(strategy).map(|text| PatchStrategy {
             merge: text.split(',').any(|part| part == "merge"),
             replace: text.split(',').any(|part| part == "replace"),

@@ -3,10 +3,9 @@
 //! A path is a list of steps. Each step is kept as FieldsV1 spells it: `f:NAME` (a field), `k:{…}` (a list element by
 //! its keys), `v:…` (an element of a set by its value), `i:N` (a list element by its position). The format is
 //! upstream's (`structured-merge-diff/fieldpath`).
-
-pub(crate) mod encoded;
-
-use std::collections::{BTreeMap, BTreeSet};
+//!
+//! A set is kept in that format, so a write visits only the paths that it changes. An empty object under a step is a
+//! member without paths below it; a member with paths below it has the key `.`.
 
 use serde_json::{Map, Value};
 
@@ -36,197 +35,156 @@ pub fn value_step(value: &Value) -> Step {
     format!("v:{value}")
 }
 
+/// The key that marks a node with children as a member.
+const MEMBER: &str = ".";
+
+type Tree = Map<String, Value>;
+
 /// A set of field paths: a tree in which a node may be a member itself, have members below it, or both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FieldSet {
-    members: BTreeSet<Step>,
-    children: BTreeMap<Step, FieldSet>,
-}
+pub struct FieldSet(Tree);
 
-impl FieldSet {
-    /// Whether no path is in the set.
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty() && self.children.values().all(FieldSet::is_empty)
+/// A node of a [`FieldSet`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Node<'a>(&'a Tree);
+
+impl<'a> Node<'a> {
+    /// Whether the path to this node is in the set. Meaningless for the root.
+    pub(crate) fn is_member(self) -> bool {
+        self.0.is_empty() || self.0.contains_key(MEMBER)
     }
 
-    /// How many paths are in the set.
-    pub fn len(&self) -> usize {
-        self.members.len() + self.children.values().map(FieldSet::len).sum::<usize>()
+    pub(crate) fn child(self, step: &str) -> Option<Self> {
+        self.0.get(step)?.as_object().map(Self)
     }
 
-    /// Adds one path; the empty path is nothing.
-    pub fn insert(&mut self, path: &[Step]) {
-        match path {
-            [] => {}
-            [last] => {
-                self.members.insert(last.clone());
-            }
-            [first, rest @ ..] => self.children.entry(first.clone()).or_default().insert(rest),
-        }
+    pub(crate) fn children(self) -> impl Iterator<Item = (&'a Step, Self)> {
+        let children = self.0.iter().filter(|(step, _)| *step != MEMBER);
+        children.filter_map(|(step, below)| Some((step, Self(below.as_object()?))))
     }
 
-    /// Whether exactly this path is in the set.
-    pub fn has(&self, path: &[Step]) -> bool {
-        match path {
-            [] => false,
-            [last] => self.has_member(last),
-            [first, rest @ ..] => self.children.get(first).is_some_and(|child| child.has(rest)),
-        }
-    }
-
-    /// Whether the path of this one step is in the set.
-    pub fn has_member(&self, step: &str) -> bool {
-        self.members.contains(step)
-    }
-
-    /// The paths below a step, without it.
-    pub fn below(&self, step: &str) -> Option<&FieldSet> {
-        self.children.get(step).filter(|child| !child.is_empty())
-    }
-
-    /// Steps that are members themselves.
-    pub fn members(&self) -> impl Iterator<Item = &Step> {
-        self.members.iter()
-    }
-
-    /// Steps with members below them.
-    pub fn children(&self) -> impl Iterator<Item = (&Step, &FieldSet)> {
-        self.children.iter()
-    }
-
-    /// Adds a step: whether it is a member, and the paths below it.
-    pub(crate) fn put(&mut self, step: &str, member: bool, below: FieldSet) {
-        if member {
-            self.members.insert(step.to_owned());
-        }
-        if !below.is_empty() {
-            self.children.insert(step.to_owned(), below);
-        }
-    }
-
-    /// Paths in either set.
-    pub fn union(&self, other: &FieldSet) -> FieldSet {
-        let mut all = self.clone();
-        all.extend(other);
-        all
-    }
-
-    /// Adds all paths of another set.
-    pub fn extend(&mut self, other: &FieldSet) {
-        self.members.extend(other.members.iter().cloned());
-        for (step, child) in &other.children {
-            self.children.entry(step.clone()).or_default().extend(child);
-        }
-    }
-
-    /// Paths in both sets.
-    pub fn intersection(&self, other: &FieldSet) -> FieldSet {
-        let mut common = FieldSet {
-            members: self.members.intersection(&other.members).cloned().collect(),
-            children: BTreeMap::new(),
-        };
-        for (step, child) in &self.children {
-            if let Some(others) = other.children.get(step) {
-                common.put(step, false, child.intersection(others));
+    fn intersection(self, other: Self) -> FieldSet {
+        let mut common = FieldSet::default();
+        for (step, child) in self.children() {
+            if let Some(other) = other.child(step) {
+                common.put(step.clone(), child.is_member() && other.is_member(), child.intersection(other));
             }
         }
         common
     }
 
-    /// Paths in this set but not in the other; a path does not take the paths below it along.
-    pub fn difference(&self, other: &FieldSet) -> FieldSet {
-        let mut rest =
-            FieldSet { members: self.members.difference(&other.members).cloned().collect(), children: BTreeMap::new() };
-        for (step, child) in &self.children {
-            let left = match other.children.get(step) {
-                Some(others) => child.difference(others),
-                None => child.clone(),
-            };
-            rest.put(step, false, left);
+    fn walk(self, prefix: &mut Vec<Step>, paths: &mut Vec<Vec<Step>>) {
+        for (step, _) in self.children().filter(|(_, child)| child.is_member()) {
+            paths.push(prefix.iter().chain([step]).cloned().collect());
         }
-        rest
-    }
-
-    /// Removes the paths of another set, as [`Self::difference`] does in a copy.
-    pub(crate) fn subtract(&mut self, other: &FieldSet) {
-        // Walks this set, so that many small entries cost little against one large change.
-        if !other.members.is_empty() {
-            self.members.retain(|step| !other.members.contains(step));
-        }
-        if !other.children.is_empty() {
-            self.children.retain(|step, child| {
-                let Some(others) = other.children.get(step) else { return true };
-                child.subtract(others);
-                !child.is_empty()
-            });
-        }
-    }
-
-    /// Removes one path; the paths below it stay.
-    pub fn remove(&mut self, path: &[&str]) {
-        match path {
-            [] => {}
-            [last] => {
-                self.members.remove(*last);
-            }
-            [first, rest @ ..] => {
-                if let Some(child) = self.children.get_mut(*first) {
-                    child.remove(rest);
-                    if child.is_empty() {
-                        self.children.remove(*first);
-                    }
-                }
-            }
-        }
-    }
-
-    /// The set without one top-level field and all paths below it.
-    pub fn without(mut self, step: &str) -> FieldSet {
-        self.members.remove(step);
-        self.children.remove(step);
-        self
-    }
-
-    /// All paths as lists of steps, parents before children.
-    pub fn paths(&self) -> Vec<Vec<Step>> {
-        let mut paths = Vec::new();
-        self.walk(&mut Vec::new(), &mut paths);
-        paths
-    }
-
-    fn walk(&self, prefix: &mut Vec<Step>, paths: &mut Vec<Vec<Step>>) {
-        for step in &self.members {
-            let mut path = prefix.clone();
-            path.push(step.clone());
-            paths.push(path);
-        }
-        for (step, child) in &self.children {
+        for (step, child) in self.children() {
             prefix.push(step.clone());
             child.walk(prefix, paths);
             prefix.pop();
         }
     }
+}
 
-    /// The FieldsV1 object.
-    pub fn encode(&self) -> Value {
-        let mut map = Map::new();
-        for step in &self.members {
-            map.insert(step.clone(), Value::Object(Map::new()));
+impl FieldSet {
+    /// The set of one path; empty for the empty path.
+    pub fn of(path: &[Step]) -> Self {
+        let mut set = Self::default();
+        if let [first, rest @ ..] = path {
+            set.put(first.clone(), rest.is_empty(), Self::of(rest));
         }
-        for (step, child) in &self.children {
-            if child.is_empty() {
-                continue;
-            }
-            let mut below = child.encode();
-            if let (true, Some(below)) = (self.members.contains(step), below.as_object_mut()) {
-                below.insert(".".into(), Value::Object(Map::new()));
-            }
-            map.insert(step.clone(), below);
-        }
-        Value::Object(map)
+        set
     }
 
-    /// Decodes a FieldsV1 object.
+    pub(crate) fn root(&self) -> Node<'_> {
+        Node(&self.0)
+    }
+
+    /// Whether no path is in the set.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds one path.
+    pub fn insert(&mut self, path: &[Step]) {
+        self.extend(Self::of(path));
+    }
+
+    /// Whether exactly this path is in the set.
+    pub fn has(&self, path: &[Step]) -> bool {
+        !path.is_empty()
+            && path.iter().try_fold(self.root(), |node, step| node.child(step)).is_some_and(Node::is_member)
+    }
+
+    /// Sets a step: whether it is a member, and the paths below it. With neither, the set is unchanged.
+    pub(crate) fn put(&mut self, step: Step, is_member: bool, mut below: Self) {
+        if is_member && !below.is_empty() {
+            mark_member(&mut below.0);
+        }
+        if is_member || !below.is_empty() {
+            self.0.insert(step, below.into_value());
+        }
+    }
+
+    /// Paths in either set.
+    pub fn union(mut self, other: Self) -> Self {
+        self.extend(other);
+        self
+    }
+
+    /// Adds all paths of another set.
+    pub fn extend(&mut self, other: Self) {
+        extend(&mut self.0, other.0);
+    }
+
+    /// Paths in both sets.
+    pub fn intersection(&self, other: &Self) -> Self {
+        self.root().intersection(other.root())
+    }
+
+    /// Paths in this set but not in the other; a path does not take the paths below it along.
+    pub fn difference(&self, other: &Self) -> Self {
+        let mut rest = self.clone();
+        rest.subtract(other);
+        rest
+    }
+
+    /// Removes the paths of another set, as [`Self::difference`] does in a copy.
+    pub(crate) fn subtract(&mut self, other: &Self) {
+        subtract(&mut self.0, &other.0);
+    }
+
+    /// Removes a top-level step with all paths below it, and returns them as a set.
+    pub(crate) fn split_off(&mut self, step: &str) -> Self {
+        Self(self.0.remove_entry(step).into_iter().collect())
+    }
+
+    /// Removes the path of a top-level step, and those fields below it whose names match, with all their paths.
+    pub(crate) fn remove_with_fields(&mut self, step: &str, matches: impl Fn(&str) -> bool) {
+        let Some(Value::Object(below)) = self.0.get_mut(step) else { return };
+        below.retain(|step, _| step.strip_prefix("f:").is_some_and(|name| !matches(name)));
+        if below.is_empty() {
+            self.0.remove(step);
+        }
+    }
+
+    /// All paths as lists of steps, parents before children.
+    pub fn paths(&self) -> Vec<Vec<Step>> {
+        let mut paths = Vec::new();
+        self.root().walk(&mut Vec::new(), &mut paths);
+        paths
+    }
+
+    /// The FieldsV1 object.
+    pub fn into_value(self) -> Value {
+        Value::Object(self.0)
+    }
+
+    /// The reverse of [`Self::into_value`], for a stored set: it was normalized when it was written.
+    pub(crate) fn from_stored(value: Value) -> Option<Self> {
+        if let Value::Object(tree) = value { Some(Self(tree)) } else { None }
+    }
+
+    /// Decodes and normalizes a FieldsV1 object.
     ///
     /// # Errors
     /// A message for a value that is no such object: a value of another type, a step without a colon, or a key that is
@@ -234,6 +192,53 @@ impl FieldSet {
     pub fn decode(value: &Value) -> Result<FieldSet, String> {
         decode(value, 0)
     }
+}
+
+fn mark_member(node: &mut Tree) {
+    node.insert(MEMBER.into(), Value::Object(Map::new()));
+}
+
+fn extend(tree: &mut Tree, other: Tree) {
+    for (step, added) in other {
+        match (tree.get_mut(&step), added) {
+            (Some(Value::Object(node)), Value::Object(added)) => {
+                if node.is_empty() != added.is_empty() {
+                    mark_member(node);
+                }
+                extend(node, added);
+            }
+            (_, added) => drop(tree.insert(step, added)),
+        }
+    }
+}
+
+/// Walks the smaller of the two: there may be many small entries and a large change, or the reverse.
+fn subtract(tree: &mut Tree, other: &Tree) {
+    if tree.len() <= other.len() {
+        return tree.retain(|step, node| other.get(step).is_none_or(|other| subtract_node(node, other)));
+    }
+    for (step, other) in other {
+        if tree.get_mut(step).is_some_and(|node| !subtract_node(node, other)) {
+            tree.remove(step);
+        }
+    }
+}
+
+/// Returns whether anything remains of the node.
+fn subtract_node(node: &mut Value, other: &Value) -> bool {
+    let (Value::Object(node), Value::Object(other)) = (node, other) else { return false };
+    if node.is_empty() {
+        return !Node(other).is_member();
+    }
+    if other.is_empty() {
+        node.remove(MEMBER);
+    }
+    subtract(node, other);
+    let remains = !node.is_empty();
+    if node.len() == 1 {
+        node.remove(MEMBER);
+    }
+    remains
 }
 
 fn decode(value: &Value, depth: usize) -> Result<FieldSet, String> {
@@ -245,20 +250,13 @@ fn decode(value: &Value, depth: usize) -> Result<FieldSet, String> {
     };
     let mut set = FieldSet::default();
     for (text, below) in map {
-        if text == "." {
+        if text == MEMBER {
             // Membership of the node itself, which its parent records.
             continue;
         }
         let Some(step) = step(text)? else { continue };
         let child = decode(below, depth + 1)?;
-        if child.is_empty() {
-            set.members.insert(step);
-            continue;
-        }
-        if below.get(".").is_some() {
-            set.members.insert(step.clone());
-        }
-        set.children.insert(step, child);
+        set.put(step, child.is_empty() || below.get(MEMBER).is_some(), child);
     }
     Ok(set)
 }
@@ -374,11 +372,11 @@ mod tests {
             json!({"f:items": {"i:0": {}}}),
         ] {
             let set = FieldSet::decode(&value).unwrap();
-            assert_eq!(set.encode(), value);
+            assert_eq!(set.into_value(), value);
         }
         // Steps of kinds that only a later version knows vanish; keys come into one spelling.
         let set = FieldSet::decode(&json!({"z:new": {}, "k:{\"b\": 1, \"a\": 2}": {}})).unwrap();
-        assert_eq!(set.encode(), json!({"k:{\"a\":2,\"b\":1}": {}}));
+        assert_eq!(set.into_value(), json!({"k:{\"a\":2,\"b\":1}": {}}));
     }
 
     #[test]
@@ -398,48 +396,29 @@ mod tests {
     }
 
     #[test]
-    fn subtracting_in_place_equals_the_difference() {
+    fn set_operations_equal_those_on_plain_sets_of_paths() {
+        type Paths = std::collections::BTreeSet<Vec<Step>>;
         let mut random = StdRng::seed_from_u64(2);
         let mut some = || {
-            let mut set = FieldSet::default();
+            let (mut set, mut paths) = (FieldSet::default(), Paths::new());
             for _ in 0..random.random_range(0..10) {
                 let length = random.random_range(1..4);
-                set.insert(&(0..length).map(|_| field_step(pick(&mut random, &["a", "b"]))).collect::<Vec<_>>());
+                let path: Vec<Step> = (0..length).map(|_| field_step(pick(&mut random, &["a", "b"]))).collect();
+                set.insert(&path);
+                paths.insert(path);
             }
-            set
+            (set, paths)
         };
-        for _ in 0..500 {
-            let (mut set, other) = (some(), some());
-            let expected = set.difference(&other);
-            set.subtract(&other);
-            assert_eq!(set, expected);
+        for _ in 0..2_000 {
+            let ((a, of_a), (b, of_b)) = (some(), some());
+            assert!(of_b.iter().all(|path| a.has(path) == of_a.contains(path)));
+            for (set, expected) in
+                [(a.difference(&b), &of_a - &of_b), (a.intersection(&b), &of_a & &of_b), (a.union(b), &of_a | &of_b)]
+            {
+                assert_eq!(Paths::from_iter(set.paths()), expected);
+                assert_eq!(FieldSet::decode(&set.clone().into_value()), Ok(set), "not normalized");
+            }
         }
-    }
-
-    #[test]
-    fn union_intersection_and_difference_are_correct() {
-        let set = |value: Value| FieldSet::decode(&value).unwrap();
-        let a = set(json!({"f:a": {".": {}, "f:x": {}}, "f:b": {}}));
-        let b = set(json!({"f:a": {"f:x": {}, "f:y": {}}}));
-        assert_eq!(a.union(&b).encode(), json!({"f:a": {".": {}, "f:x": {}, "f:y": {}}, "f:b": {}}));
-        assert_eq!(a.intersection(&b).encode(), json!({"f:a": {"f:x": {}}}));
-        assert_eq!(a.difference(&b).encode(), json!({"f:a": {}, "f:b": {}}));
-        assert_eq!(b.difference(&a).encode(), json!({"f:a": {"f:y": {}}}));
-        // A parent does not take its children along.
-        assert_eq!(b.difference(&set(json!({"f:a": {}}))), b);
-        assert_eq!(a.len(), 3);
-        assert!(a.has(&["f:a".into(), "f:x".into()]));
-        assert!(!b.has(&["f:a".into()]));
-        assert!(b.clone().without("f:a").is_empty());
-        let without = |path: &[&str]| {
-            let mut left = a.clone();
-            left.remove(path);
-            left
-        };
-        assert_eq!(without(&["f:a"]), set(json!({"f:a": {"f:x": {}}, "f:b": {}})), "nor here");
-        assert_eq!(without(&["f:a", "f:x"]), set(json!({"f:a": {}, "f:b": {}})));
-        assert_eq!(without(&["f:b", "f:x"]), a);
-        assert!(FieldSet::default().is_empty());
     }
 
     #[test]

@@ -5,15 +5,22 @@
 //! tracked again until something is applied to it. Entries of all served versions are read with one schema. Server-side
 //! apply itself is in `patch`.
 
-mod in_place;
+mod entry;
+pub(crate) mod untracked;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use crate::fields_v1::{FieldSet, encoded};
-use crate::patch::{Diff, Schema, compare, empty_object, overlay};
+pub(crate) use entry::Entry;
+
+use crate::fields_v1::FieldSet;
+use crate::patch::{Diff, Schema, collapse_atomic, compare, empty_object, field_set};
+use crate::values::ensure_map;
 use crate::{Cause, Kind, Status};
+
+/// Longest name of a subresource in an entry, in bytes; upstream's limit.
+const SUBRESOURCE_BYTES_MAX: usize = 256;
 
 /// Longest manager name, in bytes; upstream's limit.
 pub const MANAGER_BYTES_MAX: usize = 128;
@@ -24,60 +31,179 @@ pub const UPDATE_ENTRIES_MAX: usize = 10;
 /// Manager of the merged entries.
 const ANCIENT_CHANGES: &str = "ancient-changes";
 
-/// One entry: the fields that one manager set by one operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) manager: String,
-    /// Operation Apply, else Update.
-    pub(crate) applied: bool,
-    pub(crate) api_version: String,
-    /// RFC 3339, to the second.
-    pub(crate) time: Option<String>,
-    /// Empty for the main resource.
-    pub(crate) subresource: String,
-    pub(crate) fields: FieldSet,
+/// A field manager, and how it writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Manager<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Whether its operation is Apply instead of Update.
+    pub applies: bool,
+    /// The subresource, without a slash.
+    pub subresource: Option<&'a str>,
 }
 
-impl Entry {
-    /// Whether both are of the same manager: one that applies has one entry for all versions, one that updates has one
-    /// for each.
-    pub(crate) fn is_same_manager(&self, other: &Entry) -> bool {
-        self.identity() == other.identity()
+impl<'a> Manager<'a> {
+    /// Upstream's manager for what the API server itself writes.
+    pub const API_SERVER: Self = Self::updating("kube-apiserver");
+    /// Upstream's manager for most controllers.
+    pub const CONTROLLERS: Self = Self::updating("kube-controller-manager");
+    /// Upstream's manager for the scheduler.
+    pub const SCHEDULER: Self = Self::updating("kube-scheduler");
+    /// Upstream's manager for nodes.
+    pub const KUBELET: Self = Self::updating("kubelet");
+
+    /// One that creates, updates or patches the main resource.
+    pub const fn updating(name: &'a str) -> Self {
+        Self { name, applies: false, subresource: None }
     }
 
-    fn identity(&self) -> Identity<'_> {
-        identity(&self.manager, self.applied, &self.subresource, &self.api_version)
+    /// One that applies to the main resource.
+    pub const fn applying(name: &'a str) -> Self {
+        Self { name, applies: true, subresource: None }
     }
 
-    /// As conflicts name the manager: `"kubectl-client-side-apply" using apps/v1`.
-    pub(crate) fn shown(&self) -> String {
-        let mut text = format!("{:?}", self.manager);
-        if !self.subresource.is_empty() {
-            text.push_str(&format!(" with subresource {:?}", self.subresource));
+    /// The same manager, writing to a subresource.
+    pub const fn through(self, subresource: &'a str) -> Self {
+        Self { subresource: Some(subresource), ..self }
+    }
+}
+
+/// The managed fields of an object, apart from it.
+#[derive(Debug, Default)]
+pub struct ManagedFields {
+    pub(crate) entries: Vec<Entry>,
+}
+
+impl ManagedFields {
+    /// Takes them out of a stored object.
+    pub fn take(object: &mut Value) -> Self {
+        Self::from_stored(remove(object).unwrap_or_default())
+    }
+
+    /// Copies those of a stored object.
+    pub(crate) fn of(object: &Value) -> Self {
+        Self::from_stored(object["metadata"]["managedFields"].clone())
+    }
+
+    /// Unreadable entries count as none, so that no object gets stuck.
+    fn from_stored(list: Value) -> Self {
+        Self::decode(list, FieldSet::from_stored).unwrap_or_default()
+    }
+
+    /// Checks and normalizes a client's entries. Of several of one manager, the last counts.
+    pub(crate) fn from_request(list: Value) -> Option<Self> {
+        let mut managed = Self::decode(list, |fields| FieldSet::decode(&fields).ok())?;
+        let mut seen = HashSet::new();
+        let mut is_last: Vec<bool> = managed.entries.iter().rev().map(|entry| seen.insert(entry.identity())).collect();
+        managed.entries.retain(|_| is_last.pop() == Some(true));
+        Some(managed)
+    }
+
+    fn decode(list: Value, read_fields: fn(Value) -> Option<FieldSet>) -> Option<Self> {
+        let Value::Array(list) = list else { return None };
+        Some(Self { entries: list.into_iter().map(|entry| Entry::decode(entry, read_fields)).collect::<Option<_>>()? })
+    }
+
+    /// Writes them into an object that has none.
+    pub fn put(mut self, object: &mut Value) {
+        self.entries.retain(|entry| !entry.fields.is_empty());
+        if !self.entries.is_empty() {
+            self.entries.sort_by(|a, b| a.order().cmp(&b.order()));
+            let list = self.entries.into_iter().map(Entry::encode).collect();
+            ensure_map(object, "metadata").insert("managedFields".into(), list);
         }
-        if !self.applied {
-            text.push_str(&format!(" using {}", self.api_version));
+    }
+
+    /// Records a write from `old` (`None` for a creation) to `new`, both in canonical form. `now` is RFC 3339.
+    pub(crate) fn record(&mut self, kind: &Kind, old: Option<&Value>, new: &Value, manager: Manager<'_>, now: &str) {
+        let schema = Schema::for_tracking(kind);
+        let diff = match old {
+            Some(_) if self.entries.is_empty() => return,
+            Some(old) => compare(schema, old, new),
+            None => compare(schema, &empty_object(schema, new), new),
+        };
+        self.reconcile(kind);
+        self.transfer(kind, diff, manager, now);
+    }
+
+    /// Records an edit by the control plane, for which upstream would make two requests: one by `status` for the status,
+    /// and one by `main` for the rest. Both objects are in canonical form.
+    pub fn record_edit(&mut self, kind: &Kind, old: &Value, new: &Value, [main, status]: [Manager<'_>; 2], now: &str) {
+        if self.entries.is_empty() {
+            return;
         }
-        text
+        let schema = Schema::for_tracking(kind);
+        let mut rest = compare(schema, old, new);
+        let of_status =
+            Diff { changed: rest.changed.split_off("f:status"), removed: rest.removed.split_off("f:status") };
+        for (mut diff, manager) in [(rest, main), (of_status, status)] {
+            if manager.applies {
+                // An apply does not own the structs and lists that contain its fields.
+                diff.changed = diff.changed.intersection(&field_set(schema, new));
+            }
+            self.transfer(kind, diff, manager, now);
+        }
+    }
+
+    /// Makes a manager the only owner of the changed fields.
+    fn transfer(&mut self, kind: &Kind, mut diff: Diff, manager: Manager<'_>, now: &str) {
+        retain_ownable(kind, manager.subresource, &mut diff.changed);
+        retain_ownable(kind, manager.subresource, &mut diff.removed);
+        self.release(&diff);
+        if !diff.changed.is_empty() {
+            let mine = Entry::new(kind, manager, now, diff.changed);
+            match self.entries.iter_mut().find(|entry| entry.identity() == mine.identity()) {
+                Some(entry) => {
+                    entry.fields.extend(mine.fields);
+                    entry.time = mine.time;
+                }
+                None => self.entries.push(mine),
+            }
+        }
+        fold_oldest(&mut self.entries);
+    }
+
+    /// Removes changed and deleted fields from all entries.
+    pub(crate) fn release(&mut self, diff: &Diff) {
+        self.entries.retain_mut(|entry| {
+            entry.fields.subtract(&diff.changed);
+            entry.fields.subtract(&diff.removed);
+            !entry.fields.is_empty()
+        });
+    }
+
+    /// Adapts the entries to a schema that may have changed, as that of a CRD can. Releases up to 0.3.0 also treated
+    /// some atomic structs of admission policies as granular.
+    pub(crate) fn reconcile(&mut self, kind: &Kind) {
+        if kind.custom.is_none() && kind.group != "admissionregistration.k8s.io" {
+            return;
+        }
+        let version = kind.api_version();
+        for entry in self.entries.iter_mut().filter(|entry| entry.api_version == version) {
+            collapse_atomic(Schema::for_tracking(kind), &mut entry.fields);
+        }
+    }
+
+    fn validate(&self, kind: &Kind, object: &Value) -> Result<(), Status> {
+        let cause = self.entries.iter().enumerate().find_map(|(at, entry)| {
+            let field = |name: &str| format!("metadata.managedFields[{at}].{name}");
+            validate_manager(&field("manager"), &entry.manager)
+                .or_else(|| too_long(&field("subresource"), &entry.subresource, SUBRESOURCE_BYTES_MAX))
+        });
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        cause.map_or(Ok(()), |cause| Err(Status::invalid(&kind.group, &kind.kind, name, vec![cause])))
     }
 }
 
-/// What distinguishes entries: manager, operation, subresource and, for updates, the API version.
-type Identity<'a> = (&'a str, bool, &'a str, &'a str);
-
-fn identity<'a>(manager: &'a str, applied: bool, subresource: &'a str, api_version: &'a str) -> Identity<'a> {
-    (manager, applied, subresource, if applied { "" } else { api_version })
-}
-
-/// Records in `new.metadata.managedFields` what `manager` did: `old` is the object as it was (`None` for a creation),
-/// `new` the object as it will be, in canonical form. `now` is RFC 3339. A `subresource` is named without a slash.
+/// Records in `new.metadata.managedFields` what the request of `manager` did: `old` is the object as it was (`None` for a
+/// creation), `new` the object as it will be, both in canonical form. `now` is RFC 3339.
 ///
 /// Entries in the request replace those of `old` (a client may hand over fields, as kubectl does when it migrates to
-/// server-side apply). An empty list, or one empty entry, resets the managed fields. Requests to a subresource cannot
-/// do either. Without a change nothing is recorded, and no time is updated.
+/// server-side apply), unless one of them is incomplete or unreadable. An empty list, or one empty entry, resets the
+/// managed fields. Requests to a subresource cannot do either. Without a change nothing is recorded.
 ///
 /// # Errors
-/// 422 when the request carries entries that cannot be read.
+/// 422 when an entry of the request has an invalid name of a manager or subresource.
 pub fn update(
     kind: &Kind,
     old: Option<&Value>,
@@ -86,97 +212,50 @@ pub fn update(
     now: &str,
     subresource: Option<&str>,
 ) -> Result<(), Status> {
-    let given = take(new);
     let stored = old.map_or(&Value::Null, |old| &old["metadata"]["managedFields"]);
-    let is_unchanged = given.as_ref() == Some(stored);
-    let keeps_stored = is_unchanged || given.is_none() || subresource.is_some();
-    let stored = stored.as_array().filter(|list| keeps_stored && !now.is_empty() && in_place::is_possible(list));
-    let (Some(stored), Some(schema)) = (stored, Schema::of_kind(kind)) else {
-        return update_decoded(kind, old, new, given, manager, now, subresource);
-    };
-    let mut list = match given {
-        Some(Value::Array(list)) if is_unchanged => list,
-        _ => stored.clone(),
-    };
-    let diff = changes(schema, old, new);
-    in_place::release(&mut list, &diff);
-    if let Some(mine) = entry_of(kind, diff, manager, now, subresource) {
-        in_place::take_over(&mut list, mine);
-    }
-    in_place::put(new, list);
-    Ok(())
-}
-
-/// As [`update`], for any entries. `given` are those that were taken out of `new`.
-fn update_decoded(
-    kind: &Kind,
-    old: Option<&Value>,
-    new: &mut Value,
-    given: Option<Value>,
-    manager: &str,
-    now: &str,
-    subresource: Option<&str>,
-) -> Result<(), Status> {
-    let stored = old.map(|old| &old["metadata"]["managedFields"]).unwrap_or(&Value::Null);
-    let given = if subresource.is_some() { None } else { given };
-    let mut entries = match given.as_ref() {
-        Some(given) if is_reset(given) => Vec::new(),
-        Some(given) => {
-            let entries = decode(given).map_err(|(path, error)| refused(kind, new, &path, &error))?;
-            if entries.is_empty() { decode_stored(stored) } else { entries }
+    let given = match remove(new) {
+        Some(list) if list == *stored => Some(ManagedFields::from_stored(list)),
+        Some(_) if subresource.is_some() => None,
+        Some(list) if is_reset(&list) => Some(ManagedFields::default()),
+        Some(list) => {
+            ManagedFields::from_request(list).map(|given| given.validate(kind, new).map(|()| given)).transpose()?
         }
-        None => decode_stored(stored),
+        None => None,
     };
-    if entries.is_empty() && old.is_some() {
-        return Ok(());
-    }
-    let Some(schema) = Schema::of_kind(kind) else { return Ok(()) };
-    let diff = changes(schema, old, new);
-    release(&mut entries, &diff);
-    if let Some(mine) = entry_of(kind, diff, manager, now, subresource) {
-        take_over(&mut entries, mine);
-    }
-    fold_oldest(&mut entries);
-    put(new, entries);
+    let mut managed = given.unwrap_or_else(|| ManagedFields::from_stored(stored.clone()));
+    managed.record(kind, old, new, Manager { subresource, ..Manager::updating(manager) }, now);
+    managed.put(new);
     Ok(())
 }
 
-/// The entry with the fields that a write takes ownership of; `None` when there are none.
-fn entry_of(kind: &Kind, diff: Diff, manager: &str, now: &str, subresource: Option<&str>) -> Option<Entry> {
-    let mut changed = diff.added;
-    changed.extend(&diff.modified);
-    let fields = strip(without_ignored(kind, subresource, changed));
-    (!fields.is_empty()).then(|| Entry {
-        manager: manager.to_owned(),
-        applied: false,
-        api_version: kind.api_version(),
-        time: Some(now.to_owned()),
-        subresource: subresource.unwrap_or_default().to_owned(),
-        fields,
+/// As [`update`], for a write of the control plane. `new` still has the entries of `old`.
+pub fn track(kind: &Kind, old: Option<&Value>, new: &mut Value, manager: Manager<'_>, now: &str) {
+    let mut managed = ManagedFields::take(new);
+    managed.record(kind, old, new, manager, now);
+    managed.put(new);
+}
+
+/// Rewrites a reset by an empty list, which the canonical form would drop, as a reset by an empty entry. Upstream ignores
+/// the empty list in custom resources.
+pub fn preserve_reset(kind: &Kind, object: &mut Value) {
+    let list = object.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields")?.as_array_mut());
+    if let Some(list) = list.filter(|list| list.is_empty() && kind.custom.is_none()) {
+        list.push(serde_json::json!({}));
+    }
+}
+
+/// What is wrong with the name of a manager in `field`.
+pub fn validate_manager(field: &str, name: &str) -> Option<Cause> {
+    let unprintable = || crate::validation::invalid(field, &name.into(), "should only contain printable characters");
+    too_long(field, name, MANAGER_BYTES_MAX).or_else(|| name.chars().any(char::is_control).then(unprintable))
+}
+
+fn too_long(field: &str, text: &str, max: usize) -> Option<Cause> {
+    (text.len() > max).then(|| Cause {
+        reason: "FieldValueTooLong".into(),
+        message: format!("Too long: may not be more than {max} bytes"),
+        field: field.into(),
     })
-}
-
-/// What a write changes. As upstream, the structs that Go always has count as present before; `new` has no entries.
-fn changes(schema: Schema<'_>, old: Option<&Value>, new: &Value) -> Diff {
-    let empty = empty_object(schema, new);
-    match old {
-        None => compare(schema, &empty, new),
-        // An object in canonical form has all of these structs, and need not be copied.
-        Some(old) if has_all(old, &empty) => {
-            let mut diff = compare(schema, old, new);
-            diff.removed.remove(&["f:metadata", "f:managedFields"]);
-            diff
-        }
-        Some(old) => compare(schema, &overlay(schema, &empty, &without_entries(old)), new),
-    }
-}
-
-/// Whether a value has all structs and lists of an empty object.
-fn has_all(value: &Value, empty: &Value) -> bool {
-    match empty {
-        Value::Object(map) => value.is_object() && map.iter().all(|(key, below)| has_all(&value[key], below)),
-        _ => !value.is_null(),
-    }
 }
 
 /// The manager that a request without `fieldManager` has: its User-Agent up to the first slash, printable characters
@@ -195,114 +274,17 @@ pub fn manager_from_user_agent(agent: &str) -> String {
     name
 }
 
-/// Takes the entries out of an object; null and absent are the same.
-pub(crate) fn take(object: &mut Value) -> Option<Value> {
+/// Removes the entries from an object, and returns them if there were any.
+pub fn remove(object: &mut Value) -> Option<Value> {
     object.get_mut("metadata")?.as_object_mut()?.remove("managedFields").filter(|entries| !entries.is_null())
 }
 
 /// A copy without entries.
+#[cfg(test)]
 pub(crate) fn without_entries(object: &Value) -> Value {
     let mut bare = object.clone();
-    take(&mut bare);
+    remove(&mut bare);
     bare
-}
-
-/// Writes the entries in upstream's order: by operation, time, manager, version, subresource; none leaves nothing.
-pub(crate) fn put(object: &mut Value, mut entries: Vec<Entry>) {
-    entries.retain(|entry| !entry.fields.is_empty());
-    let Some(map) = object.as_object_mut() else { return };
-    if entries.is_empty() {
-        return;
-    }
-    fn order(entry: &Entry) -> (bool, &str, &str, &str, &str) {
-        (!entry.applied, entry.time.as_deref().unwrap_or(""), &entry.manager, &entry.api_version, &entry.subresource)
-    }
-    entries.sort_by(|a, b| order(a).cmp(&order(b)));
-    let list = entries.into_iter().map(encode).collect();
-    let metadata = map.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
-    if let Some(metadata) = metadata.as_object_mut() {
-        metadata.insert("managedFields".into(), Value::Array(list));
-    }
-}
-
-fn encode(entry: Entry) -> Value {
-    let mut map = Map::new();
-    let operation = if entry.applied { "Apply" } else { "Update" };
-    for (key, text) in [
-        ("manager", entry.manager.as_str()),
-        ("operation", operation),
-        ("apiVersion", entry.api_version.as_str()),
-        ("time", entry.time.as_deref().unwrap_or_default()),
-        ("fieldsType", "FieldsV1"),
-        ("subresource", entry.subresource.as_str()),
-    ] {
-        if !text.is_empty() {
-            map.insert(key.into(), Value::String(text.into()));
-        }
-    }
-    let mut fields = Map::new();
-    encoded::extend(&mut fields, entry.fields);
-    map.insert("fieldsV1".into(), Value::Object(fields));
-    Value::Object(map)
-}
-
-/// Reads entries.
-///
-/// # Errors
-/// The path of the field that is wrong, and upstream's reason.
-pub(crate) fn decode(list: &Value) -> Result<Vec<Entry>, (String, String)> {
-    const PATH: &str = "metadata.managedFields";
-    let items = match list {
-        Value::Null => return Ok(Vec::new()),
-        Value::Array(items) => items,
-        _ => return Err((PATH.into(), "must be a list".into())),
-    };
-    let mut entries: Vec<Entry> = Vec::with_capacity(items.len());
-    let mut positions = HashMap::new();
-    for (at, item) in items.iter().enumerate() {
-        let text = |key: &str| item.get(key).and_then(Value::as_str).unwrap_or_default();
-        let fault = |key: &str, reason: String| (format!("{PATH}[{at}]{key}"), reason);
-        let applied = match text("operation") {
-            "Apply" => true,
-            "Update" => false,
-            _ => return Err(fault(".operation", "must be `Apply` or `Update`".into())),
-        };
-        if text("apiVersion").is_empty() {
-            return Err(fault(".apiVersion", "apiVersion must not be empty".into()));
-        }
-        if text("fieldsType") != "FieldsV1" {
-            return Err(fault(".fieldsType", "must be `FieldsV1`".into()));
-        }
-        if text("manager").len() > MANAGER_BYTES_MAX {
-            return Err(fault(".manager", format!("may not be more than {MANAGER_BYTES_MAX} bytes")));
-        }
-        let fields = match item.get("fieldsV1") {
-            None | Some(Value::Null) => FieldSet::default(),
-            Some(value) => {
-                FieldSet::decode(value).map_err(|error| fault(".fieldsV1", format!("error decoding set: {error}")))?
-            }
-        };
-        let entry = Entry {
-            manager: text("manager").to_owned(),
-            applied,
-            api_version: text("apiVersion").to_owned(),
-            time: Some(text("time")).filter(|time| !time.is_empty()).map(str::to_owned),
-            subresource: text("subresource").to_owned(),
-            fields,
-        };
-        let identity = identity(text("manager"), applied, text("subresource"), text("apiVersion"));
-        let position = *positions.entry(identity).or_insert(entries.len());
-        match entries.get_mut(position) {
-            Some(other) => other.fields.extend(&entry.fields),
-            None => entries.push(entry),
-        }
-    }
-    Ok(entries)
-}
-
-/// Entries of a stored object: what cannot be read counts as none, so that no object gets stuck.
-pub(crate) fn decode_stored(list: &Value) -> Vec<Entry> {
-    decode(list).unwrap_or_default()
 }
 
 fn is_reset(list: &Value) -> bool {
@@ -313,78 +295,24 @@ fn is_reset(list: &Value) -> bool {
     }
 }
 
-fn refused(kind: &Kind, object: &Value, path: &str, reason: &str) -> Status {
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    Status::invalid(
-        &kind.group,
-        &kind.kind,
-        name,
-        vec![Cause {
-            reason: "FieldValueInvalid".into(),
-            message: format!("Invalid value: {reason}"),
-            field: path.into(),
-        }],
-    )
-}
-
-/// Removes changed and deleted fields from all entries.
-pub(crate) fn release(entries: &mut Vec<Entry>, diff: &Diff) {
-    for entry in entries.iter_mut() {
-        for lost in [&diff.added, &diff.modified, &diff.removed] {
-            entry.fields.subtract(lost);
-        }
+/// Removes the fields that are never owned, and those that a write to the object or a subresource cannot change (upstream's
+/// reset fields).
+pub(crate) fn retain_ownable(kind: &Kind, subresource: Option<&str>, set: &mut FieldSet) {
+    const NEVER_OWNED: [&str; 8] =
+        ["name", "namespace", "creationTimestamp", "selfLink", "uid", "generation", "managedFields", "resourceVersion"];
+    let (reset, reset_metadata): (&[&str], &[&str]) = match subresource {
+        Some("status") if kind.custom.is_some() => (&["f:metadata", "f:spec"], &[]),
+        Some("status") if kind.kind == "Pod" => (&["f:spec"], &["deletionTimestamp", "ownerReferences"]),
+        Some("status") => (&["f:spec"], kind.declared.reset_on_status_update),
+        Some("approval") => (&["f:spec"], &[]),
+        Some("resize" | "ephemeralcontainers") => (&[], &[]),
+        _ if kind.has_status => (&["f:status"], &[]),
+        _ => (&[], &[]),
+    };
+    for step in ["f:apiVersion", "f:kind"].iter().chain(reset) {
+        set.split_off(step);
     }
-    entries.retain(|entry| !entry.fields.is_empty());
-}
-
-/// Adds fields to the entry of a manager, or the entry itself.
-fn take_over(entries: &mut Vec<Entry>, mine: Entry) {
-    match entries.iter_mut().find(|entry| entry.is_same_manager(&mine)) {
-        Some(entry) => {
-            entry.fields.extend(&mine.fields);
-            entry.time = mine.time;
-        }
-        None => entries.push(mine),
-    }
-}
-
-/// Removes the fields that are never owned; upstream's list.
-pub(crate) fn strip(mut set: FieldSet) -> FieldSet {
-    const METADATA: &[&str] = &[
-        "f:name",
-        "f:namespace",
-        "f:creationTimestamp",
-        "f:selfLink",
-        "f:uid",
-        "f:clusterName",
-        "f:generation",
-        "f:managedFields",
-        "f:resourceVersion",
-    ];
-    for step in ["f:apiVersion", "f:kind", "f:metadata"] {
-        set.remove(&[step]);
-    }
-    for step in METADATA {
-        set.remove(&["f:metadata", step]);
-    }
-    set
-}
-
-/// The part of an object that a write to the object or a subresource cannot change, and so cannot own.
-pub(crate) fn ignored(kind: &Kind, subresource: Option<&str>) -> Option<&'static str> {
-    match subresource {
-        None if kind.has_status => Some("status"),
-        Some("status") => Some("spec"),
-        _ => None,
-    }
-}
-
-/// Removes the fields that such a write cannot own.
-pub(crate) fn without_ignored(kind: &Kind, subresource: Option<&str>, set: FieldSet) -> FieldSet {
-    match ignored(kind, subresource) {
-        Some(key) => set.without(&format!("f:{key}")),
-        None => set,
-    }
+    set.remove_with_fields("f:metadata", |name| NEVER_OWNED.contains(&name) || reset_metadata.contains(&name));
 }
 
 /// Merges the oldest entries of operation Update of one version while there are more than [`UPDATE_ENTRIES_MAX`].
@@ -404,10 +332,10 @@ fn fold_oldest(entries: &mut Vec<Entry>) {
         let position = *oldest.entry(entry.api_version.clone()).or_insert(entries.len());
         match entries.get_mut(position).filter(|_| excess > 0) {
             Some(merged) => {
-                merged.fields.extend(&entry.fields);
+                merged.fields.extend(entry.fields);
                 merged.manager = ANCIENT_CHANGES.into();
                 merged.subresource.clear();
-                merged.time = merged.time.take().max(entry.time);
+                merged.time = std::mem::take(&mut merged.time).max(entry.time);
                 excess -= 1;
             }
             None => entries.push(entry),

@@ -1,7 +1,5 @@
 //! Owners of fields after creations and updates.
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;
@@ -42,32 +40,29 @@ fn owners(object: &Value) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn malformed_managed_fields_entries_are_rejected_with_422() {
-    let good = json!({"manager": "m", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {}}});
-    for (change, field, text) in [
-        (json!({"operation": "Delete"}), "metadata.managedFields[0].operation", "must be `Apply` or `Update`"),
-        (json!({"operation": null}), "metadata.managedFields[0].operation", "must be"),
-        (json!({"apiVersion": ""}), "metadata.managedFields[0].apiVersion", "must not be empty"),
-        (json!({"fieldsType": "FieldsV2"}), "metadata.managedFields[0].fieldsType", "must be `FieldsV1`"),
-        (json!({"fieldsV1": {"data": {}}}), "metadata.managedFields[0].fieldsV1", "missing colon"),
-        (json!({"fieldsV1": "x"}), "metadata.managedFields[0].fieldsV1", "error decoding set"),
-        (json!({"manager": "x".repeat(129)}), "metadata.managedFields[0].manager", "128 bytes"),
-    ] {
-        let mut entry = good.clone();
-        for (key, value) in change.as_object().unwrap() {
-            entry[key] = value.clone();
-        }
-        let old = created(json!({"a": "1"}), "m");
+fn unreadable_entries_of_a_request_are_ignored_and_invalid_names_are_rejected() {
+    let old = created(json!({"a": "1"}), "m");
+    let sent = |key: &str, value: Value| {
         let mut new = old.clone();
-        new["metadata"]["managedFields"] = json!([entry]);
-        let status = update(config_map(), Some(&old), &mut new, "m", LATER, None).unwrap_err();
-        assert_eq!(status.code, 422);
-        assert_eq!(status.details.causes[0].field, field);
-        assert!(status.message.contains(text), "{status}");
+        new["metadata"]["managedFields"][0]["manager"] = json!("other");
+        new["metadata"]["managedFields"][0][key] = value;
+        update(config_map(), Some(&old), &mut new, "m", LATER, None).map(|()| new)
+    };
+    for (key, value) in [
+        ("operation", json!("Delete")),
+        ("operation", Value::Null),
+        ("apiVersion", json!("")),
+        ("fieldsType", Value::Null),
+        ("fieldsType", json!("FieldsV2")),
+        ("fieldsV1", json!({"data": {}})),
+        ("fieldsV1", json!("x")),
+    ] {
+        assert_eq!(sent(key, value).unwrap(), old, "{key}");
     }
-    let mut new = map(json!({}));
-    new["metadata"]["managedFields"] = json!({"f:data": {}});
-    assert_eq!(update(config_map(), None, &mut new, "m", NOW, None).unwrap_err().code, 422);
+    for (key, value) in [("manager", "x".repeat(129)), ("manager", "\n".into()), ("subresource", "x".repeat(257))] {
+        let status = sent(key, json!(value)).unwrap_err();
+        assert_eq!((status.code, &status.details.causes[0].field), (422, &format!("metadata.managedFields[0].{key}")));
+    }
 }
 
 #[test]
@@ -131,7 +126,7 @@ fn no_op_update_leaves_managed_fields_unchanged() {
     assert_eq!(changed(&object, json!({"a": "1"}), "other"), object);
     // A client that does not know the entries cannot delete them.
     let mut forgetful = object.clone();
-    take(&mut forgetful);
+    remove(&mut forgetful);
     update(config_map(), Some(&object), &mut forgetful, "other", LATER, None).unwrap();
     assert_eq!(forgetful, object);
 }
@@ -175,8 +170,7 @@ fn client_can_rewrite_managed_fields_to_transfer_ownership() {
 
 #[test]
 fn status_and_spec_ownership_are_separate() {
-    let mut object =
-        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"}, "spec": {"replicas": 1}});
+    let mut object = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"}, "spec": {"replicas": 1}, "status": {}});
     update(deployment(), None, &mut object, "m", NOW, None).unwrap();
     let mut new = object.clone();
     new["status"] = json!({"replicas": 1});
@@ -223,42 +217,21 @@ fn field_manager_name_is_derived_from_the_user_agent() {
 }
 
 #[test]
-fn changed_fields_are_the_same_with_and_without_copying_the_old_object() {
-    let mut random = StdRng::seed_from_u64(3);
-    let mut direct = 0;
-    for sample in crate::kinds::tests::samples::samples() {
-        let kind = kind::by_kind(sample["apiVersion"].as_str().unwrap(), sample["kind"].as_str().unwrap()).unwrap();
-        let schema = Schema::of_kind(kind).unwrap();
-        for round in 0..6 {
-            let (mut old, mut new) = (thinned(&mut random, &sample), thinned(&mut random, &sample));
-            (old["metadata"]["uid"], new["metadata"]["uid"]) = (json!("u"), json!("u"));
-            crate::canonical::canonicalize(kind, &mut new).unwrap();
-            if round % 2 == 0 {
-                crate::canonical::canonicalize(kind, &mut old).unwrap();
-            }
-            update(kind, None, &mut old, "creator", NOW, None).unwrap();
-            let empty = empty_object(schema, &new);
-            direct += usize::from(has_all(&old, &empty));
-            let expected = compare(schema, &overlay(schema, &empty, &without_entries(&old)), &new);
-            let found = changes(schema, Some(&old), &new);
-            assert_eq!(
-                (found.added, found.removed, found.modified),
-                (expected.added, expected.removed, expected.modified),
-                "{old} {new}"
-            );
-        }
-    }
-    assert!(direct > 100, "{direct}");
+fn owner_of_a_part_of_a_value_that_became_atomic_owns_all_of_it() {
+    use crate::merge_schema::MergeSchema;
+    let fields = [("atomic".to_owned(), MergeSchema::Leaf), ("free".to_owned(), MergeSchema::Free)].into();
+    let schema = MergeSchema::Struct { fields, meta: true, open: false };
+    let mut set = FieldSet::decode(&json!({"f:atomic": {"f:a": {}}, "f:free": {"f:a": {}}})).unwrap();
+    collapse_atomic(Schema::Custom(&schema), &mut set);
+    assert_eq!(set.into_value(), json!({"f:atomic": {}, "f:free": {"f:a": {}}}));
 }
 
-/// A copy that lacks some fields.
-fn thinned(random: &mut StdRng, value: &Value) -> Value {
-    match value {
-        Value::Object(map) => {
-            let kept: Vec<_> = map.iter().filter(|_| random.random_ratio(5, 6)).collect();
-            kept.into_iter().map(|(key, below)| (key.clone(), thinned(random, below))).collect()
-        }
-        Value::Array(items) => items.iter().map(|item| thinned(random, item)).collect(),
-        other => other.clone(),
-    }
+#[test]
+fn granular_paths_in_an_atomic_struct_of_a_policy_still_conflict() {
+    let (version, name) = ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy");
+    let policy = |param: &str| json!({"apiVersion": version, "kind": name, "spec": {"paramKind": {"kind": param}}});
+    let kind = kind::by_kind(version, name).unwrap();
+    let mut live = apply(kind, None, &policy("A"), "m", false, NOW, None).unwrap();
+    live["metadata"]["managedFields"][0]["fieldsV1"] = json!({"f:spec": {"f:paramKind": {"f:kind": {}}}});
+    assert_eq!(apply(kind, Some(&live), &policy("B"), "other", false, LATER, None).unwrap_err().code, 409);
 }

@@ -201,6 +201,14 @@ impl Object {
         Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice, hash: CachedHash::default() })
     }
 
+    /// The same object without its managed fields; `None` if it has none, or is sealed.
+    pub fn without_managed_fields(&self) -> Option<Self> {
+        let mut value = crate::json::parse(&self.bytes).ok()?;
+        crate::managed_fields::remove(&mut value)?;
+        let members = value.as_object()?.iter().map(|(key, value)| (key.as_str(), value));
+        Self::assemble(self.meta.clone(), members, |out, _, member| serde_json::to_writer(out, member)).ok()
+    }
+
     /// The stored bytes: canonical JSON without a resource version, unless the object [is sealed](Self::is_sealed).
     pub fn bytes(&self) -> &Bytes {
         &self.bytes

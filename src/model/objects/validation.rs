@@ -22,7 +22,7 @@ use crate::quantity::Quantity;
 const CAUSES_MAX: usize = 100;
 
 /// Most bytes that all annotations of an object may have together.
-const ANNOTATIONS_MAX: usize = 256 * 1024;
+pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 /// The error for a missing value.
 pub fn required(field: &str, detail: impl Display) -> Cause {

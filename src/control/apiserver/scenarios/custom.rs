@@ -206,6 +206,7 @@ async fn status_and_scale_are_separate_subresources() {
     let after = world.patch(&format!("{path}/status"), "merge-patch", &change).await.expect(200);
     assert_eq!((&after["spec"]["replicas"], &after["status"]["replicas"]), (&json!(1), &json!(3)));
     assert_eq!((&after["metadata"]["labels"], &after["metadata"]["generation"]), (&json!(null), &json!(1)));
+    assert!(!after["metadata"]["managedFields"].to_string().contains("f:labels"), "{after}");
     let after = world.patch(&path, "merge-patch", &json!({"status": {"replicas": 8}})).await.expect(200);
     assert_eq!(after["status"]["replicas"], 3);
 

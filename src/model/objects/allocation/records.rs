@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::managed_fields::{self, Manager};
 use crate::{Error, Key, Kind, Object, Resource, canonical, kind, lifecycle, time};
 
 /// Resource of the records of addresses.
@@ -109,6 +110,7 @@ impl ServiceResource {
         lifecycle::prepare_create(kind, &mut record, uid, &time::format(now), "").map_err(refused)?;
         if matches!(self, Self::Address(_)) {
             canonical::canonicalize(kind, &mut record).map_err(refused)?;
+            managed_fields::track(kind, None, &mut record, Manager::API_SERVER, &time::format(now));
         }
         Object::new(kind, &record)
     }

@@ -1,4 +1,4 @@
-//! Changes of a stored object that parse only its status, and copy the bytes of everything else.
+//! Changes of a stored object that parse only its status or metadata, and copy the bytes of everything else.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,31 @@ impl<'a> Parts<'a> {
     /// # Errors
     /// As [`Parts::of`].
     pub fn status(&self) -> Result<Value, Error> {
-        let Some(status) = self.members.get("status") else { return Ok(Value::Null) };
-        json::parse(status.get().as_bytes()).map_err(malformed)
+        self.parse("status")
+    }
+
+    /// The metadata.
+    ///
+    /// # Errors
+    /// As [`Parts::of`].
+    pub fn metadata(&self) -> Result<Value, Error> {
+        self.parse("metadata")
+    }
+
+    fn parse(&self, key: &str) -> Result<Value, Error> {
+        let Some(member) = self.members.get(key) else { return Ok(Value::Null) };
+        json::parse(member.get().as_bytes()).map_err(malformed)
+    }
+
+    /// The object with another status in canonical form, and with metadata that differs in its managed fields only.
+    ///
+    /// # Errors
+    /// As [`Parts::of`].
+    pub fn with_status(&self, kind: &Kind, metadata: &Value, status: Value) -> Result<Object, Error> {
+        let metadata = to_raw_value(metadata).map_err(malformed)?;
+        let mut members: Members<'_> = self.members.clone();
+        members.insert("metadata", &metadata);
+        Parts { meta: self.meta, members }.changed(kind, Map::new(), status)
     }
 
     /// The object with another status, and with the fields of `spec` set in its spec. Both must be in canonical form.

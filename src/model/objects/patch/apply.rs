@@ -3,15 +3,17 @@
 //! The semantics are upstream's (`structured-merge-diff/merge`, `apimachinery/pkg/util/managedfields`). A configuration
 //! that does not fit its kind gets a 400, where upstream answers 500.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::check_depth;
 use super::schema::{Schema, empty_object};
-use super::structured_merge::{Diff, Emptied, check, compare, field_set, listed, merge, remove, with_parents};
+use super::structured_merge::{check, compare, field_set, listed, merge, remove, with_parents};
 use crate::canonical::canonicalize;
 use crate::fields_v1::{FieldSet, Step, show};
-use crate::managed_fields::{self, Entry, MANAGER_BYTES_MAX};
-use crate::{Cause, Kind, Status};
+use crate::managed_fields::{self, Entry, ManagedFields, Manager, retain_ownable, untracked};
+use crate::validation::{self, ANNOTATIONS_MAX};
+use crate::values::text;
+use crate::{Kind, Status};
 
 /// The annotation in which client-side apply keeps its last configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -47,70 +49,68 @@ pub fn apply(
     let Some(schema) = Schema::of_kind(kind) else {
         return Err(Status::internal(format!("{} is not in the field table", kind.message)));
     };
-    let mut configuration = applied.clone();
-    if let (Some(part), Some(map)) = (managed_fields::ignored(kind, subresource), configuration.as_object_mut()) {
-        map.remove(part);
-    }
-    let errors = check(schema, &configuration);
+    let errors = check(schema, applied);
     if !errors.is_empty() {
-        return Err(misfit(kind, &configuration, &errors));
+        return Err(misfit(kind, applied, &errors));
     }
-    check_revision(kind, live, &configuration)?;
+    check_revision(kind, live, applied)?;
 
-    let mut entries =
-        live.map(|live| managed_fields::decode_stored(&live["metadata"]["managedFields"])).unwrap_or_default();
-    let bare = match live {
-        Some(live) => managed_fields::without_entries(live),
-        None => empty_object(schema, &configuration),
-    };
-    if let (true, Some(_)) = (entries.is_empty(), live) {
-        let fields = compare(schema, &empty_object(schema, &bare), &bare).changed();
-        entries.push(Entry {
-            manager: BEFORE_FIRST_APPLY.into(),
-            applied: false,
-            api_version: kind.api_version(),
-            time: Some(now.to_owned()),
-            subresource: subresource.unwrap_or_default().to_owned(),
-            fields: managed_fields::strip(fields),
-        });
+    let mut old = live.map_or_else(|| empty_object(schema, applied), Value::clone);
+    let mut managed = ManagedFields::take(&mut old);
+    managed.reconcile(kind);
+    if live.is_some() && managed.entries.is_empty() {
+        managed.record(kind, None, &old, Manager { subresource, ..Manager::updating(BEFORE_FIRST_APPLY) }, now);
     }
-    let request = Request { kind, schema, live: &bare, configuration: &configuration, manager, now, subresource };
-    let (mut merged, entries) = match request.carry_out(entries.clone(), force) {
-        Ok(done) => done,
-        Err(Refusal::Conflicts(conflicts)) if manager == KUBECTL => {
-            // Fields that client-side apply set to their present value are taken over without a conflict.
-            let allowed = request.owned_by_client_side_apply();
-            let left: Vec<Conflict> = conflicts.into_iter().filter(|(_, path)| !allowed.has(path)).collect();
-            if !left.is_empty() {
-                return Err(conflict(&left));
-            }
-            request.carry_out(entries, true).map_err(Refusal::into_status)?
+    let mut mine =
+        Entry::new(kind, Manager { subresource, ..Manager::applying(manager) }, now, field_set(schema, applied));
+    let last = managed.entries.iter().position(|entry| entry.identity() == mine.identity());
+    let last = last.map(|at| managed.entries.remove(at)).unwrap_or_default();
+    let mut merged = merge(schema, &old, applied);
+    if !last.fields.is_empty() {
+        // The name keeps the metadata, also for a configuration without any.
+        let mut owned = FieldSet::of(&["f:metadata".into(), "f:name".into()]);
+        managed.entries.iter().chain([&mine]).for_each(|entry| owned.extend(entry.fields.clone()));
+        // Pruning can take empty lists and structs along that the configuration has. Upstream loses them.
+        merged = merge(schema, &prune(kind, schema, &merged, &last.fields, owned), applied);
+    }
+
+    // As upstream, values are compared as they were written: `1000m` changes `1`.
+    let mut diff = compare(schema, &old, &merged);
+    for set in [&mut diff.changed, &mut diff.removed, &mut mine.fields] {
+        retain_ownable(kind, subresource, set);
+    }
+    if !force {
+        let mut conflicts = conflicts(&managed, &diff.changed);
+        if manager == KUBECTL && !conflicts.is_empty() {
+            let allowed = owned_by_client_side_apply(kind, schema, &old);
+            conflicts.retain(|(_, path)| !allowed.has(path));
         }
-        Err(refusal) => return Err(refusal.into_status()),
-    };
+        if !conflicts.is_empty() {
+            return Err(conflict(&conflicts));
+        }
+    }
+    managed.release(&diff);
+
+    let is_noop = merged == old;
+    canonicalize(kind, &mut merged)?;
+    // A new time could reorder the entries, and so turn a repeated apply into a write.
+    if is_noop || (mine.fields == last.fields && is_unchanged(kind, schema, subresource, &old, &merged)) {
+        mine.time = last.time;
+    }
     if manager == KUBECTL {
         renew_last_applied(&mut merged, applied);
     }
-    managed_fields::put(&mut merged, entries);
+    managed.entries.push(mine);
+    managed.put(&mut merged);
     Ok(merged)
 }
 
 fn check_manager(manager: &str) -> Result<(), Status> {
-    let (reason, message) = if manager.is_empty() {
-        ("FieldValueRequired", "Required value: is required for apply patch".to_owned())
-    } else if manager.len() > MANAGER_BYTES_MAX {
-        ("FieldValueTooLong", format!("Too long: may not be more than {MANAGER_BYTES_MAX} bytes"))
-    } else if manager.chars().any(char::is_control) {
-        ("FieldValueInvalid", format!("Invalid value: {manager:?}: should only contain printable characters"))
-    } else {
-        return Ok(());
+    let cause = match manager {
+        "" => Some(validation::required("fieldManager", "is required for apply patch")),
+        name => managed_fields::validate_manager("fieldManager", name),
     };
-    Err(Status::invalid(
-        "meta.k8s.io",
-        "PatchOptions",
-        "",
-        vec![Cause { reason: reason.into(), message, field: "fieldManager".into() }],
-    ))
+    cause.map_or(Ok(()), |cause| Err(Status::invalid("meta.k8s.io", "PatchOptions", "", vec![cause])))
 }
 
 fn check_configuration(kind: &Kind, applied: &Value) -> Result<(), Status> {
@@ -175,128 +175,47 @@ fn check_revision(kind: &Kind, live: Option<&Value>, configuration: &Value) -> R
 /// A manager as messages name it, and a path that it owns.
 type Conflict = (String, Vec<Step>);
 
-/// Why an apply cannot be carried out.
-enum Refusal {
-    Conflicts(Vec<Conflict>),
-    Status(Status),
+/// The changed fields that have an owner, sorted by manager.
+fn conflicts(managed: &ManagedFields, changed: &FieldSet) -> Vec<Conflict> {
+    let mut entries: Vec<&Entry> = managed.entries.iter().collect();
+    entries.sort_by_key(|&entry| (&entry.manager, !entry.applied, entry.subresource.is_empty(), &entry.subresource));
+    let mut conflicts = Vec::new();
+    for entry in entries {
+        conflicts.extend(entry.fields.intersection(changed).paths().into_iter().map(|path| (entry.shown(), path)));
+    }
+    conflicts
 }
 
-impl Refusal {
-    fn into_status(self) -> Status {
-        match self {
-            Self::Conflicts(conflicts) => conflict(&conflicts),
-            Self::Status(status) => status,
-        }
+/// Fields of the last client-side configuration that the live object still has with the same value.
+fn owned_by_client_side_apply(kind: &Kind, schema: Schema<'_>, live: &Value) -> FieldSet {
+    let last = crate::json::parse(text(&live["metadata"]["annotations"][LAST_APPLIED]).as_bytes()).unwrap_or_default();
+    if last["apiVersion"] != kind.api_version() || !check(schema, &last).is_empty() {
+        return FieldSet::default();
     }
+    let diff = compare(schema, &last, live);
+    field_set(schema, &last).difference(&diff.changed.union(diff.removed))
 }
 
-struct Request<'a> {
-    kind: &'a Kind,
-    schema: Schema<'a>,
-    live: &'a Value,
-    configuration: &'a Value,
-    manager: &'a str,
-    now: &'a str,
-    subresource: Option<&'a str>,
+/// Whether two objects are equal in all fields that the write can own.
+fn is_unchanged(kind: &Kind, schema: Schema<'_>, subresource: Option<&str>, old: &Value, new: &Value) -> bool {
+    let diff = compare(schema, old, new);
+    let mut touched = diff.changed.union(diff.removed);
+    retain_ownable(kind, subresource, &mut touched);
+    touched.is_empty()
 }
 
-impl Request<'_> {
-    /// Merges the configuration, removes fields that the manager no longer applies, and updates the owners.
-    fn carry_out(&self, mut entries: Vec<Entry>, force: bool) -> Result<(Value, Vec<Entry>), Refusal> {
-        let schema = self.schema;
-        let mut mine = Entry {
-            manager: self.manager.to_owned(),
-            applied: true,
-            api_version: self.kind.api_version(),
-            time: Some(self.now.to_owned()),
-            subresource: self.subresource.unwrap_or_default().to_owned(),
-            fields: managed_fields::without_ignored(self.kind, self.subresource, field_set(schema, self.configuration)),
-        };
-        let last = entries.iter().position(|entry| entry.is_same_manager(&mine)).map(|at| entries.remove(at));
-        let mut merged = merge(schema, self.live, self.configuration);
-        if let Some(last) = &last {
-            merged = prune(schema, &merged, &last.fields, &entries, &mine.fields);
-            // The configuration owns no empty lists and structs, but they are applied.
-            merged = merge(schema, &merged, self.configuration);
-        }
-        // A schema may allow nulls.
-        if self.kind.custom.is_none() {
-            drop_nulls(&mut merged);
-        }
-        let asked = compare(schema, self.live, &merged);
-        canonicalize(self.kind, &mut merged).map_err(Refusal::Status)?;
-        let diff = settle(asked, compare(schema, self.live, &merged));
-        if !force {
-            let changed = diff.changed();
-            let mut conflicts: Vec<Conflict> = entries
-                .iter()
-                .flat_map(|entry| {
-                    let paths = entry.fields.intersection(&changed).paths();
-                    paths.into_iter().map(|path| (entry.shown(), path))
-                })
-                .collect();
-            if !conflicts.is_empty() {
-                conflicts.sort();
-                return Err(Refusal::Conflicts(conflicts));
-            }
-        }
-        managed_fields::release(&mut entries, &diff);
-        mine.fields = managed_fields::strip(mine.fields);
-        if let Some(last) = last {
-            let nothing_new = last.fields == mine.fields
-                && last.api_version == mine.api_version
-                && diff.changed().is_empty()
-                && diff.removed.is_empty();
-            if nothing_new {
-                mine.time = last.time;
-            }
-        }
-        entries.push(mine);
-        Ok((merged, entries))
-    }
-
-    /// Fields of the last client-side configuration that the live object still has with the same value.
-    fn owned_by_client_side_apply(&self) -> FieldSet {
-        let annotation = self.live["metadata"]["annotations"][LAST_APPLIED].as_str().unwrap_or_default();
-        let Ok(last) = serde_json::from_str::<Value>(annotation) else { return FieldSet::default() };
-        if last["apiVersion"] != Value::String(self.kind.api_version()) {
-            return FieldSet::default();
-        }
-        let schema = self.schema;
-        let diff = compare(schema, &last, self.live);
-        field_set(schema, &last).difference(&diff.changed()).difference(&diff.removed)
-    }
-}
-
-/// The actual changes: those that remain in canonical form. (`1000m` does not change `1`; an explicit zero does not
-/// change an absent field, but does change another value.)
-fn settle(asked: Diff, canonical: Diff) -> Diff {
-    let touched = canonical.changed().union(&canonical.removed);
-    Diff {
-        added: asked.added.intersection(&touched),
-        modified: asked.modified.intersection(&touched),
-        removed: canonical.removed,
-    }
-}
-
-/// Removes what the manager applied last time but not this time, and no other manager owns.
-fn prune(schema: Schema<'_>, merged: &Value, last: &FieldSet, others: &[Entry], mine: &FieldSet) -> Value {
-    let empty = || Value::Object(Map::new());
-    let last = with_parents(schema, last);
-    let pruned = remove(schema, merged, &last, Emptied::Null).unwrap_or_else(empty);
-    let mut owned = mine.clone();
-    for other in others {
-        owned.extend(&other.fields);
-    }
-    let owned = with_parents(schema, &owned);
-    let set = |value: &Value| with_parents(schema, &field_set(schema, value));
-    let all = set(merged);
+/// Removes what the manager applied `last` time and is no longer `owned`, by it or by another manager.
+fn prune(kind: &Kind, schema: Schema<'_>, merged: &Value, last: &FieldSet, owned: FieldSet) -> Value {
+    let fields = field_set(schema, merged);
+    let untracked = untracked::written_by_controllers(kind, &fields.difference(&owned).difference(last));
+    let [all, last, owned] = [&fields, last, &owned.union(untracked)].map(|set| with_parents(schema, set.root()));
+    let left_without =
+        |gone: &FieldSet| with_parents(schema, field_set(schema, &remove(schema, merged, gone.root())).root());
     // Keep what others own …
-    let unowned = all.difference(&set(&pruned).union(&owned));
-    let pruned = remove(schema, merged, &unowned, Emptied::Null).unwrap_or_else(empty);
+    let unowned = all.difference(&left_without(&last).union(owned));
     // … and what never had an owner.
-    let dropped = all.difference(&set(&pruned)).intersection(&last);
-    remove(schema, merged, &dropped, Emptied::Gone).unwrap_or_else(empty)
+    let dropped = all.difference(&left_without(&unowned)).intersection(&last);
+    remove(schema, merged, dropped.root())
 }
 
 /// 409, in upstream's words.
@@ -323,14 +242,12 @@ fn conflict(conflicts: &[Conflict]) -> Status {
     status
 }
 
-/// Updates the annotation of client-side apply, so that the user can return to it.
+/// Updates the annotation of client-side apply, so that the user can return to it, or removes it if it no longer fits.
 fn renew_last_applied(merged: &mut Value, applied: &Value) {
-    let annotation = merged
-        .get_mut("metadata")
-        .and_then(|metadata| metadata.get_mut("annotations"))
-        .and_then(|annotations| annotations.get_mut(LAST_APPLIED))
-        .filter(|annotation| annotation.as_str().is_some_and(|text| !text.is_empty()));
-    let Some(annotation) = annotation else { return };
+    let Some(Value::Object(annotations)) = merged.pointer_mut("/metadata/annotations") else { return };
+    if annotations.get(LAST_APPLIED).is_none_or(|last| text(last).is_empty()) {
+        return;
+    }
     let mut configuration = applied.clone();
     if let Some(annotations) = configuration
         .get_mut("metadata")
@@ -339,18 +256,11 @@ fn renew_last_applied(merged: &mut Value, applied: &Value) {
     {
         annotations.remove(LAST_APPLIED);
     }
-    *annotation = Value::String(format!("{configuration}\n"));
-}
-
-/// Takes out every null.
-pub(super) fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            map.retain(|_, below| !below.is_null());
-            map.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
+    // As Go encodes it, so that client-side apply sees no change.
+    let encoded = format!("{configuration}\n").replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
+    annotations.insert(LAST_APPLIED.into(), encoded.into());
+    if annotations.iter().map(|(key, value)| key.len() + text(value).len()).sum::<usize>() > ANNOTATIONS_MAX {
+        annotations.remove(LAST_APPLIED);
     }
 }
 

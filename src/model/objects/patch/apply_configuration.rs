@@ -4,7 +4,6 @@
 
 use serde_json::Value;
 
-use super::apply::drop_nulls;
 use super::schema::Schema;
 use super::structured_merge::{check, listed, merge};
 use crate::{Kind, fields};
@@ -33,6 +32,18 @@ pub fn apply_configuration_to_message(message: &str, live: &Value, configuration
     let mut merged = lay(schema, live, configuration)?;
     drop_nulls(&mut merged);
     Ok(merged)
+}
+
+/// Takes out every null.
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(map) => {
+            map.retain(|_, below| !below.is_null());
+            map.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
 }
 
 fn unknown(message: &str) -> String {

@@ -96,12 +96,12 @@ fn apply_with_an_invalid_field_manager_or_body_is_rejected() {
 
 #[test]
 fn apply_creates_a_missing_object_and_owns_the_applied_fields() {
-    let object = first(config_map(), &map(json!({"a": "1", "gone": null})), "m");
-    assert_eq!(object["data"], json!({"a": "1"}));
+    let object = first(config_map(), &map(json!({"a": "1", "empty": null})), "m");
+    assert_eq!(object["data"], json!({"a": "1", "empty": ""}));
     assert_eq!(
         object["metadata"]["managedFields"],
         json!([{"manager": "m", "operation": "Apply", "apiVersion": "v1", "time": NOW, "fieldsType": "FieldsV1",
-            "fieldsV1": {"f:data": {"f:a": {}, "f:gone": {}}}}])
+            "fieldsV1": {"f:data": {"f:a": {}, "f:empty": {}}}}])
     );
     // A configuration without fields owns none.
     let object = first(config_map(), &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}), "m");
@@ -155,8 +155,9 @@ fn field_owned_by_another_manager_is_a_conflict() {
     // The same value is shared.
     let shared = then(deployment(), &live, &deploy(json!({"replicas": 1})), "b");
     let all = owners(&shared);
-    assert_eq!(all[0], ("Apply a".to_owned(), json!({"f:spec": {"f:paused": {}, "f:replicas": {}}})));
-    assert_eq!(all[1], ("Apply b".to_owned(), json!({"f:spec": {"f:replicas": {}}})));
+    // An apply that changes no value has no time, which sorts first.
+    assert_eq!(all[1], ("Apply a".to_owned(), json!({"f:spec": {"f:paused": {}, "f:replicas": {}}})));
+    assert_eq!(all[0], ("Apply b".to_owned(), json!({"f:spec": {"f:replicas": {}}})));
 }
 
 #[test]
@@ -308,12 +309,13 @@ fn existing_fields_without_managed_fields_are_owned_by_before_first_apply() {
 }
 
 #[test]
-fn equivalent_value_representation_is_not_a_change() {
+fn equivalent_quantity_is_no_change_for_its_owner_but_a_conflict_for_others() {
     let limits = |cpu: &str| deploy(template(json!([{"name": "a", "resources": {"limits": {"cpu": cpu}}}])));
     let live = first(deployment(), &limits("1000m"), "m");
     assert_eq!(live["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"], "1");
     assert_eq!(then(deployment(), &live, &limits("1000m"), "m"), live);
-    then(deployment(), &live, &limits("1000m"), "other");
+    then(deployment(), &live, &limits("1"), "other");
+    assert_eq!(apply(deployment(), Some(&live), &limits("1000m"), "other", false, LATER, None).unwrap_err().code, 409);
     let status = apply(deployment(), None, &limits("one"), "m", false, NOW, None).unwrap_err();
     assert_eq!(status.code, 400);
 }
@@ -322,7 +324,9 @@ fn equivalent_value_representation_is_not_a_change() {
 fn status_is_applied_only_through_the_status_subresource() {
     let mut wanted = deploy(json!({"replicas": 1}));
     wanted["status"] = json!({"replicas": 7});
-    let live = first(deployment(), &wanted, "m");
+    let mut live = first(deployment(), &wanted, "m");
+    assert_eq!(owners(&live)[0].1, json!({"f:spec": {"f:replicas": {}}}));
+    crate::lifecycle::prepare_create(deployment(), &mut live, "u", NOW, "").unwrap();
     assert_eq!(live["status"], json!({}));
     let object = apply(deployment(), Some(&live), &wanted, "m", false, LATER, Some("status")).unwrap();
     assert_eq!(object["status"], json!({"replicas": 7}));
@@ -364,4 +368,31 @@ fn client_side_apply_fields_migrate_to_kubectl() {
     managed_fields::update(deployment(), Some(&live), &mut edited, "kubectl-edit", LATER, None).unwrap();
     let status = apply(deployment(), Some(&edited), &wanted, "kubectl", false, LATER, None).unwrap_err();
     assert!(status.message.contains("\"kubectl-edit\" using apps/v1: .spec.replicas"), "{status}");
+}
+
+#[test]
+fn last_applied_annotation_is_dropped_when_it_no_longer_fits() {
+    let mut live = map(json!({"a": "1"}));
+    live["metadata"]["annotations"] = json!({LAST_APPLIED: live.to_string(), "other": "x".repeat(100_000)});
+    for (bytes, is_kept) in [(100_000, true), (200_000, false)] {
+        let object = then(config_map(), &live, &map(json!({"a": "x".repeat(bytes)})), "kubectl");
+        assert_eq!(object["metadata"]["annotations"].get(LAST_APPLIED).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn omitted_struct_is_removed_with_its_defaults() {
+    let with = |container: Value| deploy(template(json!([container])));
+    let mut live = first(deployment(), &with(json!({"name": "a", "livenessProbe": {"tcpSocket": {"port": 1}}})), "m");
+    live["spec"]["template"]["spec"]["containers"][0]["livenessProbe"]["periodSeconds"] = json!(10);
+    let less = then(deployment(), &live, &with(json!({"name": "a"})), "m");
+    assert_eq!(less["spec"]["template"]["spec"]["containers"][0].get("livenessProbe"), None);
+}
+
+#[test]
+fn applied_element_replaces_live_elements_that_share_its_key() {
+    let with = |env: Value| deploy(template(json!([{"name": "a", "env": env}])));
+    let live = with(json!([{"name": "A", "value": "1"}, {"name": "A", "value": "2"}]));
+    let object = apply(deployment(), Some(&live), &with(json!([{"name": "A"}])), "m", true, NOW, None).unwrap();
+    assert_eq!(object["spec"]["template"]["spec"]["containers"][0]["env"], json!([{"name": "A"}]));
 }

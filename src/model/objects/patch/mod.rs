@@ -19,10 +19,10 @@ pub use apply::apply;
 pub use apply_configuration::{apply_configuration, apply_configuration_to_message};
 pub use json::{json, json_if_tests_hold, size_bytes};
 pub use merge::merge;
-pub use scale::{owners_from_scale, owners_to_scale};
+pub use scale::{owners_from_scale, owners_to_scale, replicas_path, track_scale};
 pub(crate) use schema::{Schema, empty_object};
 pub use strategic::{strategic, strategic_message};
-pub(crate) use structured_merge::{Diff, compare, merge as overlay};
+pub(crate) use structured_merge::{Diff, collapse_atomic, compare, field_set};
 
 use serde_json::Value;
 

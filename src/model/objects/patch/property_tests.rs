@@ -82,15 +82,17 @@ fn some_configuration(random: &mut StdRng) -> Value {
 /// Everything that the object has, as paths.
 fn existing(object: &Value) -> FieldSet {
     let bare = managed_fields::without_entries(object);
-    with_parents(schema(), &field_set(schema(), &bare)).union(&compare(schema(), &json!({}), &bare).added)
+    with_parents(schema(), field_set(schema(), &bare).root()).union(compare(schema(), &json!({}), &bare).changed)
 }
 
 fn entries(object: &Value) -> Vec<managed_fields::Entry> {
-    managed_fields::decode(&object["metadata"]["managedFields"]).expect("readable")
+    let list = object["metadata"].get("managedFields").cloned().unwrap_or(json!([]));
+    managed_fields::ManagedFields::from_request(list).expect("readable").entries
 }
 
 fn check_ownership(object: &Value, seed: u64) {
-    let exists = existing(object);
+    // As upstream, an updater keeps the map that it added when an apply removes the last key.
+    let exists = existing(object).union(FieldSet::of(&["f:metadata".into(), "f:labels".into()]));
     for entry in entries(object) {
         let dangling: Vec<String> = entry.fields.difference(&exists).paths().iter().map(|path| show(path)).collect();
         assert!(dangling.is_empty(), "seed {seed}: {} owns {dangling:?} in {object}", entry.shown());
@@ -130,8 +132,9 @@ fn random_applies_and_updates_preserve_ownership_invariants() {
             check_ownership(&result, seed);
             // Everything the manager said is so, and is its own.
             let diff = compare(schema(), &result, &overlaid(&result, &configuration));
-            assert!(diff.changed().is_empty(), "seed {seed}: {:?}", diff.changed().paths());
-            let said = managed_fields::strip(field_set(schema(), &configuration));
+            assert!(diff.changed.is_empty(), "seed {seed}: {:?}", diff.changed.paths());
+            let mut said = field_set(schema(), &configuration);
+            managed_fields::retain_ownable(deployment(), None, &mut said);
             let own = entries(&result).into_iter().find(|entry| entry.applied && entry.manager == manager);
             assert_eq!(own.map(|entry| entry.fields).unwrap_or_default(), said, "seed {seed}");
             // Without force, nothing of another changed.
@@ -142,7 +145,7 @@ fn random_applies_and_updates_preserve_ownership_invariants() {
                     &managed_fields::without_entries(&result),
                 );
                 for entry in entries(live).iter().filter(|entry| entry.manager != manager || !entry.applied) {
-                    let taken = entry.fields.intersection(&diff.changed());
+                    let taken = entry.fields.intersection(&diff.changed);
                     assert!(taken.is_empty(), "seed {seed}: {:?}", taken.paths());
                     // Nor are fields of other managers removed, except for parents that have lost all fields.
                     let held = existing(live).paths();

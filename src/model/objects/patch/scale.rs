@@ -5,10 +5,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::fields_v1::{FieldSet, Step, field_step};
-use crate::managed_fields::{self, Entry};
+use crate::managed_fields::{self, Entry, ManagedFields, Manager};
 use crate::{Kind, kind};
 
 /// Path of the replicas in a Scale.
@@ -16,35 +16,59 @@ const IN_SCALE: [&str; 2] = ["spec", "replicas"];
 
 /// Sets the managed fields of `scale`: the owners of the field `path` of `object`.
 pub fn owners_to_scale(object: &Value, path: &[&str], scale: &mut Value) {
-    let (path, shown) = (steps(path), only(&steps(&IN_SCALE)));
-    let owners = managed_fields::decode_stored(&object["metadata"]["managedFields"]).into_iter();
+    let (path, shown) = (steps(path), FieldSet::of(&steps(&IN_SCALE)));
+    let owners = ManagedFields::of(object).entries.into_iter();
     let owners = owners.filter(|entry| entry.fields.has(&path)).map(|entry| Entry {
         api_version: kind::scale().api_version(),
         fields: shown.clone(),
         ..entry
     });
-    managed_fields::put(scale, owners.collect());
+    ManagedFields { entries: owners.collect() }.put(scale);
 }
 
 /// Makes the owners of the replicas in `scale` the only owners of the field `path` of `object`, which is of `kind`.
 pub fn owners_from_scale(scale: &Value, kind: &Kind, path: &[&str], object: &mut Value) {
     let (path, shown) = (steps(path), steps(&IN_SCALE));
-    let number = only(&path);
-    let mut owners = managed_fields::decode_stored(&scale["metadata"]["managedFields"]);
+    let number = FieldSet::of(&path);
+    let mut owners = ManagedFields::of(scale).entries;
     owners.retain(|owner| owner.fields.has(&shown));
-    let mut entries = managed_fields::decode_stored(&managed_fields::take(object).unwrap_or_default());
+    let mut entries = ManagedFields::take(object).entries;
     let positions: HashMap<_, usize> =
         owners.iter().enumerate().rev().map(|(at, owner)| (manager_of(owner), at)).collect();
     let mut known = HashSet::new();
     for entry in entries.iter_mut().filter(|entry| entry.fields.has(&path)) {
         match positions.get(&manager_of(entry)) {
             Some(at) => known.extend([*at]),
-            None => entry.fields = entry.fields.difference(&number),
+            None => entry.fields.subtract(&number),
         }
     }
     let new = owners.into_iter().enumerate().filter(|(at, _)| !known.contains(at));
-    entries.extend(new.map(|(_, owner)| Entry { api_version: kind.api_version(), fields: number.clone(), ..owner }));
-    managed_fields::put(object, entries);
+    entries.extend(new.map(|(_, owner)| Entry {
+        api_version: kind.api_version(),
+        fields: number.clone(),
+        time: String::new(),
+        ..owner
+    }));
+    ManagedFields { entries }.put(object);
+}
+
+/// Records in `new`, a scaled copy of `old`, an update of its Scale by `manager`. Replicas that had no owner get none, and
+/// neither do zero replicas, which a Scale omits.
+pub fn track_scale(kind: &Kind, old: &Value, new: &mut Value, manager: &str) {
+    let path = replicas_path(kind);
+    let [before, mut after] =
+        [old, &*new].map(|object| match path.iter().fold(object, |value, name| &value[*name]).as_i64() {
+            None | Some(0) => json!({"spec": {}}),
+            Some(replicas) => json!({"spec": {"replicas": replicas}}),
+        });
+    owners_to_scale(old, &path, &mut after);
+    managed_fields::track(kind::scale(), Some(&before), &mut after, Manager::updating(manager).through("scale"), "");
+    owners_from_scale(&after, kind, &path, new);
+}
+
+/// The path of the number of replicas in the objects of a kind.
+pub fn replicas_path(kind: &Kind) -> Vec<&str> {
+    kind.custom.as_ref().map_or_else(|| IN_SCALE.to_vec(), |custom| custom.replicas_path())
 }
 
 /// What identifies the manager of an entry. The API version does not count: a Scale has another than its object.
@@ -56,17 +80,10 @@ fn steps(path: &[&str]) -> Vec<Step> {
     path.iter().map(|name| field_step(name)).collect()
 }
 
-fn only(path: &[Step]) -> FieldSet {
-    let mut set = FieldSet::default();
-    set.insert(path);
-    set
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::patch::apply;
-    use serde_json::json;
 
     const PATH: [&str; 2] = ["spec", "replicas"];
     const NOW: &str = "2026-01-01T00:00:00Z";
@@ -127,6 +144,21 @@ mod tests {
         assert!(
             shared.contains(&ann.to_owned()) && shared.iter().any(|one| one.starts_with("hpa Update scale apps/v1"))
         );
+    }
+
+    #[test]
+    fn updated_scale_owns_replicas_unless_they_had_no_owner_or_become_zero() {
+        let paused = json!({"f:spec": {"f:paused": {}}});
+        for (owned, wanted, expected) in
+            [(replicas(), 3, Some("hpa")), (replicas(), 0, None), (paused, 3, Some("helm"))]
+        {
+            let old = deployment(json!([entry("helm", "Apply", "", owned)]));
+            let mut new = old.clone();
+            new["spec"]["replicas"] = json!(wanted);
+            track_scale(kind::by_kind("apps/v1", "Deployment").unwrap(), &old, &mut new, "hpa");
+            let managers: Vec<String> = ManagedFields::of(&new).entries.into_iter().map(|it| it.manager).collect();
+            assert_eq!(managers, expected.as_slice());
+        }
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! Upstream derives this schema from its OpenAPI document. Here it is a view of the field table ([`fields`]) for
 //! built-in kinds, and of a [`MergeSchema`] for custom resources.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 
 use crate::Kind;
@@ -14,6 +16,11 @@ use crate::merge_schema::MergeSchema;
 
 /// Messages that upstream marks `+structType=atomic` on the type itself, where the field table has no column for it.
 const ATOMIC_MESSAGES: &[&str] = &[
+    "k8s.io.api.admissionregistration.v1.MatchResources",
+    "k8s.io.api.admissionregistration.v1.NamedRuleWithOperations",
+    "k8s.io.api.admissionregistration.v1.ParamKind",
+    "k8s.io.api.admissionregistration.v1.ParamRef",
+    "k8s.io.api.admissionregistration.v1.Variable",
     "k8s.io.api.autoscaling.v1.CrossVersionObjectReference",
     "k8s.io.api.core.v1.ConfigMapKeySelector",
     "k8s.io.api.core.v1.EndpointAddress",
@@ -26,7 +33,6 @@ const ATOMIC_MESSAGES: &[&str] = &[
     "k8s.io.api.core.v1.ObjectReference",
     "k8s.io.api.core.v1.ResourceFieldSelector",
     "k8s.io.api.core.v1.ScopeSelector",
-    "k8s.io.api.core.v1.ScopedResourceSelectorRequirement",
     "k8s.io.api.core.v1.SecretKeySelector",
     "k8s.io.api.core.v1.SecretReference",
     "k8s.io.api.core.v1.TopologySelectorTerm",
@@ -37,6 +43,17 @@ const ATOMIC_MESSAGES: &[&str] = &[
     "k8s.io.api.rbac.v1.Subject",
     "k8s.io.apimachinery.pkg.apis.meta.v1.LabelSelector",
     "k8s.io.apimachinery.pkg.apis.meta.v1.OwnerReference",
+];
+
+/// Optional lists without Go's `omitempty`, with their messages.
+const NULLABLE_LISTS: &[(&str, &str)] = &[
+    ("conditions", "k8s.io.apiextensions_apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionStatus"),
+    ("currentMetrics", "k8s.io.api.autoscaling.v2.HorizontalPodAutoscalerStatus"),
+    ("endpoints", "k8s.io.api.discovery.v1.EndpointSlice"),
+    ("ports", "k8s.io.api.discovery.v1.EndpointSlice"),
+    ("rules", "k8s.io.api.rbac.v1.ClusterRole"),
+    ("rules", "k8s.io.api.rbac.v1.Role"),
+    ("sources", "k8s.io.api.core.v1.ProjectedVolumeSource"),
 ];
 
 /// The schema of one value.
@@ -63,6 +80,32 @@ impl<'a> Schema<'a> {
         }
     }
 
+    /// As [`Self::of_kind`]. Controllers edit custom resources without their definitions: all but the metadata is then
+    /// treated as free-form JSON.
+    pub(crate) fn for_tracking(kind: &'a Kind) -> Self {
+        static UNKNOWN: MergeSchema = MergeSchema::Struct { fields: BTreeMap::new(), meta: true, open: true };
+        Self::of_kind(kind).unwrap_or(Self::Custom(&UNKNOWN))
+    }
+
+    /// The fields of a struct that Go writes as null when they are unset, so that upstream tracks them even then.
+    pub(crate) fn nullable_fields(self) -> Vec<&'static str> {
+        let Self::Struct(message) = self else { return Vec::new() };
+        let is_nullable = |field: &&Field| match (field.label, field.ty) {
+            (Label::Single, Type::Time | Type::MicroTime) => !field.pointer && field.json != "creationTimestamp",
+            (Label::Repeated, _) => NULLABLE_LISTS.contains(&(field.json, message.name)),
+            _ => false,
+        };
+        message.fields().iter().filter(is_nullable).map(|field| field.json).collect()
+    }
+
+    /// The schema below a step of a field set, as [`Self::child`].
+    pub(crate) fn below(self, step: &str) -> Option<(Self, bool)> {
+        match step.strip_prefix("f:") {
+            Some(key) => self.child(key),
+            None => self.is_list().then(|| (self.element(), false)),
+        }
+    }
+
     /// The schema of the value of a field.
     pub(crate) fn of_field(field: &'static Field) -> Self {
         match field.label {
@@ -70,7 +113,10 @@ impl<'a> Schema<'a> {
             Label::Map => Self::Map(field.ty),
             Label::Repeated if field.list == ListType::Atomic => Self::Leaf,
             Label::Repeated => Self::List(field),
-            Label::Single => Self::of_type(field.ty),
+            Label::Single => match field.ty {
+                Type::Message(name) if field.granular => fields::message(name).map_or(Self::Leaf, Self::Struct),
+                ty => Self::of_type(ty),
+            },
         }
     }
 
@@ -160,11 +206,6 @@ impl<'a> Schema<'a> {
             _ => false,
         }
     }
-
-    /// Whether the keys are named fields.
-    pub(crate) fn is_struct(self) -> bool {
-        matches!(self, Self::Struct(_) | Self::Custom(MergeSchema::Struct { .. }))
-    }
 }
 
 /// The step to an element of a list of the field table. It is the same before and after
@@ -234,6 +275,9 @@ fn empty_message(message: &'static Message, value: &Value) -> Value {
                 if let Some(message) = fields::message(name) {
                     empty.insert(key.clone(), empty_message(message, below));
                 }
+            }
+            (Label::Single, ty) if field.required && !field.pointer => {
+                empty.insert(key.clone(), zero(ty));
             }
             (Label::Repeated, _) if field.required => {
                 empty.insert(key.clone(), Value::Array(Vec::new()));

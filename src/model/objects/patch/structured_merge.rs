@@ -1,7 +1,7 @@
 //! Structured merge: checks, merges and compares values by their schema.
 //!
-//! The semantics are upstream's (`structured-merge-diff/typed`). Null counts as absent, except where [`merge`] says
-//! otherwise.
+//! The semantics are upstream's (`structured-merge-diff/typed`). A null is a value, and counts as an empty list or map
+//! where the schema has one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 
 use super::schema::{Schema, step_of};
 use crate::fields::{self, Field, Label, ListType, Type};
-use crate::fields_v1::{FieldSet, Step, field_step, show};
+use crate::fields_v1::{FieldSet, Node, Step, field_step, show};
+use crate::merge_schema::MergeSchema;
 
 /// All errors of `value` against its schema: `PATH: REASON` each, in upstream's words.
 pub(crate) fn check(schema: Schema<'_>, value: &Value) -> Vec<String> {
@@ -184,7 +185,7 @@ fn collect(schema: Schema<'_>, value: &Value, out: &mut FieldSet) -> bool {
                 let mut found = FieldSet::default();
                 let leaf = collect(child, below, &mut found);
                 let bare = below.is_null() || below.as_object().is_some_and(Map::is_empty);
-                out.put(&field_step(key), leaf || bare || !named, found);
+                out.put(field_step(key), leaf || bare || !named, found);
             }
             false
         }
@@ -192,8 +193,11 @@ fn collect(schema: Schema<'_>, value: &Value, out: &mut FieldSet) -> bool {
             for item in items {
                 let Ok(step) = schema.step_of(item) else { continue };
                 let mut found = FieldSet::default();
-                collect(schema.element(), item, &mut found);
-                out.put(&step, true, found);
+                // Elements that share their keys count as one value.
+                if out.root().child(&step).is_none() {
+                    collect(schema.element(), item, &mut found);
+                }
+                out.put(step, true, found);
             }
             false
         }
@@ -219,8 +223,17 @@ pub(crate) fn merge(schema: Schema<'_>, live: &Value, applied: &Value) -> Value 
             Value::Array(merge_list(schema, live, applied))
         }
         // A null does not clear a value whose parts have owners of their own.
-        (live, Value::Null) if !schema.is_leaf(live) => live.clone(),
+        (live, Value::Null) if has_parts(schema, live) => live.clone(),
         _ => applied.clone(),
+    }
+}
+
+/// Whether a value has fields or elements that are owned on their own.
+fn has_parts(schema: Schema<'_>, value: &Value) -> bool {
+    match value {
+        Value::Object(map) => schema.is_map() && !map.is_empty(),
+        Value::Array(items) => schema.is_list() && !items.is_empty(),
+        _ => false,
     }
 }
 
@@ -231,18 +244,20 @@ fn merge_list(schema: Schema<'_>, live: &[Value], applied: &[Value]) -> Vec<Valu
         items.iter().enumerate().map(|(at, item)| schema.step_of(item).unwrap_or(format!("i:{at}"))).collect()
     };
     let (live_steps, applied_steps) = (steps(live), steps(applied));
-    let mut live_at: HashMap<&Step, usize> = HashMap::new();
-    for (at, step) in live_steps.iter().enumerate() {
-        live_at.entry(step).or_insert(at);
+    // Live elements that share their keys are replaced, not merged.
+    let mut olds: HashMap<&Step, &Value> = HashMap::new();
+    for (step, item) in live_steps.iter().zip(live) {
+        olds.entry(step).and_modify(|old| *old = &Value::Null).or_insert(item);
     }
+    let merged_at = |at: usize| merge(element, olds.get(&applied_steps[at]).unwrap_or(&&Value::Null), &applied[at]);
     let wanted: HashSet<&Step> = applied_steps.iter().collect();
-    let mut shared = applied_steps.iter().filter(|step| live_at.contains_key(step)).peekable();
+    let mut shared = applied_steps.iter().filter(|step| olds.contains_key(step)).peekable();
     let mut merged = Vec::with_capacity(live.len() + applied.len());
     let (mut l, mut r) = (0, 0);
     while l < live.len() || r < applied.len() {
         if let (Some(left), Some(right)) = (live_steps.get(l), applied_steps.get(r)) {
             if left == right {
-                merged.push(merge(element, &live[l], &applied[r]));
+                merged.push(merged_at(r));
                 l += 1;
                 r += 1;
                 shared.next();
@@ -260,8 +275,7 @@ fn merge_list(schema: Schema<'_>, live: &[Value], applied: &[Value]) -> Vec<Valu
                 l += 1;
             }
             (_, Some(right)) => {
-                let old = live_at.get(right).map(|&at| &live[at]);
-                merged.push(old.map_or_else(|| applied[r].clone(), |old| merge(element, old, &applied[r])));
+                merged.push(merged_at(r));
                 r += 1;
                 if shared.peek().is_some_and(|next| *next == right) {
                     shared.next();
@@ -277,72 +291,46 @@ fn merge_list(schema: Schema<'_>, live: &[Value], applied: &[Value]) -> Vec<Valu
 /// What differs between two values.
 #[derive(Debug, Default)]
 pub(crate) struct Diff {
-    pub(crate) added: FieldSet,
+    /// Fields that were added or modified.
+    pub(crate) changed: FieldSet,
     pub(crate) removed: FieldSet,
-    pub(crate) modified: FieldSet,
 }
 
 impl Diff {
-    /// Fields that hold a value they did not hold before.
-    pub(crate) fn changed(&self) -> FieldSet {
-        self.added.union(&self.modified)
+    fn put(&mut self, step: Step, change: Change, below: Self) {
+        if change == Change::Removed || !below.removed.is_empty() {
+            self.removed.put(step.clone(), change == Change::Removed, below.removed);
+        }
+        self.changed.put(step, change == Change::Set, below.changed);
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
     Same,
-    Added,
+    Set,
     Removed,
-    Modified,
 }
 
 /// What differs between `old` and `new`.
 pub(crate) fn compare(schema: Schema<'_>, old: &Value, new: &Value) -> Diff {
     let mut diff = Diff::default();
-    compare_values(schema, present(Some(old)), present(Some(new)), &mut diff);
+    compare_values(schema, Some(old), Some(new), &mut diff);
     diff
 }
 
-fn present(value: Option<&Value>) -> Option<&Value> {
-    value.filter(|value| !value.is_null())
-}
-
-/// Compares the fields below a value; returns the change of the value itself.
+/// Compares the fields below two values that differ; returns the change of the value itself.
 fn compare_values(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, diff: &mut Diff) -> Change {
-    let empty = |value: Option<&Value>| match value {
-        None => true,
-        Some(Value::Object(map)) => map.is_empty(),
-        Some(Value::Array(items)) => items.is_empty(),
-        Some(_) => false,
-    };
-    let fits = |value: Option<&Value>| match value {
-        None => true,
-        Some(value) => (schema.is_map() && value.is_object()) || (schema.is_list() && value.is_array()),
-    };
-    // An empty container counts as a leaf, so that empty and absent differ.
-    if !fits(old) || !fits(new) || (empty(old) && empty(new)) {
-        return leaf_change(old, new);
-    }
     if schema.is_list() {
         compare_lists(schema, items(old), items(new), diff);
-    } else {
+    } else if schema.is_map() {
         compare_maps(schema, old.and_then(Value::as_object), new.and_then(Value::as_object), diff);
     }
+    let stays_container = |a: &Value, b: &Value| has_parts(schema, a) && (b.is_null() || !schema.is_leaf(b));
     match (old, new) {
-        (None, Some(_)) => Change::Added,
-        (Some(_), None) => Change::Removed,
-        _ => Change::Same,
-    }
-}
-
-fn leaf_change(old: Option<&Value>, new: Option<&Value>) -> Change {
-    match (old, new) {
-        (None, None) => Change::Same,
-        (None, Some(_)) => Change::Added,
-        (Some(_), None) => Change::Removed,
-        (Some(old), Some(new)) if old == new => Change::Same,
-        _ => Change::Modified,
+        (_, None) => Change::Removed,
+        (Some(old), Some(new)) if stays_container(old, new) || stays_container(new, old) => Change::Same,
+        _ => Change::Set,
     }
 }
 
@@ -356,45 +344,53 @@ fn compare_maps(
     new: Option<&Map<String, Value>>,
     diff: &mut Diff,
 ) {
-    let olds = old.into_iter().flatten().map(|(key, _)| key);
-    let news =
-        new.into_iter().flatten().map(|(key, _)| key).filter(|key| old.is_none_or(|old| !old.contains_key(*key)));
-    for key in olds.chain(news) {
-        let old = present(old.and_then(|map| map.get(key)));
-        let new = present(new.and_then(|map| map.get(key)));
+    let mut visit = |key: &str, old: Option<&Value>, new: Option<&Value>| {
         // Most of an object is unchanged, and comparing is cheaper than walking.
-        if old == new {
-            continue;
+        if old != new
+            && let Some((child, _)) = schema.child(key)
+        {
+            let mut below = Diff::default();
+            let change = compare_values(child, old, new, &mut below);
+            diff.put(field_step(key), change, below);
         }
-        let Some((child, _)) = schema.child(key) else { continue };
-        let mut below = Diff::default();
-        let change = compare_values(child, old, new, &mut below);
-        record(diff, &field_step(key), change, below);
+    };
+    let nullable = schema.nullable_fields();
+    for &key in &nullable {
+        let [old, new] = [old, new].map(|map| map.map(|map| map.get(key).unwrap_or(&Value::Null)));
+        visit(key, old, new);
     }
+    // Maps are sorted by key.
+    let [olds, news] =
+        [old, new].map(|map| map.into_iter().flatten().filter(|(key, _)| !nullable.contains(&key.as_str())));
+    let mut news = news.peekable();
+    for (key, old) in olds {
+        while let Some((added, new)) = news.next_if(|(next, _)| *next < key) {
+            visit(added, None, Some(new));
+        }
+        visit(key, Some(old), news.next_if(|(next, _)| *next == key).map(|(_, new)| new));
+    }
+    news.for_each(|(added, new)| visit(added, None, Some(new)));
 }
 
 fn compare_lists(schema: Schema<'_>, old: &[Value], new: &[Value], diff: &mut Diff) {
-    if old == new {
-        return;
-    }
     let element = schema.element();
-    let (olds, news) = (by_step(schema, old), by_step(schema, new));
-    let fresh = news.keys().filter(|step| !olds.contains_key(*step));
-    for step in olds.keys().chain(fresh) {
-        let old = olds.get(step).map_or(&[][..], Vec::as_slice);
-        let new = news.get(step).map_or(&[][..], Vec::as_slice);
+    let mut visit = |step: Step, old: &[&Value], new: &[&Value]| {
+        if old == new {
+            return;
+        }
+        // Elements that share their keys count as one value without fields.
+        let (one_old, one_new) = ((old.len() == 1).then(|| old[0]), (new.len() == 1).then(|| new[0]));
         let mut below = Diff::default();
-        let change = match (old, new) {
-            ([], [one]) => compare_values(element, None, Some(one), &mut below),
-            ([one], []) => compare_values(element, Some(one), None, &mut below),
-            ([old], [new]) => compare_values(element, Some(old), Some(new), &mut below),
-            // Elements that share their keys (old objects may have them) count as one value.
-            ([], _) => Change::Added,
-            (_, []) => Change::Removed,
-            (old, new) if old == new => Change::Same,
-            _ => Change::Modified,
-        };
-        record(diff, step, change, below);
+        let change = compare_values(element, one_old, one_new, &mut below);
+        diff.put(step, if new.len() > 1 { Change::Set } else { change }, below);
+    };
+    let mut olds = by_step(schema, old);
+    for (step, new) in by_step(schema, new) {
+        let old = olds.remove(&step).unwrap_or_default();
+        visit(step, &old, &new);
+    }
+    for (step, old) in olds {
+        visit(step, &old, &[]);
     }
 }
 
@@ -408,75 +404,56 @@ fn by_step<'a>(schema: Schema<'_>, items: &'a [Value]) -> BTreeMap<Step, Vec<&'a
     found
 }
 
-fn record(diff: &mut Diff, step: &str, change: Change, below: Diff) {
-    diff.added.put(step, change == Change::Added, below.added);
-    diff.removed.put(step, change == Change::Removed, below.removed);
-    diff.modified.put(step, change == Change::Modified, below.modified);
-}
-
 /// The set with every named field that has members below it as a member itself.
-pub(crate) fn with_parents(schema: Schema<'_>, set: &FieldSet) -> FieldSet {
+pub(crate) fn with_parents(schema: Schema<'_>, set: Node<'_>) -> FieldSet {
     let mut all = FieldSet::default();
-    for step in set.members() {
-        all.put(step, true, FieldSet::default());
-    }
     for (step, below) in set.children() {
-        let (child, named) = match step.strip_prefix("f:") {
-            Some(key) => schema.child(key).unwrap_or((Schema::Leaf, false)),
-            None => (schema.element(), false),
-        };
-        all.put(step, named && schema.is_struct(), with_parents(child, below));
+        let (child, is_named) = schema.below(step).unwrap_or((Schema::Leaf, false));
+        all.put(step.clone(), is_named || below.is_member(), with_parents(child, below));
     }
     all
 }
 
-/// What [`remove`] leaves in the place of a container that loses everything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Emptied {
-    /// A null, which is a field itself ([`field_set`]), so that it still shows where the container was.
-    Null,
-    /// Nothing.
-    Gone,
+/// Replaces the paths inside of atomic values by those values. They stem from a schema in which the values were granular.
+pub(crate) fn collapse_atomic(schema: Schema<'_>, set: &mut FieldSet) {
+    fn is_atomic(schema: Schema<'_>) -> bool {
+        !schema.is_map() && !schema.is_list()
+    }
+    fn is_outdated(schema: Schema<'_>, set: Node<'_>) -> bool {
+        !matches!(schema, Schema::Custom(MergeSchema::Free))
+            && set.children().any(|(step, below)| {
+                is_atomic(schema) || schema.below(step).is_some_and(|(child, _)| is_outdated(child, below))
+            })
+    }
+    fn collapsed(schema: Schema<'_>, set: Node<'_>) -> FieldSet {
+        let mut all = FieldSet::default();
+        for (step, below) in set.children().filter(|_| !is_atomic(schema)) {
+            let child = schema.below(step).map_or(Schema::Custom(&MergeSchema::Free), |(child, _)| child);
+            all.put(step.clone(), below.is_member() || is_atomic(child), collapsed(child, below));
+        }
+        all
+    }
+    if is_outdated(schema, set.root()) {
+        *set = collapsed(schema, set.root());
+    }
 }
 
-/// The value without the fields of a set; `None` when it loses everything.
-pub(crate) fn remove(schema: Schema<'_>, value: &Value, gone: &FieldSet, emptied: Emptied) -> Option<Value> {
-    match value {
+/// The value without the fields of a set. A list or map that loses everything becomes null.
+pub(crate) fn remove(schema: Schema<'_>, value: &Value, gone: Node<'_>) -> Value {
+    let rest = |step: &str, value: &Value| match gone.child(step) {
+        Some(gone) if gone.is_member() => None,
+        Some(gone) => Some(remove(schema.below(step).map_or(Schema::Leaf, |(child, _)| child), value, gone)),
+        None => Some(value.clone()),
+    };
+    let left: Value = match value {
         Value::Object(map) if schema.is_map() => {
-            let mut left = Map::new();
-            for (key, below) in map {
-                let step = field_step(key);
-                if gone.has_member(&step) {
-                    continue;
-                }
-                let kept = match (schema.child(key), gone.below(&step)) {
-                    (Some((child, _)), Some(gone)) => remove(child, below, gone, emptied),
-                    _ => Some(below.clone()),
-                };
-                if let Some(kept) = kept.or((emptied == Emptied::Null).then_some(Value::Null)) {
-                    left.insert(key.clone(), kept);
-                }
-            }
-            (!left.is_empty()).then_some(Value::Object(left))
+            map.iter().filter_map(|(key, below)| Some((key.clone(), rest(&field_step(key), below)?))).collect()
         }
         Value::Array(items) if schema.is_list() => {
-            let element = schema.element();
-            let mut left = Vec::new();
-            for item in items {
-                let Ok(step) = schema.step_of(item) else {
-                    left.push(item.clone());
-                    continue;
-                };
-                if gone.has_member(&step) {
-                    continue;
-                }
-                match gone.below(&step) {
-                    Some(gone) => left.extend(remove(element, item, gone, emptied)),
-                    None => left.push(item.clone()),
-                }
-            }
-            (!left.is_empty()).then_some(Value::Array(left))
+            let left = items.iter().filter_map(|item| rest(&schema.step_of(item).unwrap_or_default(), item));
+            left.filter(|item| !item.is_null()).collect()
         }
-        _ => Some(value.clone()),
-    }
+        _ => return value.clone(),
+    };
+    if has_parts(schema, &left) { left } else { Value::Null }
 }
