@@ -1,12 +1,13 @@
 //! The assignment of pods to nodes, by the scheduler and by clients of `/binding`, and the condition `PodScheduled`.
 
 use jiff::Timestamp;
+use objects::managed_fields::{ManagedFields, Manager};
 use objects::object::Parts;
 use objects::{Key, canonical, conditions};
 use serde_json::{Map, Value, json};
 use state::{Precondition, Stored};
 
-use crate::{Draft, Error, kind_of};
+use crate::{Draft, Error, kind_of, managers};
 
 const CONDITION: &str = "PodScheduled";
 const NOMINATED: &str = "nominatedNodeName";
@@ -22,13 +23,20 @@ pub fn assign(pod: &mut Value, node: &str, now: Timestamp) {
 }
 
 impl Draft {
-    /// Binds a pod, as it was read, to the node with this uid. Only the pod's status is parsed.
+    /// Binds a pod, as it was read, to the node with this uid. Only the pod's status is parsed. As upstream, a binding
+    /// changes no managed fields.
     ///
     /// # Errors
     /// [`Error::Object`] when the stored pod does not decode.
     pub fn bind(&mut self, stored: &Stored, node: &str, node_uid: &str, now: Timestamp) -> Result<(), Error> {
         let spec = Map::from_iter([("nodeName".to_owned(), json!(node))]);
-        self.set_scheduled(stored, spec, scheduled(), None, now)?;
+        let pod = stored.content()?;
+        let parts = Parts::of(&pod)?;
+        let mut status = parts.status()?;
+        set_condition(&mut status, scheduled(), stored.meta().generation, now);
+        set_nominated(&mut status, None);
+        canonical::canonicalize_message(STATUS, &mut status)?;
+        self.replace(stored, parts.changed(&*kind_of(stored)?, spec, status)?);
         self.require(Precondition::Exists { key: Key::new("nodes", "", node), uid: Some(node_uid.into()) });
         Ok(())
     }
@@ -38,7 +46,7 @@ impl Draft {
     /// # Errors
     /// As [`Draft::bind`].
     pub fn mark_unschedulable(&mut self, stored: &Stored, message: &str, now: Timestamp) -> Result<(), Error> {
-        self.set_scheduled(stored, Map::new(), unschedulable(message), None, now)
+        self.set_unschedulable(stored, message, None, now)
     }
 
     /// Marks a pod as unschedulable, and names the node on which room is being made for it.
@@ -47,7 +55,7 @@ impl Draft {
     /// As [`Draft::bind`].
     pub fn nominate(&mut self, stored: &Stored, node: &str, message: &str, now: Timestamp) -> Result<(), Error> {
         self.require_unchanged(stored);
-        self.set_scheduled(stored, Map::new(), unschedulable(message), Some(node), now)
+        self.set_unschedulable(stored, message, Some(node), now)
     }
 
     /// Clears the nomination of a pod.
@@ -55,16 +63,27 @@ impl Draft {
     /// # Errors
     /// As [`Draft::bind`].
     pub fn clear_nomination(&mut self, stored: &Stored) -> Result<(), Error> {
-        self.edit_pod_status(stored, |status| {
-            set_nominated(status, None);
-        })
+        self.edit_pod_status_as(Manager::SCHEDULER, stored, |status| set_nominated(status, None))
     }
 
-    /// Changes the status of a pod, and parses nothing else. The new status is not validated.
+    /// Changes the status of a pod, and does not parse its spec. The new status is not validated.
     ///
     /// # Errors
     /// When the stored pod is damaged, or the new status does not fit its type.
     pub fn edit_pod_status(&mut self, stored: &Stored, mutate: impl FnOnce(&mut Value)) -> Result<(), Error> {
+        self.edit_pod_status_as(Manager::CONTROLLERS, stored, mutate)
+    }
+
+    /// As [`Draft::edit_pod_status`], for another field manager than that of controllers.
+    ///
+    /// # Errors
+    /// As [`Draft::edit_pod_status`].
+    pub fn edit_pod_status_as(
+        &mut self,
+        manager: Manager<'_>,
+        stored: &Stored,
+        mutate: impl FnOnce(&mut Value),
+    ) -> Result<(), Error> {
         let pod = stored.content()?;
         let parts = Parts::of(&pod)?;
         let old = parts.status()?;
@@ -72,29 +91,28 @@ impl Draft {
         mutate(&mut status);
         if status != old {
             canonical::canonicalize_message(STATUS, &mut status)?;
-            self.replace(stored, parts.changed(&*kind_of(stored)?, Map::new(), status)?);
+            let (kind, mut new) = (kind_of(stored)?, Value::from_iter([("metadata", parts.metadata()?)]));
+            let mut managed = ManagedFields::take(&mut new);
+            let [before, mut after] = [old, status].map(|status| Value::from_iter([("status", status)]));
+            managed.record_edit(&kind, &before, &after, managers::with_status(manager), &crate::now());
+            managed.put(&mut new);
+            self.replace(stored, parts.with_status(&kind, &new["metadata"], after["status"].take())?);
         }
         Ok(())
     }
 
-    /// Sets fields of a pod's spec, the condition and the nomination, if that changes anything.
-    fn set_scheduled(
+    /// Sets the condition and the nomination, if that changes anything.
+    fn set_unschedulable(
         &mut self,
         stored: &Stored,
-        spec: Map<String, Value>,
-        condition: Value,
+        message: &str,
         nominated: Option<&str>,
         now: Timestamp,
     ) -> Result<(), Error> {
-        let pod = stored.content()?;
-        let parts = Parts::of(&pod)?;
-        let mut status = parts.status()?;
-        let is_changed = set_condition(&mut status, condition, stored.meta().generation, now);
-        if set_nominated(&mut status, nominated) || is_changed || !spec.is_empty() {
-            canonical::canonicalize_message(STATUS, &mut status)?;
-            self.replace(stored, parts.changed(&*kind_of(stored)?, spec, status)?);
-        }
-        Ok(())
+        self.edit_pod_status_as(Manager::SCHEDULER, stored, |status| {
+            set_condition(status, unschedulable(message), stored.meta().generation, now);
+            set_nominated(status, nominated);
+        })
     }
 }
 
@@ -110,18 +128,17 @@ fn unschedulable(message: &str) -> Value {
     condition
 }
 
-/// Sets or clears the nominated node; returns whether it changed.
-fn set_nominated(status: &mut Value, node: Option<&str>) -> bool {
-    let Some(status) = status.as_object_mut() else { return false };
-    let before = match node {
+/// Sets or clears the nominated node.
+fn set_nominated(status: &mut Value, node: Option<&str>) {
+    let Some(status) = status.as_object_mut() else { return };
+    match node {
         Some(node) => status.insert(NOMINATED.to_owned(), json!(node)),
         None => status.remove(NOMINATED),
     };
-    before.as_ref().and_then(Value::as_str) != node
 }
 
-/// Sets the condition; returns whether that changed more than its generation, which is 0 for a pod without one.
-fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now: Timestamp) -> bool {
+/// Sets the condition, unless that would change only its generation, which is 0 for a pod without one.
+fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now: Timestamp) {
     if generation != 0 {
         condition["observedGeneration"] = json!(generation);
     }
@@ -129,9 +146,7 @@ fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now:
         *status = json!({"phase": "Pending"});
     }
     let same = |known: &Value| ["status", "reason", "message"].iter().all(|field| known[field] == condition[field]);
-    if conditions::find(status, CONDITION).is_some_and(same) {
-        return false;
+    if !conditions::find(status, CONDITION).is_some_and(same) {
+        conditions::set(status, condition, now);
     }
-    conditions::set(status, condition, now);
-    true
 }

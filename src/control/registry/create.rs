@@ -12,7 +12,7 @@ use store::Error;
 use tokio::time::Instant;
 
 use crate::custom_resources::crd;
-use crate::object::{now, refuse_invalid};
+use crate::object::{now, refuse_invalid, shrink_to_limit};
 use crate::options::WriteOptions;
 use crate::transaction::{commit, is_quota_conflict};
 use crate::{Target, Writer, admission, allocation, certificates, errors, escalation, service_account};
@@ -42,7 +42,7 @@ pub async fn create(
     canonical::canonicalize(kind, &mut value)?;
     to_stored_version(target, &mut value)?;
     if track {
-        set_managed_fields(target.kind.stored(), options, &mut value)?;
+        set_managed_fields(target.kind.stored(), &options.manager, &mut value)?;
     }
     service_account::apply(&writer.registry().store, writer.store_deadline(), target, &mut value).await?;
     let generated = value["metadata"]["name"].as_str().unwrap_or("").is_empty();
@@ -64,6 +64,7 @@ pub async fn create(
         let key = Key::new(kind.resource(), &target.namespace, &name);
         writer.record_name(&name);
         let object = writer.registry().conversions.stored(kind, object, writer.deadline()).await?;
+        let object = shrink_to_limit(writer, object);
         let (mut preconditions, mut changes) = charges.into_parts().map_err(Status::internal)?;
         if kind.namespaced {
             preconditions.push(Precondition::Active(Key::new("namespaces", "", &target.namespace)));
@@ -137,12 +138,15 @@ fn to_stored_version(target: &Target, value: &mut Value) -> Result<(), Status> {
 
 /// Makes the field manager the owner of all fields with their defaults. Fields that admission adds later have no owner,
 /// so that an apply without them does not remove them.
-fn set_managed_fields(kind: &Kind, options: &WriteOptions, value: &mut Value) -> Result<(), Status> {
+pub(crate) fn set_managed_fields(kind: &Kind, manager: &str, value: &mut Value) -> Result<(), Status> {
     defaulting::apply(kind, value);
     crd::default(kind, value);
     canonical::canonicalize(kind, value)?;
     certificates::remove_author(kind, value);
-    managed_fields::update(kind, None, value, &options.manager, &now(), None)
+    if let Some(metadata) = value["metadata"].as_object_mut() {
+        metadata.retain(|key, _| key != "deletionTimestamp" && key != "deletionGracePeriodSeconds");
+    }
+    managed_fields::update(kind, None, value, manager, &now(), None)
 }
 
 /// The creation as admission sees it.

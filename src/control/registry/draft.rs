@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use objects::lifecycle::{self, DeleteOptions, Deletion};
+use objects::managed_fields::{self, ManagedFields, Manager};
 use objects::{Key, Kind, Object, Status, canonical, kind, time};
 use serde_json::Value;
 use state::{Change, Committed, Precondition, State, Stored};
@@ -20,7 +21,7 @@ use crate::control_plane::{ControlPlane, validates};
 use crate::custom_resources::crd;
 use crate::object::refuse_invalid;
 use crate::replicas::Replica;
-use crate::{Registry, Target, create, service_account};
+use crate::{Registry, Target, create, managers, service_account};
 
 /// Why an object cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -116,6 +117,8 @@ impl Draft {
         }
         let requested = Replica::is_possible(registry, state, kind, &value).then(|| value.clone());
         canonical::canonicalize(kind, &mut value)?;
+        let manager = managers::of_creation(kind, value["metadata"]["name"].as_str().unwrap_or(""));
+        create::set_managed_fields(kind, manager.name, &mut value)?;
         service_account::add(state, &target, &mut value)?;
         let admitted = create::prepare(&write, value).await?;
         let created = self.add_admitted(&write, &admitted);
@@ -128,7 +131,7 @@ impl Draft {
         let Target { kind, namespace, .. } = write.target;
         let mut object = Object::new(kind, value)?;
         if store::check_system_object(&object, None).is_err() {
-            object = without_managed_fields(kind, &object)?;
+            object = object.without_managed_fields().unwrap_or(object);
             store::check_system_object(&object, None)?;
         }
         write.charge(value, self.batch.charges())?;
@@ -152,14 +155,37 @@ impl Draft {
     /// Changes the spec, status and metadata of an object as it was read; returns whether it differs afterwards.
     ///
     /// A change of the spec increases the generation. An object that is being deleted is deleted with its last
-    /// finalizer.
+    /// finalizer. `mutate` neither sees nor changes managed fields; the changed fields get the owner that they have upstream.
     ///
     /// # Errors
     /// [`Error::Refused`] when the change makes the object invalid.
     pub fn edit(&mut self, stored: &Stored, mutate: impl FnOnce(&mut Value)) -> Result<bool, Error> {
-        let (kind, old) = canonical_form(stored)?;
+        self.edit_with(None, stored, mutate)
+    }
+
+    /// As [`Draft::edit`], for another field manager than the usual one of the kind.
+    ///
+    /// # Errors
+    /// As [`Draft::edit`].
+    pub fn edit_as(
+        &mut self,
+        manager: Manager<'_>,
+        stored: &Stored,
+        mutate: impl FnOnce(&mut Value),
+    ) -> Result<bool, Error> {
+        self.edit_with(Some(manager), stored, mutate)
+    }
+
+    fn edit_with(
+        &mut self,
+        manager: Option<Manager<'_>>,
+        stored: &Stored,
+        mutate: impl FnOnce(&mut Value),
+    ) -> Result<bool, Error> {
+        let (kind, old, mut managed) = canonical_form(stored)?;
         let mut new = old.clone();
         mutate(&mut new);
+        managed_fields::remove(&mut new);
         if new == old {
             return Ok(false);
         }
@@ -179,6 +205,9 @@ impl Draft {
         if validates(&kind) {
             refuse_invalid(&kind, &stored.key.name, crd::validate_edit(&kind, &old, &new))?;
         }
+        let managers = manager.map_or_else(|| managers::of_edit(&kind, &stored.key.name), managers::with_status);
+        managed.record_edit(&kind, &old, &new, managers, &crate::now());
+        managed.put(&mut new);
         self.replace_or_delete(&kind, stored, &new)?;
         Ok(true)
     }
@@ -202,16 +231,32 @@ impl Draft {
         now: Timestamp,
         mutate: impl FnOnce(&mut Value),
     ) -> Result<bool, Error> {
-        let (kind, old) = canonical_form(stored)?;
+        self.delete_as(Manager::CONTROLLERS, stored, how, now, mutate)
+    }
+
+    /// As [`Draft::delete_after`]. The manager owns the change, but not what the deletion itself writes.
+    pub(crate) fn delete_as(
+        &mut self,
+        manager: Manager<'_>,
+        stored: &Stored,
+        how: &DeleteOptions,
+        now: Timestamp,
+        mutate: impl FnOnce(&mut Value),
+    ) -> Result<bool, Error> {
+        let (kind, old, mut managed) = canonical_form(stored)?;
         let mut last = old.clone();
         mutate(&mut last);
+        if last != old {
+            canonical::canonicalize_changes(&kind, &old, &mut last)?;
+            managed.record_edit(&kind, &old, &last, managers::with_status(manager), &time::format(now));
+        }
         crd::prepare_delete(&kind, &mut last, now);
         match lifecycle::prepare_delete(&kind, &last, how, &time::format(now))? {
             Deletion::Remove => {
                 self.forget(stored);
                 Ok(true)
             }
-            Deletion::Update(new) => self.put(&kind, stored, &old, new),
+            Deletion::Update(new) => self.put(&kind, stored, &old, new, managed),
             Deletion::Unchanged => Ok(false),
         }
     }
@@ -227,11 +272,19 @@ impl Draft {
     }
 
     /// Replaces an object as it was read; returns whether it differs.
-    fn put(&mut self, kind: &Kind, stored: &Stored, old: &Value, mut new: Value) -> Result<bool, Error> {
+    fn put(
+        &mut self,
+        kind: &Kind,
+        stored: &Stored,
+        old: &Value,
+        mut new: Value,
+        managed: ManagedFields,
+    ) -> Result<bool, Error> {
         canonical::canonicalize_changes(kind, old, &mut new)?;
         if !lifecycle::differs(old, &new) {
             return Ok(false);
         }
+        managed.put(&mut new);
         self.replace_or_delete(kind, stored, &new)?;
         Ok(true)
     }
@@ -250,7 +303,7 @@ impl Draft {
     pub fn replace(&mut self, stored: &Stored, mut object: Object) {
         // If this does not help, the commit fails.
         if store::check_system_object(&object, Some(&stored.object)).is_err()
-            && let Ok(smaller) = kind_of(stored).and_then(|kind| without_managed_fields(&kind, &object))
+            && let Some(smaller) = object.without_managed_fields()
         {
             object = smaller;
         }
@@ -266,21 +319,13 @@ impl Draft {
     }
 }
 
-/// An object that is too large is stored without its managed fields, as upstream does.
-fn without_managed_fields(kind: &Kind, object: &Object) -> Result<Object, Error> {
-    let mut value = object.to_value(0)?;
-    if let Some(metadata) = value["metadata"].as_object_mut() {
-        metadata.remove("managedFields");
-    }
-    Ok(Object::new(kind, &value)?)
-}
-
 /// The kind of a stored object, and its value in canonical form, which may differ from that of the release that stored
-/// it.
-fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value), Error> {
+/// it. The managed fields are taken out of the value, so that they are neither copied nor compared.
+fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value, ManagedFields), Error> {
     let (kind, mut value) = (kind_of(stored)?, value_of(stored)?);
+    let managed = ManagedFields::take(&mut value);
     canonical::canonicalize(&kind, &mut value)?;
-    Ok((kind, value))
+    Ok((kind, value, managed))
 }
 
 /// A stored object as a new value.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use objects::lifecycle::DeleteOptions;
+use objects::managed_fields::{self, Manager};
 use objects::selector::Labels;
-use objects::{Key, Object, Status, conditions, kind, pod_phase};
+use objects::{Key, Object, Status, conditions, pod_phase};
 use serde_json::{Value, json};
 use state::{Change, Precondition, State, Stored};
 
@@ -52,7 +53,7 @@ impl Draft {
         for pod in victims {
             self.allow_split();
             let mut is_ready = false;
-            self.delete_after(pod, &DeleteOptions::default(), now, |value| {
+            self.delete_as(Manager::SCHEDULER, pod, &DeleteOptions::default(), now, |value| {
                 is_ready = conditions::is_true(&value["status"], "Ready");
                 let target = json!({"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",
                     "message": message});
@@ -72,10 +73,17 @@ impl Draft {
         }
         for (stored, budget) in charged.into_values() {
             self.allow_split();
-            self.replace(stored, Object::new(&*kind_of(stored)?, &budget)?);
+            self.replace(stored, charged_budget(stored, budget)?);
         }
         Ok(())
     }
+}
+
+/// The new form of a budget, in which the API server owns what the disruption changed.
+fn charged_budget(stored: &Stored, mut budget: Value) -> Result<Object, Error> {
+    let (kind, manager) = (kind_of(stored)?, Manager::API_SERVER.through("status"));
+    managed_fields::track(&kind, Some(&*stored.typed::<Value>()?), &mut budget, manager, &crate::now());
+    Ok(Object::new(&kind, &budget)?)
 }
 
 /// Pods that have ended, have not started or are being deleted do not count as disruptions.
@@ -119,8 +127,7 @@ fn disrupt(state: &State, pod: &Stored, value: &Value) -> Result<SideChanges, St
         )? {
             None => Ok(SideChanges::default()),
             Some(taken) => {
-                let kind = kind::by_resource(&BUDGETS.into()).ok_or_else(Status::no_such_path)?;
-                let object = Arc::new(Object::new(kind, &taken).map_err(Status::internal)?);
+                let object = Arc::new(charged_budget(stored, taken).map_err(Status::internal)?);
                 let key = stored.key.clone();
                 Ok(SideChanges {
                     preconditions: vec![Precondition::Unchanged { key: key.clone(), revision: stored.revision }],

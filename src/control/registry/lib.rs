@@ -30,6 +30,7 @@ mod escalation;
 pub mod events;
 pub mod eviction;
 mod extensions;
+mod managers;
 mod object;
 mod options;
 mod pod_ranges;

@@ -1,7 +1,11 @@
 //! Steps that several writes share: timestamps, resource versions, the result of the validation.
 
-use objects::{Cause, Kind, Status, time};
+use std::sync::Arc;
+
+use objects::{Cause, Kind, Object, Status, time};
 use serde_json::Value;
+
+use crate::Writer;
 
 /// The current time as objects carry it.
 pub fn now() -> String {
@@ -32,6 +36,15 @@ pub fn forget_revision(value: &mut Value) {
     if let Some(metadata) = value["metadata"].as_object_mut() {
         metadata.remove("resourceVersion");
     }
+}
+
+/// Drops the managed fields of an object that is too large, as upstream does. Server-side apply depends on them, and fails
+/// instead.
+pub fn shrink_to_limit(writer: &dyn Writer, object: Arc<Object>) -> Arc<Object> {
+    if object.bytes().len() <= store::OBJECT_BYTES_MAX || writer.is_apply() {
+        return object;
+    }
+    object.without_managed_fields().map_or(object, Arc::new)
 }
 
 /// Refuses an object that is not valid.

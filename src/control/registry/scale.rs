@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use objects::managed_fields::Manager;
 use objects::selector::Labels;
-use objects::{Kind, Status, canonical, lifecycle, managed_fields};
+use objects::{Kind, Status, canonical, lifecycle, patch};
 use serde_json::{Value, json};
 use state::Stored;
 
@@ -11,7 +12,7 @@ use crate::admission::update_subresource;
 use crate::control_plane::ControlPlane;
 use crate::custom_resources::crd;
 use crate::draft::Draft;
-use crate::object::{forget_revision, now, refuse_invalid};
+use crate::object::{forget_revision, refuse_invalid};
 use crate::update::with_value;
 use crate::{Registry, Target, Writer};
 
@@ -19,8 +20,6 @@ use crate::{Registry, Target, Writer};
 pub const MESSAGE: &str = "k8s.io.api.autoscaling.v1.Scale";
 /// The `apiVersion` of a Scale.
 pub const API_VERSION: &str = "autoscaling/v1";
-/// The field manager of autoscalers, as upstream's.
-const MANAGER: &str = "kube-controller-manager";
 
 /// The Scale of a stored object, whose value in the version of `kind` is `object`.
 ///
@@ -106,7 +105,7 @@ pub async fn draft(
     forget_revision(&mut old);
     let mut new = old.clone();
     set(kind, &mut new, after["spec"]["replicas"].as_i64().unwrap_or(0))?;
-    managed_fields::update(kind, Some(&old), &mut new, MANAGER, &now(), Some("scale"))?;
+    patch::track_scale(kind, &old, &mut new, Manager::CONTROLLERS.name);
     canonical::canonicalize_changes(kind, &old, &mut new)?;
     lifecycle::prepare_update(kind, &old, &mut new, None)?;
     refuse_invalid(kind, &stored.key.name, crd::validate_update(kind, &old, &new, None).await?)?;

@@ -10,7 +10,7 @@ use store::Error;
 
 use crate::admission::{Write, node};
 use crate::custom_resources::crd;
-use crate::object::{forget_revision, now, refuse_invalid};
+use crate::object::{forget_revision, now, refuse_invalid, shrink_to_limit};
 use crate::options::WriteOptions;
 use crate::transaction::{ATTEMPTS_MAX, commit, contended, is_quota_conflict};
 use crate::{Target, Writer, allocation, certificates, errors, escalation};
@@ -51,6 +51,7 @@ pub async fn replace(
     let Replacement { old, old_value, mut new, subresource, track } = replacement;
     let kind = target.kind.stored();
     forget_revision(&mut new);
+    managed_fields::preserve_reset(kind, &mut new);
     // An object in another version is checked and stored in the stored one.
     let converted;
     let old_value = if target.kind.is_stored() {
@@ -67,27 +68,28 @@ pub async fn replace(
         converted = value;
         &converted
     };
-    let complete = |new: &mut Value| -> Result<(), Status> {
+    let complete = |new: &mut Value, track: bool| -> Result<(), Status> {
         match subresource {
             Some("status") => defaulting::apply_for_status(kind, new),
             _ => defaulting::apply(kind, new),
         }
         crd::default(kind, new);
         canonical::canonicalize_changes(kind, old_value, new)?;
+        // Before the strategy, as upstream: what that adds has no owner.
+        if track {
+            managed_fields::update(kind, Some(old_value), new, &options.manager, &now(), subresource)?;
+        }
         lifecycle::prepare_update(kind, old_value, new, subresource)?;
         crd::prepare_update(kind, old_value, new, subresource);
         certificates::prepare_update(writer, target, old_value, new)
     };
-    complete(&mut new)?;
-    if track {
-        managed_fields::update(kind, Some(old_value), &mut new, &options.manager, &now(), subresource)?;
-    }
+    complete(&mut new, track)?;
     // At least as new as the object that was read.
     let state = writer.registry().store.shared();
     let replaced = Some((&**old, old_value));
     let write = Write { writer, target, state: &state, old: replaced, subresource, dry_run: options.dry_run };
     if write.mutate(&mut new).await? {
-        complete(&mut new)?;
+        complete(&mut new, false)?;
     }
     canonical::canonicalize_changes(kind, old_value, &mut new)?;
     escalation::check(writer, target, Some(old_value), &new)?;
@@ -127,7 +129,7 @@ pub async fn store_change(
     for _ in 0..ATTEMPTS_MAX {
         let (completed, side) = allocation::for_update(store, options, target, old_value, new, is_deletion)?;
         let new = completed.as_ref().unwrap_or(new);
-        let object = conversions.stored(&target.kind, new, writer.deadline()).await?;
+        let object = shrink_to_limit(writer, conversions.stored(&target.kind, new, writer.deadline()).await?);
         let (mut preconditions, mut changes) = charges.clone();
         changes.extend(side.changes);
         changes.push(if is_deletion {

@@ -38,6 +38,11 @@ pub trait Writer: ::admission::Context {
         true
     }
 
+    /// Whether it writes by server-side apply.
+    fn is_apply(&self) -> bool {
+        false
+    }
+
     /// A field of its `CreateOptions` or `UpdateOptions`, for policies and webhooks.
     fn option(&self, _name: &str) -> Option<&str> {
         None

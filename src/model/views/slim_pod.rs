@@ -1,4 +1,4 @@
-//! A pod without its annotations and managed fields, which the scheduler decodes faster than a whole one.
+//! A pod without its annotations and managed fields, which decodes faster than a whole one.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,7 @@ use consensus::{Consensus, Leadership};
 use futures::StreamExt;
 use identity::signing::SECRET_NAME;
 use identity::{Authority, KeyRing, ReloadableCert, tls, token};
+use objects::managed_fields::{self, Manager};
 use objects::records::authorities::{Authorities as Record, record_key};
 use objects::records::removed_masters;
 use objects::sealing::{self, DATA_KEYS};
@@ -206,8 +207,10 @@ impl Replacement {
                 Record { replacing: false, ..record.clone() },
             ),
         };
+        let old = secret.clone();
         secret["data"] = ring.secret(&seal).map_err(Status::internal)?["data"].take();
         let kind = kind::by_kind("v1", "Secret").ok_or_else(|| Status::internal("the kind Secret is unknown"))?;
+        managed_fields::track(kind, Some(&old), &mut secret, Manager::API_SERVER, &registry::now());
         writes.put(key, Object::new(kind, &secret).map_err(Status::internal)?);
         writes.put(record_key(), record.record(&base::random::uid(), now).map_err(Status::internal)?);
         Ok(writes)

@@ -11,9 +11,11 @@ mod usage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
+use objects::managed_fields::{self, Manager};
 use objects::pod_resources::{Amounts, add, amounts, to_value};
 use objects::quantity::Quantity;
-use objects::{Key, Object, Status, kind};
+use objects::{Key, Object, Status, kind, time};
 use serde_json::Value;
 use state::{Change, Precondition, Stored};
 
@@ -35,6 +37,7 @@ pub struct QuotaCharges {
 struct Entry {
     read: Arc<Stored>,
     value: Value,
+    charged_at: Timestamp,
 }
 
 impl QuotaCharges {
@@ -44,8 +47,10 @@ impl QuotaCharges {
     /// [`objects::Error`] when a quota cannot be encoded.
     pub fn into_parts(self) -> Result<(Vec<Precondition>, Vec<Change>), objects::Error> {
         let (mut preconditions, mut changes) = (Vec::new(), Vec::new());
-        for (key, entry) in self.quotas {
+        for (key, mut entry) in self.quotas {
             let Some(kind) = kind::by_resource(&key.resource) else { continue };
+            let (old, manager) = (entry.read.typed::<Value>()?, Manager::API_SERVER.through("status"));
+            managed_fields::track(kind, Some(&old), &mut entry.value, manager, &time::format(entry.charged_at));
             preconditions.push(Precondition::Unchanged { key: key.clone(), revision: entry.read.revision });
             changes.push(Change::Put { key, object: Arc::new(Object::new(kind, &entry.value)?) });
         }
@@ -114,7 +119,7 @@ pub fn charge(request: &Request<'_>, object: &Value, charges: &mut QuotaCharges)
         }
         let mut value = quota;
         value["status"]["used"] = to_value(&after);
-        charges.quotas.insert(stored.key.clone(), Entry { read: Arc::clone(stored), value });
+        charges.quotas.insert(stored.key.clone(), Entry { read: Arc::clone(stored), value, charged_at: request.now });
     }
     Ok(())
 }

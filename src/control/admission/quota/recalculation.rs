@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use objects::managed_fields::Manager;
 use objects::pod_resources::{Amounts, add, amounts, to_value};
 use objects::quantity::Quantity;
 use objects::{Kind, Resource, kind};
@@ -158,12 +159,17 @@ pub fn needs_recalculation(event: &Event) -> bool {
 }
 
 /// Whether an update has only changed `status.used`, by a charge or a recalculation. Updates by users also change
-/// `managedFields`.
+/// their entries in `managedFields`.
 fn only_charged(event: &Event) -> bool {
     let rest = |stored: Option<&Stored>| {
         let mut value = stored.and_then(value_of)?;
         if let Some(status) = value["status"].as_object_mut() {
             status.remove("used");
+        }
+        if let Some(Value::Array(entries)) = value.pointer_mut("/metadata/managedFields") {
+            entries.retain(|entry| {
+                [Manager::API_SERVER, Manager::CONTROLLERS].iter().all(|own| entry["manager"] != own.name)
+            });
         }
         Some(value)
     };
@@ -180,4 +186,33 @@ pub fn may_admit_more(event: &Event) -> bool {
     let less = part(&old, "used").iter().any(|(name, before)| used.get(name).is_none_or(|now| now < before));
     let more = part(&old, "hard").iter().any(|(name, before)| hard.get(name).is_none_or(|now| now > before));
     event.kind == EventKind::Deleted || event.kind == EventKind::Updated && (less || more)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use objects::{Key, Object, managed_fields};
+    use state::Revision;
+
+    use super::*;
+
+    #[test]
+    fn usage_written_by_the_control_plane_is_a_charge_but_usage_written_by_a_user_is_not() {
+        let (kind, now) = (kind::by_kind("v1", "ResourceQuota").unwrap(), "2026-01-01T00:00:00Z");
+        let stored = |value: &Value| {
+            let object = Arc::new(Object::new(kind, value).unwrap());
+            Arc::new(Stored::new(Key::new("resourcequotas", "d", "q"), object, Revision(1), Revision(1)))
+        };
+        let mut old = json!({"metadata": {"name": "q", "uid": "u"}, "spec": {"hard": {"pods": "2"}}, "status": {}});
+        managed_fields::track(kind, None, &mut old, Manager::updating("user"), now);
+        for manager in [Manager::API_SERVER, Manager::CONTROLLERS, Manager::updating("user")] {
+            let mut new = old.clone();
+            new["status"]["used"] = json!({"pods": "1"});
+            managed_fields::track(kind, Some(&old), &mut new, manager.through("status"), now);
+            let event =
+                Event { kind: EventKind::Updated, at_ms: 0, current: stored(&new), previous: Some(stored(&old)) };
+            assert_eq!(only_charged(&event), manager.name != "user", "{manager:?}");
+        }
+    }
 }

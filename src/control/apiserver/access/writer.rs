@@ -79,6 +79,10 @@ impl Writer for RequestContext {
         (!is_superuser(&self.caller)).then(|| self.api.authorizer.roles())
     }
 
+    fn is_apply(&self) -> bool {
+        crate::http::body::media_type(&self.headers) == "application/apply-patch+yaml"
+    }
+
     fn option(&self, name: &str) -> Option<&str> {
         self.query.get(name)
     }

@@ -1,12 +1,14 @@
-//! Migration from `kubectl apply` to server-side apply: the owners of fields that the server sets in new objects.
+//! The owners of fields that clients, agents and the control plane write.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::KeyRequest;
+use registry::Draft;
 
 use super::*;
 
 const PODS: &str = "/api/v1/namespaces/d/pods";
+const MAPS: &str = "/api/v1/namespaces/d/configmaps";
 const JOBS: &str = "/apis/batch/v1/namespaces/d/jobs";
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
@@ -68,5 +70,95 @@ async fn server_populated_fields_have_no_field_manager() {
             assert_eq!(again.warnings(), [""; 0]);
             assert_eq!(again.expect(200)["spec"], made["spec"], "{kind}");
         }
+    }
+}
+
+/// The owners of a field, each as `MANAGER/SUBRESOURCE`. `field` is a JSON pointer into field sets.
+async fn owners(world: &World, path: &str, field: &str) -> Vec<String> {
+    let object = world.get(path).await.expect(200);
+    let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let name = |entry: &Value| ["manager", "subresource"].map(|key| entry[key].as_str().unwrap_or("")).join("/");
+    entries.filter(|entry| entry["fieldsV1"].pointer(field).is_some()).map(name).collect()
+}
+
+#[tokio::test]
+async fn controllers_scheduler_and_agent_own_what_they_write_of_a_pod() {
+    let world = World::new().await;
+    let (leader, now) = (store::FencedStore::new(world.api.store.clone(), world.direct.lead(1)), base::clock::now());
+    let (quotas, quota) = ("/api/v1/namespaces/d/resourcequotas", "/api/v1/namespaces/d/resourcequotas/q");
+    world.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "1"}}})).await.expect(201);
+    let unused = json!({"status": {"hard": {"pods": "1"}, "used": {"pods": "0"}}});
+    world.patch(&format!("{quota}/status"), "merge-patch", &unused).await.expect(200);
+    let host = world.post("/api/v1/nodes", &json!({"metadata": {"name": "n"}})).await.expect(201);
+
+    let (mut draft, mut new, path) = (Draft::new(), pod("p"), format!("{PODS}/p"));
+    new["metadata"]["namespace"] = json!("d");
+    let key =
+        draft.create(&world.api.registry, &leader.current(), kind::by_kind("v1", "Pod").unwrap(), new).await.unwrap();
+    draft.commit(&leader).await.unwrap();
+    assert_eq!(owners(&world, &path, "/f:spec/f:dnsPolicy").await, ["kube-controller-manager/"]);
+    assert!(owners(&world, &path, "/f:spec/f:volumes").await.is_empty(), "admission owns nothing");
+    assert_eq!(owners(&world, quota, "/f:status/f:used/f:pods").await, ["kube-apiserver/status"]);
+
+    let write = async |change: &dyn Fn(&mut Draft, &state::Stored)| {
+        let mut draft = Draft::new();
+        change(&mut draft, leader.current().get(&key).unwrap());
+        draft.commit(&leader).await.unwrap();
+        world.get(&path).await.expect(200)["metadata"]["managedFields"].take()
+    };
+    let unbound = write(&|draft, pod| draft.mark_unschedulable(pod, "full", now).unwrap()).await;
+    let probed = r#"/f:status/f:conditions/k:{"type":"PodScheduled"}/f:lastProbeTime"#;
+    assert_eq!(owners(&world, &path, probed).await, ["kube-scheduler/status"]);
+    let uid = host["metadata"]["uid"].as_str().unwrap();
+    assert_eq!(write(&|draft, pod| draft.bind(pod, "n", uid, now).unwrap()).await, unbound);
+
+    let headers = [("content-type", "application/merge-patch+json"), ("user-agent", "barque/0.3.0")];
+    let running = br#"{"status": {"phase": "Running"}}"#;
+    world.send(node("n"), "PATCH", &format!("{path}/status"), &headers, running).await.expect(200);
+    assert_eq!(owners(&world, &path, "/f:status/f:phase").await, ["kubelet/status"]);
+
+    let change = |pod: &mut Value| {
+        pod["metadata"]["labels"] = json!({"a": "b"});
+        pod["status"]["phase"] = json!("Unknown");
+    };
+    write(&|draft, pod| assert!(draft.edit(pod, change).unwrap())).await;
+    write(&|draft, pod| assert!(!draft.edit(pod, change).unwrap(), "a repeated edit is a write")).await;
+    write(&|draft, pod| assert!(draft.delete(pod, &Default::default(), now).unwrap())).await;
+    assert_eq!(owners(&world, &path, "/f:metadata/f:labels").await, ["kube-controller-manager/"]);
+    assert_eq!(owners(&world, &path, "/f:status/f:phase").await, ["kube-controller-manager/status"]);
+    assert!(owners(&world, &path, "/f:metadata/f:deletionTimestamp").await.is_empty());
+}
+
+#[tokio::test]
+async fn incomplete_managed_fields_are_ignored_and_an_empty_list_resets_them() {
+    let (world, path) = (World::new().await, format!("{MAPS}/c"));
+    let mut map = world.post(&format!("{MAPS}?fieldManager=m"), &config_map("c")).await.expect(201);
+    for (entries, expected) in [(json!([{"manager": "other"}]), &["m/"][..]), (json!([]), &[])] {
+        map["metadata"]["managedFields"] = entries;
+        map = world.put(&path, &map).await.expect(200);
+        assert_eq!(owners(&world, &path, "/f:data").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn managed_fields_that_make_an_object_too_large_are_dropped_except_by_apply() {
+    let world = World::new().await;
+    let large = |name: &str| {
+        let mut map = config_map(name);
+        map["data"] = (0..3_500).map(|at| (format!("{at:0250}"), "")).collect();
+        map
+    };
+    for name in ["put", "patched"] {
+        world.post(MAPS, &config_map(name)).await.expect(201);
+    }
+    for name in ["put", "absent"] {
+        world.patch(&format!("{MAPS}/{name}?fieldManager=m"), "apply-patch", &large(name)).await.expect(413);
+    }
+    for written in [
+        world.post(MAPS, &large("created")).await.expect(201),
+        world.put(&format!("{MAPS}/put"), &large("put")).await.expect(200),
+        world.patch(&format!("{MAPS}/patched"), "merge-patch", &large("patched")).await.expect(200),
+    ] {
+        assert!(written["metadata"]["managedFields"].is_null());
     }
 }

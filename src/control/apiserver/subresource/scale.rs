@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use objects::{Kind, Status, canonical, kind, managed_fields, patch};
+use objects::{Kind, Status, canonical, kind, patch};
 use serde_json::{Value, json};
 use state::Stored;
 
@@ -44,7 +44,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
     };
     for _ in 0..ATTEMPTS_MAX {
         let (old, mut old_value) = registry::read(context, target).await?;
-        let path = path_of(&target.kind);
+        let path = patch::replicas_path(&target.kind);
         let mut before = scale::of(&target.kind, &old, &old_value)?;
         if change.applies() {
             patch::owners_to_scale(&old_value, &path, &mut before);
@@ -62,8 +62,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
         if change.applies() {
             patch::owners_from_scale(&changed, &target.kind, &path, &mut new);
         } else {
-            let (manager, now) = (&options.manager, registry::now());
-            managed_fields::update(&target.kind, Some(&old_value), &mut new, manager, &now, Some("scale"))?;
+            patch::track_scale(&target.kind, &old_value, &mut new, &options.manager);
         }
         let replacement = Replacement { old: &old, old_value: &old_value, new, subresource: None, track: false };
         match registry::replace(context, target, &options, replacement).await? {
@@ -102,11 +101,6 @@ impl Change {
         canonical::check_message(MESSAGE, &after)?;
         Ok(after)
     }
-}
-
-/// The path of the number of replicas in the objects of a kind.
-fn path_of(kind: &Kind) -> Vec<&str> {
-    kind.custom.as_ref().map_or_else(|| vec!["spec", "replicas"], |custom| custom.replicas_path())
 }
 
 fn check(kind: &Kind, old: &Stored, scale: &Value) -> Result<i64, Status> {

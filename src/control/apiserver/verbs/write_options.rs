@@ -24,19 +24,16 @@ pub fn parse(context: &RequestContext, name: &str) -> Result<WriteOptions, Statu
         Some(other) => return Err(unsupported("fieldValidation", other, "\"Ignore\", \"Strict\", \"Warn\"")),
     };
     let given = context.query.get("fieldManager");
-    if let Some(manager) = given {
-        if manager.len() > managed_fields::MANAGER_BYTES_MAX {
-            let message = format!("Too long: may not be more than {} bytes", managed_fields::MANAGER_BYTES_MAX);
-            return Err(invalid_option(name, "fieldManager", "FieldValueTooLong", message));
-        }
-        if manager.chars().any(char::is_control) {
-            let message = format!("Invalid value: {manager:?}: should only contain printable characters");
-            return Err(invalid_option(name, "fieldManager", "FieldValueInvalid", message));
-        }
+    if let Some(cause) = given.and_then(|manager| managed_fields::validate_manager("fieldManager", manager)) {
+        return Err(invalid_option(name, &cause.field, &cause.reason, cause.message));
     }
     let agent = context.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or("");
     let manager = match given {
         Some(manager) => manager.to_owned(),
+        // Decided here, so that it also holds for agents of earlier releases.
+        None if context.caller.node().is_some() && agent.starts_with("barque/") => {
+            managed_fields::Manager::KUBELET.name.to_owned()
+        }
         None => Some(managed_fields::manager_from_user_agent(agent))
             .filter(|name| !name.is_empty())
             .unwrap_or("unknown".into()),

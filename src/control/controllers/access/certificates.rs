@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use identity::{Authority, SigningRequest, signers};
 use jiff::Timestamp;
+use objects::managed_fields::Manager;
 use objects::{Key, Resource, time};
 use rbac::{Attributes, Index, RbacKind, Target, User};
 use registry::{Draft, value_of};
@@ -91,7 +92,7 @@ impl Certificates {
             }
             Step::Approve(why) => {
                 let condition = condition("Approved", "AutoApproved", why, now);
-                draft.edit(stored, |value| add(value, condition))?;
+                draft.edit_as(Manager::CONTROLLERS.through("approval"), stored, |value| add(value, condition))?;
             }
             Step::Sign => {
                 let Some(outcome) = self.sign(&value, now) else { return Ok(Requeue::After(PENDING_KEPT)) };

@@ -4,6 +4,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use objects::managed_fields::Manager;
 use objects::{Key, Resource};
 use rbac::RbacKind;
 use registry::{Draft, value_of};
@@ -29,7 +30,8 @@ impl ClusterRoleAggregation {
         let rules = rbac::aggregation::rules_to_write(&value_of(stored)?, &roles(&state));
         let Some(rules) = rules.map_err(|error| error.status())? else { return Ok(Requeue::Never) };
         let mut draft = Draft::new();
-        draft.edit(stored, |value: &mut Value| value["rules"] = rules)?;
+        let manager = Manager::applying("clusterrole-aggregation-controller");
+        draft.edit_as(manager, stored, |value: &mut Value| value["rules"] = rules)?;
         draft.commit(&self.context.store).await?;
         Ok(Requeue::Never)
     }

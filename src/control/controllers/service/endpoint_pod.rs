@@ -36,7 +36,7 @@ pub(super) struct EndpointPod {
 impl EndpointPod {
     /// The summary of a stored pod.
     pub fn of(stored: &Stored) -> Result<Arc<Self>, Error> {
-        reads::summary(stored, |stored| stored.typed::<Pod>().map(|pod| Arc::new(Self::new(&pod))))
+        reads::summary(stored, |stored| stored.decode::<views::SlimPod>().map(|pod| Arc::new(Self::new(&pod.into()))))
     }
 
     pub fn new(pod: &Pod) -> Self {

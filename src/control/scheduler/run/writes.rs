@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::Backoff;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use objects::managed_fields::Manager;
 use objects::{Key, conditions, kind};
 use placement::claims;
 use placement::claims::{ROOM_GRANTED, SNAPSHOT_CONTENTS};
@@ -249,12 +250,12 @@ impl Writer {
         };
         let volume = match &binding.volume {
             VolumeChoice::Requested { provisioner } => {
-                draft.edit(claim, |value| claims::select_node(value, node, provisioner))?;
+                draft.edit_as(Manager::SCHEDULER, claim, |value| claims::select_node(value, node, provisioner))?;
                 return Ok(());
             }
             VolumeChoice::Moved { volume, to, .. } => {
                 if let Some(volume) = state.get(&Key::new(VOLUMES, "", volume)) {
-                    draft.edit(volume, |value| claims::begin_move(value, to))?;
+                    draft.edit_as(Manager::SCHEDULER, volume, |value| claims::begin_move(value, to))?;
                 }
                 return Ok(());
             }
@@ -269,7 +270,7 @@ impl Writer {
                     return Ok(());
                 };
                 let claim = value_of(claim)?;
-                draft.edit(volume, |value| claims::bind_volume(value, &claim))?;
+                draft.edit_as(Manager::SCHEDULER, volume, |value| claims::bind_volume(value, &claim))?;
                 value_of(volume)?
             }
         };
@@ -301,7 +302,7 @@ impl Writer {
         };
         let Some(stored) = state.get(&key) else { return Ok(()) };
         let mut draft = Draft::new();
-        let edited = draft.edit(stored, change).map(|_| draft);
+        let edited = draft.edit_as(Manager::SCHEDULER, stored, change).map(|_| draft);
         self.commit(edited).await.inspect_err(|error| self.report(stored, "FailedSync", error))
     }
 }
@@ -320,7 +321,7 @@ fn is_permanent(error: &Error) -> bool {
 /// include the condition, and each write queues the pod again.
 fn mark_rejected(pod: &Stored, error: &Error) -> Result<Draft, Error> {
     let (mut draft, kind, reason) = (Draft::new(), "PodScheduled", "SchedulerError");
-    draft.edit_pod_status(pod, |status| {
+    draft.edit_pod_status_as(Manager::SCHEDULER, pod, |status| {
         if pod.meta().field("spec.nodeName").is_empty() && conditions::field(status, kind, "reason") != reason {
             let condition = json!({"type": kind, "status": "False", "reason": reason, "message": error.to_string()});
             conditions::set(status, condition, base::clock::now());

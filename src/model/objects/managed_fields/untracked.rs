@@ -5,7 +5,7 @@
 //! and so also covers old backups, and what an old leader writes during an upgrade.
 
 use crate::Kind;
-use crate::fields_v1::{FieldSet, Step, field_step};
+use crate::fields_v1::{FieldSet, Node, field_step};
 
 const ANNOTATIONS: &[&str] = &["metadata", "annotations"];
 const FINALIZERS: &[&str] = &["metadata", "finalizers"];
@@ -38,22 +38,27 @@ const WRITTEN: &[(&[&str], &[&str], &[&str])] = &[
 /// Those of the `unowned` fields of an object that a controller may have written.
 pub(crate) fn written_by_controllers(kind: &Kind, unowned: &FieldSet) -> FieldSet {
     let rows = WRITTEN.iter().filter(|(kinds, ..)| kinds.is_empty() || kinds.contains(&kind.kind.as_str()));
-    let mut rules: Vec<(Vec<Step>, &[&str])> =
-        rows.map(|(_, path, keys)| (path.iter().map(|name| field_step(name)).collect(), *keys)).collect();
-    if kind.custom.is_none() || kind.group.ends_with(".barque") || kind.group == "snapshot.storage.k8s.io" {
-        rules.push((vec![field_step("status")], ALL));
-    }
     let mut written = FieldSet::default();
-    for path in unowned.paths() {
-        let matches = |(parent, keys): &(Vec<Step>, &[&str])| {
-            let step = path.strip_prefix(parent.as_slice()).and_then(<[Step]>::first);
-            step.is_some_and(|step| keys.iter().any(|key| step.contains(key)))
-        };
-        if rules.iter().any(matches) {
-            written.insert(&path);
-        }
+    rows.for_each(|(_, path, keys)| written.extend(select(unowned.root(), path, keys)));
+    if kind.custom.is_none() || kind.group.ends_with(".barque") || kind.group == "snapshot.storage.k8s.io" {
+        written.extend(select(unowned.root(), &["status"], ALL));
     }
     written
+}
+
+/// The paths that begin with `path` and continue with a step that contains one of `keys`.
+fn select(node: Node<'_>, path: &[&str], keys: &[&str]) -> FieldSet {
+    let mut selected = FieldSet::default();
+    if let [name, rest @ ..] = path {
+        let step = field_step(name);
+        let below = node.child(&step).map(|child| select(child, rest, keys)).unwrap_or_default();
+        selected.put(step, false, below);
+    } else {
+        for (step, child) in node.children().filter(|(step, _)| keys.iter().any(|key| step.contains(key))) {
+            selected.put(step.clone(), child.is_member(), select(child, &[], ALL));
+        }
+    }
+    selected
 }
 
 #[cfg(test)]

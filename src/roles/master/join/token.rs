@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use identity::token::{NAMESPACE, joiner, secret_name};
 use identity::{JoinRole, JoinToken, JoinTokenRecord};
+use objects::managed_fields::{self, Manager};
 use objects::{Key, Object, Status, kind};
 use state::{Change, Origin, Precondition, Refusal, Stored};
 use store::Store;
@@ -126,8 +127,10 @@ fn read(stored: &Stored) -> Option<JoinTokenRecord> {
 
 fn rewritten(stored: &Stored, record: &JoinTokenRecord) -> Option<Arc<Object>> {
     let secret = kind::by_kind("v1", "Secret")?;
-    let mut value = stored.to_value().ok()?;
+    let old = stored.to_value().ok()?;
+    let mut value = old.clone();
     record.put_into(&mut value);
+    managed_fields::track(secret, Some(&old), &mut value, Manager::API_SERVER, &registry::now());
     Object::new(secret, &value).ok().map(Arc::new)
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Backoff;
+use objects::managed_fields::{self, Manager};
 use objects::{Key, Object, kind};
 use registry::events::{Note, Regarding};
 use state::{Change, Origin, Precondition};
@@ -46,5 +47,6 @@ fn event(name: &str, Repair { at, reason }: &Repair) -> Option<(Key, Arc<Object>
     let (kind, mut event) =
         (kind::by_kind("v1", "Event")?, note.event(None, 1, base::clock::now(), &base::random::uid()));
     objects::canonical::canonicalize(kind, &mut event).ok()?;
+    managed_fields::track(kind, None, &mut event, Manager::API_SERVER, &registry::now());
     Some((note.key(), Arc::new(Object::new(kind, &event).ok()?)))
 }
