@@ -8,22 +8,44 @@ use serde_json::{Map, Value, json};
 use super::validation;
 use crate::qos::qos_class;
 use crate::validation::{Faults, text};
-use crate::values::{by_name, objects, set_or_remove};
+use crate::values::{self, object, objects, set_or_remove};
 
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
-/// Copies resources and resize policies of the containers from `given` to `pod`.
+/// Copies resources and resize policies of the containers from `given` to `pod`. A list of other containers is copied
+/// as a whole, so that validation refuses it.
 pub(crate) fn copy_resources(given: &Value, pod: &mut Value) {
-    let Some(spec) = pod.get_mut("spec") else { return };
+    let Some(spec) = object(pod.get_mut("spec")) else { return };
     for list in LISTS {
-        let resized = by_name(&given["spec"][list]);
-        for container in objects(spec.get_mut(list)) {
-            let Some(wanted) = container.get("name").and_then(|name| resized.get(name.as_str()?)) else { continue };
+        let resized = &given["spec"][list];
+        if names(resized) != spec.get(list).map(names).unwrap_or_default() {
+            set_or_remove(spec, list, resized.clone());
+            continue;
+        }
+        for (container, wanted) in objects(spec.get_mut(list)).zip(values::list(resized)) {
             for field in ["resources", "resizePolicy"] {
                 set_or_remove(container, field, wanted[field].clone());
             }
         }
     }
+}
+
+fn names(containers: &Value) -> Vec<&str> {
+    values::list(containers).iter().map(|container| text(container, "name")).collect()
+}
+
+/// Checks that a list has the same containers in the same order, and returns whether it does.
+fn validate_order(faults: &mut Faults, list: &str, old: &Value, new: &Value) -> bool {
+    let (old, new) = (names(&old["spec"][list]), names(&new["spec"][list]));
+    if old.len() != new.len() {
+        faults.forbidden(&format!("spec.{list}"), format!("{list} may not be added or removed on resize"));
+        return false;
+    }
+    for at in (0..old.len()).filter(|&at| old[at] != new[at]) {
+        faults
+            .forbidden(&format!("spec.{list}[{at}].name"), format!("{list} may not be renamed or reordered on resize"));
+    }
+    old == new
 }
 
 /// Validates a resize: it may change amounts of CPU and memory, and remove none.
@@ -54,6 +76,9 @@ pub(crate) fn validate(faults: &mut Faults, old: &Value, new: &Value) {
         faults.forbidden("spec", "Pod running on node without support for resize");
     }
     for list in LISTS {
+        if !validate_order(faults, list, old, new) {
+            continue;
+        }
         let of = |pod: &Value| pod["spec"][list].as_array().cloned().unwrap_or_default();
         for (at, (old, new)) in of(old).iter().zip(&of(new)).enumerate() {
             let sidecar = list == "initContainers" && text(old, "restartPolicy") == "Always";
@@ -116,6 +141,27 @@ mod tests {
         let mut faults = Faults::default();
         validate(&mut faults, old, new);
         faults.causes().iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
+    }
+
+    #[test]
+    fn resize_with_other_containers_is_rejected() {
+        let named = |names: &str| names.chars().map(|name| json!({"name": name, "image": "i:1"})).collect::<Value>();
+        let old = pod(named("ab"), json!({}));
+        for (list, names, how) in [
+            ("containers", "ba", "renamed or reordered"),
+            ("containers", "ac", "renamed or reordered"),
+            ("containers", "a", "added or removed"),
+            ("containers", "abc", "added or removed"),
+            ("initContainers", "j", "renamed or reordered"),
+            ("initContainers", "", "added or removed"),
+        ] {
+            let mut new = old.clone();
+            let mut given = old.clone();
+            given["spec"][list] = named(names);
+            copy_resources(&given, &mut new);
+            let expected = format!("{list} may not be {how} on resize");
+            assert!(found(&old, &new).iter().any(|cause| cause.ends_with(&expected)), "{list} {names}");
+        }
     }
 
     #[test]
