@@ -1,4 +1,5 @@
-//! JSON merge patch (RFC 7386): objects merge, null deletes, everything else replaces.
+//! JSON merge patch (RFC 7386): objects merge, null deletes, everything else replaces. As upstream, and unlike the RFC, null
+//! fields of objects inside lists are dropped.
 
 use serde_json::{Map, Value};
 
@@ -22,7 +23,7 @@ pub fn merge(object: &Value, patch: &Value) -> Result<Value, Status> {
 fn merge_into(target: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
         *target = patch.clone();
-        return;
+        return drop_null_fields(target);
     };
     if !target.is_object() {
         *target = Value::Object(Map::new());
@@ -39,11 +40,28 @@ fn merge_into(target: &mut Value, patch: &Value) {
     }
 }
 
+fn drop_null_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(drop_null_fields),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(drop_null_fields);
+        }
+        _ => {}
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn null_fields_inside_lists_are_dropped() {
+        let patch = json!({"a": [{"limits": {"cpu": null}}, null]});
+        assert_eq!(merge(&json!({}), &patch).unwrap(), json!({"a": [{"limits": {}}, null]}));
+    }
 
     #[test]
     fn merge_patch_must_be_an_object() {
