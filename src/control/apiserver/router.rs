@@ -138,6 +138,11 @@ async fn dispatch(
         None => route::parse(route::split_proxied(path).0, &find),
     };
     let mut route = parse(parts.uri.path());
+    // Other paths read their timeout below.
+    let check_timeout = || query.as_ref().map_or(Ok(None), |query| query.duration("timeout"));
+    if matches!(route, Ok(Route::Health(_) | Route::Version | Route::Barque(BarqueApi::Join))) {
+        check_timeout()?;
+    }
     // Paths without authentication come first: an unknown caller learns nothing else, not even which paths exist.
     match &route {
         Ok(Route::Health(which)) => {
@@ -188,6 +193,7 @@ async fn dispatch(
     let route = match route {
         Ok(route) => route,
         Err(status) => {
+            check_timeout()?;
             let unserved = RequestInfo::unserved(&parts.method, path, query.as_ref().ok());
             let wanted = unserved.as_ref().map_or(of_path, RequestInfo::attributes);
             authorize(audit, &api.authorizer, store_deadline, &caller, &wanted).await?;

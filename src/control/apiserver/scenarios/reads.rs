@@ -134,3 +134,12 @@ async fn table_and_metadata_responses_are_rendered_by_the_server() {
         .expect(200);
     assert_eq!(single["kind"], "PartialObjectMetadata");
 }
+
+#[tokio::test]
+async fn invalid_timeout_is_refused_on_every_kind_of_path() {
+    let world = World::new().await;
+    for path in ["/version", "/healthz", "/livez", "/readyz", "/metrics", "/apis", "/api/v1/nodes", "/missing"] {
+        assert_eq!(world.get(&format!("{path}?timeout=soon")).await.code, 400, "{path}");
+        assert_eq!(world.get(&format!("{path}?timeout=32s")).await.code, world.get(path).await.code, "{path}");
+    }
+}
