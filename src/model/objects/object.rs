@@ -4,6 +4,7 @@
 //! when an object is sent, so that GET and LIST copy bytes and parse nothing.
 
 mod cached_hash;
+mod list_item;
 mod parts;
 
 use std::fmt::Write as _;
@@ -260,12 +261,16 @@ impl Object {
 
     /// Appends the object as JSON with `metadata.resourceVersion`.
     pub fn write_json(&self, revision: u64, out: &mut BytesMut) {
-        let at = self.splice as usize;
         out.reserve(self.bytes.len() + 48);
-        out.put_slice(&self.bytes[..at]);
+        out.put_slice(&self.bytes[..self.splice as usize]);
+        self.write_from_revision(revision, out);
+    }
+
+    /// Appends the resource version and all that follows it.
+    fn write_from_revision(&self, revision: u64, out: &mut BytesMut) {
         // Writing to memory cannot fail.
         let _ = write!(out, "\"resourceVersion\":\"{revision}\",");
-        out.put_slice(&self.bytes[at..]);
+        out.put_slice(&self.bytes[self.splice as usize..]);
     }
 
     /// The object as JSON with `metadata.resourceVersion`.

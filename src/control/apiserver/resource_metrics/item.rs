@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use state::Stored;
 use store::usage::{NodeUsage, PodUsage};
 
-use crate::describe::object::partial;
+use crate::describe::object::{partial, without_type};
 use crate::describe::table::Include;
 use crate::http::negotiate::Form;
 
@@ -48,6 +48,8 @@ pub struct Presentation {
     pub api_version: String,
     /// The form that the client accepts.
     pub form: Form,
+    /// Whether the entries are items of a list.
+    pub is_list: bool,
     /// How much of its item a table row carries.
     pub include: Include,
     /// The time of the request, which is the `creationTimestamp` of all items.
@@ -74,6 +76,7 @@ impl Presentation {
     pub fn entry(&self, item: &Item<'_>) -> Value {
         let object = self.object(item);
         match self.form {
+            Form::Object if self.is_list => without_type(object),
             Form::Object => object,
             Form::Metadata(version) => partial(version, &object),
             Form::Table(version) => {

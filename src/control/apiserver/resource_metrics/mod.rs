@@ -65,6 +65,7 @@ pub async fn answer(
         kind: subject.kind(),
         api_version: format!("{GROUP}/{version}"),
         form: negotiate::form(&context.headers)?,
+        is_list: target.name.is_none(),
         include: Include::parse(&context.query)?,
         now: base::clock::now(),
     };

@@ -150,7 +150,8 @@ async fn metrics_are_served_as_table_or_metadata_and_as_json_if_protobuf_is_pref
         ("application/vnd.kubernetes.protobuf, */*", "NodeMetrics"),
     ] {
         let list = world.accepting(&format!("{METRICS}/nodes"), accept).await.expect(200);
-        assert_eq!((&list["kind"], &list["items"][0]["kind"]), (&json!(format!("{kind}List")), &json!(kind)));
+        assert_eq!(list["kind"], format!("{kind}List"));
+        assert_eq!(list["items"][0]["kind"].as_str(), (kind != "NodeMetrics").then_some(kind));
     }
 }
 

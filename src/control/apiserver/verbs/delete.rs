@@ -70,11 +70,7 @@ pub async fn collection(context: &RequestContext, target: &Target, bytes: &[u8])
         if position > 0 {
             out.put_u8(b',');
         }
-        if kind.is_served_as_stored() {
-            stored.write_json(&mut out).map_err(Status::internal)?;
-        } else {
-            out.put_slice(object::shown(kind, stored)?.to_string().as_bytes());
-        }
+        object::write_item(kind, stored, &mut out)?;
     }
     out.put_slice(b"]}");
     Ok(reply::json(200, out.freeze()))

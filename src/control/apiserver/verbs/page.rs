@@ -175,10 +175,7 @@ impl Page {
 
     fn put(&self, stored: &Stored, out: &mut BytesMut) -> Result<(), Status> {
         let value = match self.form {
-            Form::Object if self.kind.is_served_as_stored() => {
-                return stored.write_json(out).map_err(Status::internal);
-            }
-            Form::Object => object::shown(&self.kind, stored)?,
+            Form::Object => return object::write_item(&self.kind, stored, out),
             Form::Metadata(version) => object::partial(version, &stored.to_value().map_err(Status::internal)?),
             Form::Table(version) => {
                 table::row(&self.kind, &stored.to_value().map_err(Status::internal)?, self.include, version)

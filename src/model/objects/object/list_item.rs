@@ -1,0 +1,84 @@
+//! Objects as items of a list of a built-in kind, which have no `apiVersion` and `kind`.
+
+use bytes::{BufMut, BytesMut};
+
+use super::Object;
+
+const API_VERSION: &[u8] = b"\"apiVersion\":";
+const KIND: &[u8] = b"\"kind\":";
+const METADATA: &[u8] = b"\"metadata\":{";
+
+impl Object {
+    /// As [`Self::write_json`], without `apiVersion` and `kind`.
+    pub fn write_list_item(&self, revision: u64, out: &mut BytesMut) {
+        // Keys are sorted, so both are among the members before the metadata. Each of those ends with a comma.
+        let head = &self.bytes[..self.splice as usize];
+        let Some(members) = head.strip_prefix(b"{").and_then(|head| head.strip_suffix(METADATA)) else {
+            return self.write_json(revision, out);
+        };
+        // Usually they are the first and the last, so that what is between them, such as `data`, need not be scanned.
+        let (mut members, mut unwanted) = strip_trailing_kind(members).map_or((members, 2), |rest| (rest, 1));
+        out.put_u8(b'{');
+        while unwanted > 0 && !members.is_empty() {
+            let (member, rest) = members.split_at(member_length(members));
+            if member.starts_with(API_VERSION) || member.starts_with(KIND) {
+                unwanted -= 1;
+            } else {
+                out.put_slice(member);
+            }
+            members = rest;
+        }
+        out.put_slice(members);
+        out.put_slice(METADATA);
+        self.write_from_revision(revision, out);
+    }
+}
+
+fn strip_trailing_kind(members: &[u8]) -> Option<&[u8]> {
+    let start = members.strip_suffix(b"\",")?.iter().rposition(|byte| *byte == b',')? + 1;
+    members[start..].starts_with(KIND).then(|| &members[..start])
+}
+
+/// The length of the first member, with its comma.
+fn member_length(members: &[u8]) -> usize {
+    let (mut depth, mut in_string, mut is_escaped) = (0, false, false);
+    for (at, byte) in members.iter().enumerate() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            b',' if depth == 0 => return at + 1,
+            _ => {}
+        }
+    }
+    members.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_the_top_level_type_is_omitted() {
+        let kind = crate::kind::by_kind("v1", "Event").unwrap();
+        let nested = json!({"a": "}", "apiVersion": "v1", "kind": "Event"});
+        for field in ["action", "data", "message", "related"] {
+            for content in
+                [json!(1), json!("a,"), json!("\\"), json!("\",\"kind\":\"Event"), json!([nested, 1]), nested.clone()]
+            {
+                let item = json!({field: content, "metadata": {"name": "a", "uid": "u", "resourceVersion": "7"}});
+                let mut whole = item.clone();
+                whole["apiVersion"] = json!("v1");
+                whole["kind"] = json!("Event");
+                let mut out = BytesMut::new();
+                Object::new(kind, &whole).unwrap().write_list_item(7, &mut out);
+                assert_eq!(serde_json::from_slice::<Value>(&out).unwrap(), item);
+            }
+        }
+    }
+}
