@@ -59,7 +59,8 @@ impl Api {
     pub async fn patch(&self, key: &Key, part: Option<&str>, change: impl Fn(&mut Value)) -> Result<(), Status> {
         let target = target(key, part)?;
         let patched = Box::pin(async {
-            for _ in 0..registry::ATTEMPTS_MAX {
+            let mut attempts = registry::Attempts::new(self, &target);
+            while attempts.begin().await {
                 let (old, mut old_value) = registry::read(self, &target).await?;
                 registry::forget_revision(&mut old_value);
                 let mut new = old_value.clone();

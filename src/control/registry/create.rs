@@ -12,7 +12,7 @@ use store::Error;
 use tokio::time::Instant;
 
 use crate::custom_resources::crd;
-use crate::object::{now, refuse_invalid, shrink_to_limit};
+use crate::object::{now, refuse_invalid, remove_duplicate_owners, shrink_to_limit};
 use crate::options::WriteOptions;
 use crate::transaction::{commit, is_quota_conflict};
 use crate::{Target, Writer, admission, allocation, certificates, errors, escalation, service_account};
@@ -39,6 +39,7 @@ pub async fn create(
 ) -> Result<Arc<Stored>, Status> {
     let kind: &Kind = &target.kind;
     set_namespace(target, &mut value)?;
+    writer.add_warnings(remove_duplicate_owners(&mut value));
     canonical::canonicalize(kind, &mut value)?;
     to_stored_version(target, &mut value)?;
     if track {
@@ -106,13 +107,13 @@ pub async fn create(
     }
 }
 
-/// Sets the namespace of the path.
+/// Sets the namespace of the path, or removes that of a cluster-scoped object.
 ///
 /// # Errors
 /// 400 when the object names another one.
 fn set_namespace(target: &Target, value: &mut Value) -> Result<(), Status> {
     let given = value["metadata"]["namespace"].as_str().unwrap_or("");
-    if !given.is_empty() && given != target.namespace {
+    if target.kind.namespaced && !given.is_empty() && given != target.namespace {
         return Err(Status::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
@@ -122,6 +123,8 @@ fn set_namespace(target: &Target, value: &mut Value) -> Result<(), Status> {
     }
     if target.kind.namespaced {
         value["metadata"]["namespace"] = json!(target.namespace);
+    } else if let Some(metadata) = value["metadata"].as_object_mut() {
+        metadata.remove("namespace");
     }
     Ok(())
 }
@@ -167,6 +170,7 @@ pub(crate) async fn prepare(write: &admission::Write<'_>, mut value: Value) -> R
     let complete = |value: &mut Value| {
         defaulting::apply(kind, value);
         crd::default(kind, value);
+        writer.add_warnings(remove_duplicate_owners(value));
         lifecycle::prepare_create(kind, value, &uid, &created, &suffix)?;
         crd::prepare_create(kind, value);
         certificates::prepare_create(writer, target, value)?;

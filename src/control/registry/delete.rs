@@ -9,9 +9,10 @@ use serde_json::Value;
 use state::{Change, Precondition, Refusal, Stored};
 use store::Error;
 
+use crate::attempts::{Attempts, contended};
 use crate::custom_resources::crd;
 use crate::object::{forget_revision, now};
-use crate::transaction::{ATTEMPTS_MAX, SideChanges, commit, contended};
+use crate::transaction::{SideChanges, commit};
 use crate::update::read;
 use crate::{Target, Writer, admission, allocation, errors};
 
@@ -46,7 +47,8 @@ where
     F: Fn(&Stored, &mut Value) -> Result<SideChanges, Status> + Send + Sync,
 {
     let (kind, conversions) = (target.kind.stored(), &writer.registry().conversions);
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(writer, target);
+    while attempts.begin().await {
         let (old, mut old_value) = read(writer, target).await?;
         if let Some(wanted) = &options.preconditions.resource_version
             && *wanted != old.revision.to_string()
@@ -82,11 +84,17 @@ where
         let revision = match commit(writer, preconditions, changes, options.dry_run).await {
             Ok(revision) => revision.unwrap_or(old.revision),
             Err(Error::Refused(refusal)) if allocation::is_conflict(&refusal, &key) => continue,
-            Err(Error::Refused(Refusal::Changed { .. })) => continue,
+            Err(Error::Refused(Refusal::Changed { .. } | Refusal::NotFound(_))) => continue,
             Err(error) => return Err(errors::status(error, &key)),
         };
         return Ok(match object {
-            None => Deleted::Gone(old),
+            None => Deleted::Gone(match lifecycle::as_removed(kind, old_value, &now()) {
+                Some(last) => {
+                    let object = conversions.stored(&target.kind, &last, writer.deadline()).await?;
+                    Arc::new(Stored::new(key, object, old.created, revision))
+                }
+                None => old,
+            }),
             Some(object) => {
                 let stored = Arc::new(Stored::new(key, object, old.created, revision));
                 Deleted::Terminating(conversions.written(&target.kind, stored, writer.deadline()).await?)

@@ -35,7 +35,7 @@ pub async fn evict(writer: &dyn Writer, target: &Target, options: &DeleteOptions
     })
     .await;
     match outcome {
-        // Conflicts of concurrent evictions with the same budget: `kubectl drain` retries on 429, and gives up on 409.
+        // Conflicts of concurrent evictions with the same budget: `kubectl drain` retries on 429, and gives up on 504.
         Err(status) if status == contended(target) => Err(errors::too_many()),
         outcome => outcome,
     }

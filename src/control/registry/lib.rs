@@ -16,6 +16,7 @@ mod address_pools;
 pub mod admission;
 mod allocation;
 mod api_address;
+mod attempts;
 mod batch;
 pub mod binding;
 mod certificates;
@@ -58,6 +59,7 @@ use custom_resources::kinds::CustomKinds;
 
 pub use address_pools::address_pool_of;
 pub use api_address::api_address;
+pub use attempts::{Attempts, contended};
 pub use create::create;
 pub use delete::{Deleted, delete, delete_with};
 pub use draft::{Draft, Error, kind_of, value_of};
@@ -66,7 +68,7 @@ pub use object::{forget_revision, now, parse_revision, revision_in};
 pub use options::{FieldValidation, WriteOptions};
 pub use pod_ranges::{network, range_holder};
 pub use target::Target;
-pub use transaction::{ATTEMPTS_MAX, SideChanges, contended};
+pub use transaction::SideChanges;
 pub use update::{Replacement, Written, read, read_local, replace, store_change};
 pub use writer::Writer;
 
@@ -103,6 +105,8 @@ pub struct Registry {
     pub extensions: Arc<dyn ExtensionServers>,
     /// Limits and ranges.
     pub options: Options,
+    /// The writers that wait for contended objects.
+    queues: attempts::Queues,
     /// Limits log lines about webhooks that failed.
     failed_webhooks: Arc<LogLimit>,
     /// If the store is a copy: the state that it was made from. Only the webhooks of that state are called, as dry runs.
@@ -120,6 +124,7 @@ impl Registry {
             extensions,
             options,
             failed_webhooks,
+            queues: attempts::Queues::default(),
             original: None,
         }
     }

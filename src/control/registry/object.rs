@@ -1,5 +1,6 @@
 //! Steps that several writes share: timestamps, resource versions, the result of the validation.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use objects::{Cause, Kind, Object, Status, time};
@@ -45,6 +46,18 @@ pub fn shrink_to_limit(writer: &dyn Writer, object: Arc<Object>) -> Arc<Object> 
         return object;
     }
     object.without_managed_fields().map_or(object, Arc::new)
+}
+
+/// Removes owner references that equal an earlier one, and returns the warning about them.
+pub fn remove_duplicate_owners(value: &mut Value) -> Vec<String> {
+    let owners = value.get_mut("metadata").and_then(|metadata| metadata.get_mut("ownerReferences")?.as_array_mut());
+    let Some(owners) = owners.filter(|owners| owners.len() > 1) else { return Vec::new() };
+    let (count, mut seen) = (owners.len(), HashSet::new());
+    owners.retain(|owner| seen.insert(owner.to_string()));
+    if owners.len() == count {
+        return Vec::new();
+    }
+    vec![".metadata.ownerReferences contains duplicate entries, which were removed".to_owned()]
 }
 
 /// Refuses an object that is not valid.

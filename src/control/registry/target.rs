@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use objects::{Key, Kind, Status};
+use objects::{Key, Kind, Status, lifecycle};
+use serde_json::Value;
 
 /// A collection, one object, or a subresource of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,14 @@ impl Target {
     /// The key of the named object; with an empty name for a collection.
     pub fn key(&self) -> Key {
         Key::new(self.kind.resource(), &self.namespace, self.name.as_deref().unwrap_or(""))
+    }
+
+    /// Checks that a body names no other object.
+    ///
+    /// # Errors
+    /// 400 for another name or namespace.
+    pub fn check_name(&self, body: &Value) -> Result<(), Status> {
+        lifecycle::check_name(&self.kind, &self.namespace, self.name.as_deref().unwrap_or(""), body)
     }
 
     /// 404 about the named object.

@@ -1,15 +1,10 @@
 //! The transaction of a write: who proposes it, what belongs to it besides the object, and conflicts with other
 //! writers.
 
-use objects::Status;
 use state::{Change, Precondition, Refusal, Revision};
 use store::Error;
 
-use crate::{Target, Writer, errors};
-
-/// How often a write without a resource version is repeated when others write the same object; upstream's patch has
-/// five.
-pub const ATTEMPTS_MAX: usize = 8;
+use crate::Writer;
 
 /// The part of a transaction that is not about the object itself. Its changes come before that of the object.
 #[derive(Debug, Default)]
@@ -51,9 +46,4 @@ pub async fn commit(
     let done =
         writer.registry().store.transact(writer.origin(), preconditions, changes, writer.store_deadline()).await?;
     Ok(Some(done.revision()))
-}
-
-/// 409 after too many conflicts.
-pub fn contended(target: &Target) -> Status {
-    errors::modified(&target.key())
 }

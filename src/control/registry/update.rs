@@ -10,10 +10,13 @@ use store::Error;
 
 use crate::admission::{Write, node};
 use crate::custom_resources::crd;
-use crate::object::{forget_revision, now, refuse_invalid, shrink_to_limit};
+use crate::object::{forget_revision, now, refuse_invalid, remove_duplicate_owners, shrink_to_limit};
 use crate::options::WriteOptions;
-use crate::transaction::{ATTEMPTS_MAX, commit, contended, is_quota_conflict};
+use crate::transaction::{commit, is_quota_conflict};
 use crate::{Target, Writer, allocation, certificates, errors, escalation};
+
+/// How often addresses are allocated again after a conflict, before the whole update is repeated.
+const ALLOCATIONS_MAX: usize = 8;
 
 /// The result of an attempt to update an object.
 pub enum Written {
@@ -73,13 +76,14 @@ pub async fn replace(
             Some("status") => defaulting::apply_for_status(kind, new),
             _ => defaulting::apply(kind, new),
         }
+        writer.add_warnings(remove_duplicate_owners(new));
         crd::default(kind, new);
         canonical::canonicalize_changes(kind, old_value, new)?;
         // Before the strategy, as upstream: what that adds has no owner.
         if track {
             managed_fields::update(kind, Some(old_value), new, &options.manager, &now(), subresource)?;
         }
-        lifecycle::prepare_update(kind, old_value, new, subresource)?;
+        lifecycle::prepare_client_update(kind, old_value, new, subresource)?;
         crd::prepare_update(kind, old_value, new, subresource);
         certificates::prepare_update(writer, target, old_value, new)
     };
@@ -126,7 +130,7 @@ pub async fn store_change(
     }
     let (key, is_deletion) = (old.key.clone(), lifecycle::should_delete_after_update(target.kind.stored(), new));
     let charges = charges.into_parts().map_err(Status::internal)?;
-    for _ in 0..ATTEMPTS_MAX {
+    for _ in 0..ALLOCATIONS_MAX {
         let (completed, side) = allocation::for_update(store, options, target, old_value, new, is_deletion)?;
         let new = completed.as_ref().unwrap_or(new);
         let object = shrink_to_limit(writer, conversions.stored(&target.kind, new, writer.deadline()).await?);
@@ -143,13 +147,14 @@ pub async fn store_change(
             Ok(revision) => revision.unwrap_or(old.revision),
             Err(Error::Refused(refusal)) if allocation::is_conflict(&refusal, &key) => continue,
             Err(Error::Refused(Refusal::Changed { .. })) => return Ok(Written::Conflict),
+            Err(Error::Refused(Refusal::NotFound(deleted))) if deleted == key => return Ok(Written::Conflict),
             Err(error) if is_quota_conflict(&error) => return Ok(Written::Conflict),
             Err(error) => return Err(errors::status(error, &key)),
         };
         let stored = Arc::new(Stored::new(key, object, old.created, revision));
         return Ok(Written::Done(conversions.written(&target.kind, stored, writer.deadline()).await?));
     }
-    Err(contended(target))
+    Ok(Written::Conflict)
 }
 
 /// The newest form of an object, and its value with the resource version: a custom resource in the requested version,

@@ -3,13 +3,17 @@
 //! They hold for API clients and controllers alike. Defaults come from `defaulting`, errors from `validation`; the
 //! preconditions of the store decide whether a write takes place.
 
+mod client_update;
 mod delete;
 
 use std::collections::HashSet;
 
 use serde_json::{Map, Value, json};
 
-pub use delete::{DeleteOptions, Deletion, Preconditions, Propagation, prepare_delete, should_delete_after_update};
+pub use client_update::{check_patched_uid, prepare_client_update};
+pub use delete::{
+    DeleteOptions, Deletion, Preconditions, Propagation, as_removed, prepare_delete, should_delete_after_update,
+};
 
 use crate::kinds::pod::resize;
 use crate::values::{copy_or_remove, ensure_map, ensure_object, set_or_remove};
@@ -177,6 +181,26 @@ fn equal_by(old: &Value, new: &Value, ignored: &[&str], same: impl Fn(&str, &Val
         && news.next().is_none()
 }
 
+/// Checks that a body has the name and namespace of its path, if it has any. That of a cluster-scoped object is ignored.
+///
+/// # Errors
+/// 400.
+pub fn check_name(kind: &Kind, namespace: &str, name: &str, body: &Value) -> Result<(), Status> {
+    let other =
+        |key: &str, wanted: &str| body["metadata"][key].as_str().filter(|given| !given.is_empty() && *given != wanted);
+    if let Some(given) = other("name", name) {
+        return Err(Status::bad_request(format!(
+            "the name of the object ({given}) does not match the name on the URL ({name})"
+        )));
+    }
+    if let Some(given) = other("namespace", namespace).filter(|_| kind.namespaced) {
+        return Err(Status::bad_request(format!(
+            "the namespace of the object ({given}) does not match the namespace on the request ({namespace})"
+        )));
+    }
+    Ok(())
+}
+
 /// Checks that an update is about the object that its path names.
 ///
 /// # Errors
@@ -184,22 +208,8 @@ fn equal_by(old: &Value, new: &Value, ignored: &[&str], same: impl Fn(&str, &Val
 pub fn check_same_object(kind: &Kind, old: &Value, new: &Value) -> Result<(), Status> {
     let given = |key: &str| new["metadata"][key].as_str().unwrap_or("");
     let stored = |key: &str| old["metadata"][key].as_str().unwrap_or("");
-    let differs = |key: &str| !given(key).is_empty() && given(key) != stored(key);
-    if differs("name") {
-        return Err(Status::bad_request(format!(
-            "the name of the object ({}) does not match the name on the URL ({})",
-            given("name"),
-            stored("name"),
-        )));
-    }
-    if differs("namespace") {
-        return Err(Status::bad_request(format!(
-            "the namespace of the object ({}) does not match the namespace on the request ({})",
-            given("namespace"),
-            stored("namespace"),
-        )));
-    }
-    if differs("uid") {
+    check_name(kind, stored("namespace"), stored("name"), new)?;
+    if !given("uid").is_empty() && given("uid") != stored("uid") {
         let why = format!(
             "Precondition failed: UID in precondition: {}, UID in object meta: {}",
             given("uid"),

@@ -75,6 +75,7 @@ behaviours! {
         "Defaults match upstream's, so `kubectl diff` is empty after an apply." => writes::defaults_match_upstream,
         "The generation counts changes to the spec; controllers set `observedGeneration`." => writes::controllers_set_observed_generation,
         "The status is written only through its subresource, and the spec only through the object." => writes::status_is_written_only_through_its_subresource,
+        "Fifty clients patch one object through three masters without a conflict." => writes::concurrent_patches_do_not_conflict,
         "A duplicate name is `AlreadyExists`; generated names have a five-character suffix." => writes::duplicate_name_is_already_exists,
         "Objects need a namespace that exists and is not terminating." => writes::objects_need_an_active_namespace,
         "A body whose kind, name or namespace differs from the path is rejected." => writes::body_that_mismatches_the_path_is_rejected,

@@ -500,6 +500,20 @@ pub async fn status_is_written_only_through_its_subresource() {
     }
 }
 
+pub async fn concurrent_patches_do_not_conflict() {
+    let masters = Masters::shared(Shared::Steady).await;
+    let all = masters.all();
+    all[0].post(&all[0].of("v1", "configmaps"), &json!({"metadata": {"name": "a"}})).await.expect(201);
+    let path = &all[0].of("v1", "configmaps/a");
+    let clients = all.iter().cycle().take(50).enumerate().map(|(client, at)| async move {
+        for round in 0..3 {
+            at.patch("merge", path, &json!({"data": {format!("{client}-{round}"): "x"}})).await.expect(200);
+        }
+    });
+    futures::future::join_all(clients).await;
+    assert_eq!(all[0].get(path).await.expect(200)["data"].as_object().map(serde_json::Map::len), Some(150));
+}
+
 pub async fn duplicate_name_is_already_exists() {
     let masters = Masters::shared(Shared::Steady).await;
     for at in masters.doors() {

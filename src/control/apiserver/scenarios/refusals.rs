@@ -80,7 +80,6 @@ async fn bad_requests_are_rejected_with_upstream_messages() {
             BAD,
             "namespace of the provided object does not match the namespace sent on the request",
         ),
-        row("POST", "/api/v1/namespaces", JSON, br#"{"metadata":{"name":"x","namespace":"d"}}"#, BAD, "does not match"),
         row(
             "POST",
             CM,

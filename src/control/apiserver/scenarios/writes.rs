@@ -283,7 +283,7 @@ async fn scale_subresource_reads_validates_and_updates_the_replicas_of_a_deploym
     assert_eq!(world.get(&format!("{DEPLOYMENTS}/x")).await.expect(200)["spec"]["replicas"], 1);
     let negative = world.patch(&path, "merge-patch", &json!({"spec": {"replicas": -1}})).await.expect(422);
     assert_eq!(negative["details"]["causes"][0]["field"], "spec.replicas");
-    world.patch(&path, "merge-patch", &json!({"spec": {"replicas": "many"}})).await.expect(400);
+    world.patch(&path, "merge-patch", &json!({"spec": {"replicas": "many"}})).await.expect(422);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::http::body;
 use crate::http::reply::{self, Response};
 use crate::verbs::write_options;
 use registry::Target;
-use registry::{ATTEMPTS_MAX, Written, admission};
+use registry::{Attempts, Written, admission};
 
 const MESSAGE: &str = "k8s.io.api.core.v1.Binding";
 
@@ -35,7 +35,8 @@ pub async fn bind(context: &RequestContext, target: &Target, bytes: &[u8]) -> Re
         return Err(Status::invalid("", "Binding", name, vec![cause]));
     }
     let conflict = |why: String| Err(Status::conflict("", "pods/binding", name, why));
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(context, target);
+    while attempts.begin().await {
         let (old, mut old_value) = registry::read(context, target).await?;
         let uid = binding["metadata"]["uid"].as_str().unwrap_or("");
         if !uid.is_empty() && *uid != *old.meta().uid {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use objects::{Kind, Status, canonical, kind, patch};
+use objects::{Kind, Status, kind, patch};
 use serde_json::{Value, json};
 use state::Stored;
 
@@ -14,11 +14,11 @@ use crate::errors;
 use crate::http::body;
 use crate::http::negotiate::Form;
 use crate::http::reply::{self, Response};
-use crate::verbs::patch::Patch;
+use crate::verbs::patch::{Patch, decoded};
 use crate::verbs::{revision, write_options};
 use registry::Target;
-use registry::scale::{self, API_VERSION, MESSAGE};
-use registry::{ATTEMPTS_MAX, Replacement, WriteOptions, Written, admission};
+use registry::scale::{self, MESSAGE};
+use registry::{Attempts, Replacement, WriteOptions, Written, admission};
 
 /// Answers a request to `/scale`.
 ///
@@ -34,22 +34,33 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
         return shown(context, &target.kind, &stored);
     }
     let options = write_options::parse(context, if verb == Verb::Patch { "PatchOptions" } else { "UpdateOptions" })?;
-    let change = if verb == Verb::Patch {
-        let patch = Patch::read(context, bytes)?.0;
+    let (change, odd) = if verb == Verb::Patch {
+        let (patch, odd) = Patch::read(context, bytes)?;
         patch.check_kind(&target.kind)?;
         patch.check_manager(&options)?;
-        Change::Patch(patch)
+        (Change::Patch(patch), odd)
     } else {
-        Change::Put(body::of_kind(&context.headers, bytes, MESSAGE, API_VERSION, "Scale")?)
+        let (scale, warnings) = body::object(kind::scale(), &context.headers, bytes)?;
+        context.warn(options.check(kind::scale(), &warnings)?);
+        target.check_name(&scale)?;
+        (Change::Put(scale), Vec::new())
     };
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(context, target);
+    while attempts.begin().await {
         let (old, mut old_value) = registry::read(context, target).await?;
         let path = patch::replicas_path(&target.kind);
         let mut before = scale::of(&target.kind, &old, &old_value)?;
         if change.applies() {
+            omit_zero(&mut before);
             patch::owners_to_scale(&old_value, &path, &mut before);
         }
-        let changed = change.applied(&before, &options)?;
+        let mut changed = change.applied(&before, &options)?;
+        if let Change::Patch(patch) = &change {
+            let warnings;
+            (changed, warnings) = decoded(kind::scale(), &options, patch, changed, &odd, bytes)?;
+            context.warn(warnings);
+            target.check_name(&changed)?;
+        }
         let mut after = changed.clone();
         admission::update_subresource(context, target, MESSAGE, &before, &mut after, options.dry_run).await?;
         let replicas = check(&target.kind, &old, &after)?;
@@ -98,19 +109,12 @@ impl Change {
                 patch::apply(kind::scale(), Some(before), value, manager, *force, &now, Some("scale"))?
             }
         };
-        canonical::check_message(MESSAGE, &after)?;
         Ok(after)
     }
 }
 
 fn check(kind: &Kind, old: &Stored, scale: &Value) -> Result<i64, Status> {
     let name = &old.key.name;
-    let given = scale["metadata"]["name"].as_str().unwrap_or("");
-    if !given.is_empty() && *given != **name {
-        return Err(Status::bad_request(format!(
-            "the name of the object ({given}) does not match the name on the URL ({name})"
-        )));
-    }
     let uid = scale["metadata"]["uid"].as_str().unwrap_or("");
     if !uid.is_empty() && *uid != *old.meta().uid {
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", old.meta().uid);
@@ -124,9 +128,17 @@ fn check(kind: &Kind, old: &Stored, scale: &Value) -> Result<i64, Status> {
     Ok(replicas)
 }
 
+/// Leaves out zero replicas, as upstream does.
+fn omit_zero(scale: &mut Value) {
+    if scale["spec"]["replicas"] == 0 {
+        scale["spec"] = json!({});
+    }
+}
+
 /// The scale of an object, in the form that the client accepts.
 fn shown(context: &RequestContext, kind: &Kind, stored: &Stored) -> Result<Response, Status> {
-    let scale = scale::of(kind, stored, &object::shown(kind, stored)?)?;
+    let mut scale = scale::of(kind, stored, &object::shown(kind, stored)?)?;
+    omit_zero(&mut scale);
     let value = match context.form {
         Form::Object => scale,
         Form::Metadata(version) => object::partial(version, &scale),

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use objects::canonical::{self, Warning};
-use objects::{Cause, Kind, Status, patch};
+use objects::{Cause, Kind, Status, lifecycle, patch};
 use serde_json::Value;
 use state::Stored;
 
-use super::write_options;
+use super::{update, write_options};
 use crate::context::RequestContext;
-use crate::errors::{self, invalid_option};
+use crate::errors::invalid_option;
 use crate::http::reply::{self, Response};
 use crate::http::{body, yaml};
 use registry::Target;
-use registry::{ATTEMPTS_MAX, FieldValidation, Replacement, WriteOptions, Written};
+use registry::{Attempts, FieldValidation, Replacement, WriteOptions, Written};
 
 /// Longest part of a patch that an error quotes.
 const QUOTED_MAX: usize = 256;
@@ -116,9 +116,6 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
     let applies = matches!(patch, Patch::Apply(..));
     let kind: &Kind = &target.kind;
     let subresource = target.subresource.as_deref();
-    if let Patch::Apply(value, _) = &patch {
-        check_name(target, value)?;
-    }
     let attempt = Attempt { context, target, options: &options, patch: &patch, odd: &odd, bytes };
     if is_optimistic(context, target, &options)
         && let Ok((old, old_value)) = registry::read_local(context, target).await
@@ -133,7 +130,8 @@ pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
             _ => {}
         }
     }
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(context, target);
+    while attempts.begin().await {
         let (old, old_value) = match registry::read(context, target).await {
             Err(status) if status.code == 404 && applies && subresource.is_none() => {
                 match create_by_apply(context, target, &options, &patch, &odd).await {
@@ -183,11 +181,13 @@ impl Attempt<'_> {
             canonical::canonicalize(kind, &mut old_value)?;
         }
         let changed = patch.apply_to(kind, &old_value, &options.manager, subresource)?;
-        let named = changed["metadata"]["resourceVersion"] != old_value["metadata"]["resourceVersion"];
-        if named && registry::revision_in(&changed)?.is_some() {
-            return Err(errors::modified(&old.key));
+        let (mut new, warnings) = decoded(kind, options, patch, changed, odd, bytes)?;
+        target.check_name(&new)?;
+        update::check_version(target, old, registry::revision_in(&new)?)?;
+        // For agents the uid is a precondition: they recognize a replaced pod by the 409.
+        if context.caller.node().is_none() {
+            lifecycle::check_patched_uid(kind, &old_value, &mut new, subresource)?;
         }
-        let (new, warnings) = decoded(kind, options, patch, changed, odd, bytes)?;
         registry::forget_revision(&mut old_value);
         let track = !matches!(patch, Patch::Apply(..));
         let replacement = Replacement { old, old_value: &old_value, new, subresource, track };
@@ -203,32 +203,26 @@ async fn create_by_apply(
     odd: &[Warning],
 ) -> Result<Response, Status> {
     let Patch::Apply(value, force) = patch else { return Err(target.not_found()) };
-    if registry::revision_in(value)?.is_some() {
-        return Err(errors::modified(&target.key()));
-    }
     // Permission to patch does not include permission to create.
     context.authorize_creation(target).await?;
     let made = objects::patch::apply(&target.kind, None, value, &options.manager, *force, &registry::now(), None)?;
     let (mut made, warnings) = decoded(&target.kind, options, patch, made, odd, &[])?;
+    // Controllers name the uid so that they do not recreate a deleted object.
+    if let Some(uid) = made["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty()) {
+        let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+        return Err(Status::conflict(&target.kind.group, &target.kind.plural, &target.key().name, why));
+    }
+    target.check_name(&made)?;
     made["metadata"]["name"] = Value::String(target.name.clone().unwrap_or_default());
     let stored = registry::create(context, target, options, made, false).await?;
     Ok(reply::warn(context.reply(&target.kind, 201, &stored)?, &warnings))
 }
 
-/// Checks that an applied configuration has the name in the path.
-fn check_name(target: &Target, value: &Value) -> Result<(), Status> {
-    let given = value["metadata"]["name"].as_str().unwrap_or("");
-    let wanted = target.name.as_deref().unwrap_or("");
-    if !given.is_empty() && given != wanted {
-        return Err(Status::bad_request(format!(
-            "the name of the object ({given}) does not match the name on the URL ({wanted})"
-        )));
-    }
-    Ok(())
-}
-
 /// Checks the types of the result, and handles unknown and repeated fields.
-fn decoded(
+///
+/// # Errors
+/// 422, or 400 for an apply.
+pub fn decoded(
     kind: &Kind,
     options: &WriteOptions,
     patch: &Patch,

@@ -12,7 +12,7 @@ use crate::errors;
 use crate::http::body;
 use crate::http::reply::{self, Response};
 use registry::Target;
-use registry::{ATTEMPTS_MAX, Replacement, WriteOptions, Written};
+use registry::{Attempts, Replacement, WriteOptions, Written};
 
 /// Answers a PUT.
 ///
@@ -22,14 +22,20 @@ use registry::{ATTEMPTS_MAX, Replacement, WriteOptions, Written};
 /// wants.
 pub async fn update(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let options = write_options::parse(context, "UpdateOptions")?;
-    let (mut value, warnings) = body::object(&target.kind, &context.headers, bytes)?;
+    let decode = || body::object(&target.kind, &context.headers, bytes);
+    let (value, warnings) = decode()?;
     let warnings = options.check(&target.kind, &warnings)?;
+    target.check_name(&value)?;
     let given = registry::revision_in(&value)?;
     let subresource = target.subresource.as_deref();
-    for _ in 0..ATTEMPTS_MAX {
+    // The first attempt consumes the value; a retry decodes it again.
+    let mut decoded = Some(value);
+    let mut attempts = Attempts::new(context, target);
+    while attempts.begin().await {
+        let new = decoded.take().map_or_else(|| decode().map(|(value, _)| value), Ok)?;
         let (old, mut old_value) = match registry::read(context, target).await {
             Err(status) if status.code == 404 && subresource.is_none() && target.kind.creates_on_update() => {
-                match create(context, target, &options, value.clone()).await {
+                match create(context, target, &options, new).await {
                     // Another request created it meanwhile, so it can be updated.
                     Err(status) if status.reason == "AlreadyExists" => continue,
                     created => {
@@ -40,22 +46,20 @@ pub async fn update(context: &RequestContext, target: &Target, bytes: &[u8]) -> 
             }
             outcome => outcome?,
         };
-        if given.is_none() && target.kind.requires_resource_version() {
-            return Err(version_required(target, &old.key.name));
-        }
-        if given.is_some_and(|given| given != old.revision.0) {
-            return Err(errors::modified(&old.key));
-        }
+        lifecycle::check_same_object(&target.kind, &old_value, &new)?;
+        check_version(target, &old, given)?;
         registry::forget_revision(&mut old_value);
-        // With a resource version there is no further attempt.
-        let new = if given.is_some() { value.take() } else { value.clone() };
         let replacement = Replacement { old: &old, old_value: &old_value, new, subresource, track: true };
         match registry::replace(context, target, &options, replacement).await? {
             Written::Done(stored) => {
                 return Ok(reply::warn(context.reply(&target.kind, 200, &stored)?, &warnings));
             }
-            Written::Conflict if given.is_some() => return Err(errors::modified(&old.key)),
-            Written::Conflict => {}
+            // The conflict may be about a quota. If it is about the object, its version needs no further read.
+            Written::Conflict => {
+                if let Some(current) = context.api.store.shared().get(&old.key) {
+                    check_version(target, current, given)?;
+                }
+            }
         }
     }
     Err(registry::contended(target))
@@ -76,6 +80,18 @@ async fn create(
     registry::forget_revision(&mut value);
     value["metadata"]["name"] = name.into();
     registry::create(context, target, options, value, true).await
+}
+
+/// Checks the resource version of an update or of a patched object.
+///
+/// # Errors
+/// 409 for another version than the stored one, 422 for none if the kind requires one.
+pub fn check_version(target: &Target, old: &Stored, given: Option<u64>) -> Result<(), Status> {
+    match given {
+        None if target.kind.requires_resource_version() => Err(version_required(target, &old.key.name)),
+        Some(given) if given != old.revision.0 => Err(errors::modified(&old.key)),
+        _ => Ok(()),
+    }
 }
 
 /// 422 in upstream's words, which name the resource instead of the kind, and spell the missing version as Go does.

@@ -214,6 +214,15 @@ pub fn prepare_delete(kind: &Kind, old: &Value, options: &DeleteOptions, now: &s
     Ok(changed(old, new))
 }
 
+/// The object in the response to a DELETE that removes it, if that differs from `old`: a pod shows that its grace period is
+/// over.
+pub fn as_removed(kind: &Kind, mut old: Value, now: &str) -> Option<Value> {
+    (kind.declared.removal == Removal::AfterGracePeriod).then(|| {
+        mark(kind, &mut old, now);
+        old
+    })
+}
+
 /// Whether an updated object is to be removed at once: it is being deleted, has no finalizers, and its grace period is
 /// over.
 ///

@@ -29,7 +29,7 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// with its new `managedFields`, not yet defaulted. `force` takes fields that others own. `now` is RFC 3339.
 ///
 /// The live object's resource version is kept unless the configuration names one, which is then a precondition for the
-/// caller to check (here only when the live value still carries its own).
+/// caller to check.
 ///
 /// # Errors
 /// 422 without a usable manager name; 400 when the configuration is of another version or kind, carries
@@ -53,7 +53,6 @@ pub fn apply(
     if !errors.is_empty() {
         return Err(misfit(kind, applied, &errors));
     }
-    check_revision(kind, live, applied)?;
 
     let mut old = live.map_or_else(|| empty_object(schema, applied), Value::clone);
     let mut managed = ManagedFields::take(&mut old);
@@ -151,25 +150,6 @@ fn misfit(kind: &Kind, configuration: &Value, errors: &[String]) -> Status {
         kind.kind,
         listed(errors)
     ))
-}
-
-fn check_revision(kind: &Kind, live: Option<&Value>, configuration: &Value) -> Result<(), Status> {
-    let revision = |object: &Value| {
-        object
-            .get("metadata")
-            .and_then(|metadata| metadata.get("resourceVersion"))
-            .and_then(Value::as_str)
-            .map(str::to_owned)
-    };
-    match (live.and_then(revision), revision(configuration)) {
-        (Some(is), Some(wanted)) if is != wanted => Err(Status::conflict(
-            &kind.group,
-            &kind.plural,
-            configuration["metadata"]["name"].as_str().unwrap_or_default(),
-            "the object has been modified; please apply your changes to the latest version and try again",
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// A manager as messages name it, and a path that it owns.

@@ -337,13 +337,12 @@ fn status_is_applied_only_through_the_status_subresource() {
 }
 
 #[test]
-fn resource_version_in_an_apply_is_a_precondition() {
+fn resource_version_in_an_apply_is_kept_for_the_caller_to_check() {
     let mut live = first(config_map(), &map(json!({"a": "1"})), "m");
     live["metadata"]["resourceVersion"] = json!("5");
     let mut wanted = map(json!({"a": "2"}));
     wanted["metadata"]["resourceVersion"] = json!("4");
-    let status = apply(config_map(), Some(&live), &wanted, "m", false, LATER, None).unwrap_err();
-    assert!(status.message.starts_with("Operation cannot be fulfilled on configmaps \"c\""), "{status}");
+    assert_eq!(then(config_map(), &live, &wanted, "m")["metadata"]["resourceVersion"], "4");
     wanted["metadata"]["resourceVersion"] = json!("5");
     assert_eq!(then(config_map(), &live, &wanted, "m")["data"]["a"], "2");
 }

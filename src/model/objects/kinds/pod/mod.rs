@@ -113,8 +113,13 @@ fn prepare_create(pod: &mut Value) {
     }
 }
 
-/// Keeps the QoS class, which is set on creation, and the observed generation.
+/// Keeps the QoS class, which is set on creation, and the observed generation. Makes `podIP` the first of `podIPs`.
 fn prepare_status_update(old: &Value, new: &mut Value) {
+    match (new["status"]["podIP"].as_str(), new["status"]["podIPs"][0]["ip"].as_str()) {
+        (Some(primary), first) if first != Some(primary) => new["status"]["podIPs"] = json!([{"ip": primary}]),
+        (None, Some(first)) => new["status"]["podIP"] = json!(first),
+        _ => {}
+    }
     for key in ["qosClass", "observedGeneration"] {
         if new["status"][key].is_null() && !old["status"][key].is_null() {
             crate::values::ensure_map(new, "status").insert(key.into(), old["status"][key].clone());

@@ -1,0 +1,59 @@
+//! The rules of an update that hold only for clients of the API.
+
+use serde_json::Value;
+
+use super::{metadata_of, prepare_update};
+use crate::{Kind, Status, validation};
+
+/// As [`prepare_update`]. Also refuses to begin or change a deletion, and counts a Deployment's annotations in its
+/// generation, because they are copied to its ReplicaSets.
+///
+/// # Errors
+/// 422 for a new deletion time or grace period; and as [`prepare_update`].
+pub fn prepare_client_update(
+    kind: &Kind,
+    old: &Value,
+    new: &mut Value,
+    subresource: Option<&str>,
+) -> Result<(), Status> {
+    let before = &old["metadata"];
+    if !ignores_metadata(kind, subresource) {
+        let resets_time = subresource.is_some()
+            && (kind.kind == "Pod" || kind.declared.reset_on_status_update.contains(&"finalizers"));
+        if before["deletionTimestamp"].is_null() && !resets_time {
+            check_immutable(kind, old, new, "deletionTimestamp")?;
+        }
+        check_immutable(kind, old, new, "deletionGracePeriodSeconds")?;
+    }
+    prepare_update(kind, old, new, subresource)?;
+    let is_deployment = kind.group == "apps" && kind.kind == "Deployment";
+    if is_deployment && subresource.is_none() && before["annotations"] != new["metadata"]["annotations"] {
+        metadata_of(new).insert("generation".into(), Value::from(before["generation"].as_i64().unwrap_or(0) + 1));
+    }
+    Ok(())
+}
+
+/// Checks the uid in the result of a patch. Unlike that of a PUT it is no precondition, but an immutable field.
+///
+/// # Errors
+/// 422 for another uid.
+pub fn check_patched_uid(kind: &Kind, old: &Value, new: &mut Value, subresource: Option<&str>) -> Result<(), Status> {
+    if ignores_metadata(kind, subresource) {
+        metadata_of(new).insert("uid".into(), old["metadata"]["uid"].clone());
+    }
+    check_immutable(kind, old, new, "uid")
+}
+
+fn ignores_metadata(kind: &Kind, subresource: Option<&str>) -> bool {
+    kind.custom.is_some() && subresource == Some("status")
+}
+
+/// Checks that a field of the metadata is unchanged or left out.
+fn check_immutable(kind: &Kind, old: &Value, new: &Value, key: &str) -> Result<(), Status> {
+    let given = &new["metadata"][key];
+    if given.is_null() || given == "" || *given == old["metadata"][key] {
+        return Ok(());
+    }
+    let cause = validation::invalid(&format!("metadata.{key}"), given, "field is immutable");
+    Err(Status::invalid(&kind.group, &kind.kind, old["metadata"]["name"].as_str().unwrap_or(""), vec![cause]))
+}
