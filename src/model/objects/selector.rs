@@ -4,9 +4,11 @@
 //! indexed metadata, never an object's bytes.
 
 mod fields;
+mod index;
 mod labels;
 
 pub use fields::Fields;
+pub use index::Selectors;
 pub use labels::Labels;
 
 /// Length of a selector in bytes: long enough for any client, short enough to parse at once.

@@ -115,6 +115,13 @@ impl Labels {
         Ok(Self { requirements, nothing: false })
     }
 
+    /// Selects what both select.
+    pub fn and(mut self, other: &Self) -> Self {
+        self.requirements.extend_from_slice(&other.requirements);
+        self.nothing |= other.nothing;
+        self
+    }
+
     /// Whether every object is selected.
     pub fn is_everything(&self) -> bool {
         !self.nothing && self.requirements.is_empty()
