@@ -112,7 +112,7 @@ pub fn prepare_update(kind: &Kind, old: &Value, new: &mut Value, subresource: Op
     if old_metadata["deletionTimestamp"].is_string() {
         no_new_finalizers(kind, old_metadata, metadata)?;
     }
-    if kind.counts_generation && spec_differs(kind, old, new) {
+    if kind.counts_generation && subresource != Some("binding") && spec_differs(kind, old, new) {
         let generation = old_metadata["generation"].as_i64().unwrap_or(0) + 1;
         metadata_of(new).insert("generation".into(), Value::from(generation));
     }

@@ -6,6 +6,7 @@ mod agents;
 mod aggregated;
 mod amplification;
 mod auditing;
+mod bindings;
 mod certificates;
 mod connections;
 mod contention;

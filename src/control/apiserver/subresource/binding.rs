@@ -16,7 +16,7 @@ const MESSAGE: &str = "k8s.io.api.core.v1.Binding";
 /// Answers a Binding.
 ///
 /// # Errors
-/// 404 when there is no such pod, 409 when it is bound or being deleted, 400 and 422 for invalid bindings.
+/// 404 when there is no such pod, 409 when it is bound, gated or being deleted, 400 and 422 for invalid bindings.
 pub async fn bind(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let options = write_options::parse(context, "CreateOptions")?;
     let mut binding = body::of_kind(&context.headers, bytes, MESSAGE, "v1", "Binding")?;
@@ -45,12 +45,22 @@ pub async fn bind(context: &RequestContext, target: &Target, bytes: &[u8]) -> Re
                 old.meta().uid
             ));
         }
+        let version = binding["metadata"]["resourceVersion"].as_str().unwrap_or("");
+        if !version.is_empty() && version != old.revision.0.to_string() {
+            return conflict(format!(
+                "Precondition failed: ResourceVersion in precondition: {version}, ResourceVersion in object meta: {}",
+                old.revision.0
+            ));
+        }
         if old.meta().deleting {
             return conflict(format!("pod {name} is being deleted, cannot be assigned to a host"));
         }
         let bound = old.meta().field("spec.nodeName");
         if !bound.is_empty() {
             return conflict(format!("pod {name} is already assigned to node \"{bound}\""));
+        }
+        if old_value["spec"]["schedulingGates"].get(0).is_some() {
+            return conflict(format!("pod {name} has non-empty .spec.schedulingGates"));
         }
         registry::forget_revision(&mut old_value);
         let mut new = bound_to(&old_value, node, &binding["metadata"]);
@@ -93,5 +103,8 @@ fn bound_to(old: &Value, node: &str, metadata: &Value) -> Value {
     conditions.retain(|condition| condition["type"] != "PodScheduled");
     conditions.push(scheduled);
     new["status"]["conditions"] = Value::Array(conditions);
+    if let Some(status) = new["status"].as_object_mut() {
+        status.remove("nominatedNodeName");
+    }
     new
 }
