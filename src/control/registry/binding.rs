@@ -137,7 +137,7 @@ fn set_nominated(status: &mut Value, node: Option<&str>) {
     };
 }
 
-/// Sets the condition, unless that would change only its generation, which is 0 for a pod without one.
+/// Sets the condition. The generation is 0 for a pod without one.
 fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now: Timestamp) {
     if generation != 0 {
         condition["observedGeneration"] = json!(generation);
@@ -145,7 +145,9 @@ fn set_condition(status: &mut Value, mut condition: Value, generation: i64, now:
     if !status.is_object() {
         *status = json!({"phase": "Pending"});
     }
-    let same = |known: &Value| ["status", "reason", "message"].iter().all(|field| known[field] == condition[field]);
+    let same = |known: &Value| {
+        ["status", "reason", "message", "observedGeneration"].iter().all(|field| known[field] == condition[field])
+    };
     if !conditions::find(status, CONDITION).is_some_and(same) {
         conditions::set(status, condition, now);
     }

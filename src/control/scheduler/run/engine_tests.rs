@@ -118,6 +118,20 @@ async fn unschedulable_pods_are_retried_only_after_changes_that_can_help() {
 }
 
 #[tokio::test]
+async fn unschedulable_condition_follows_the_generation_of_the_pod() {
+    let mut stepper = Stepper::new();
+    let read = |store: &Store| ::registry::value_of(store.current().get(&Key::new("pods", "d", "a")).unwrap()).unwrap();
+    put(&stepper.store, pod("a", "1")).await;
+    stepper.settle().await;
+    let mut changed = read(&stepper.store);
+    changed["spec"]["activeDeadlineSeconds"] = json!(60);
+    changed["metadata"]["generation"] = json!(2);
+    put(&stepper.store, changed).await;
+    stepper.settle().await;
+    assert_eq!(read(&stepper.store)["status"]["conditions"][0]["observedGeneration"], 2);
+}
+
+#[tokio::test]
 async fn pod_deleted_during_binding_does_not_fail_its_batch_and_frees_its_resources() {
     let mut stepper = Stepper::new();
     put(&stepper.store, node("n1", "3")).await;

@@ -24,7 +24,7 @@ pub(super) struct ReadPod {
     pub info: PodInfo,
     /// Whether it has scheduling gates.
     pub is_gated: bool,
-    /// The message of its condition `PodScheduled`, if that says that it is unschedulable.
+    /// The message of its condition `PodScheduled`, if that says that its present generation is unschedulable.
     pub shown: Option<String>,
 }
 
@@ -66,7 +66,7 @@ impl PodReader {
         }
         let gates = pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_ref());
         let is_gated = gates.is_some_and(|gates| !gates.is_empty());
-        Some(ReadPod { info, is_gated, shown: unschedulable_message(pod) })
+        Some(ReadPod { info, is_gated, shown: unschedulable_message(pod, stored.meta().generation) })
     }
 }
 
@@ -130,7 +130,7 @@ fn fingerprint(stored: &Stored) -> Option<Vec<u8>> {
     let statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
     let allocated: Vec<_> = statuses.map(|one| (one.name, one.allocated_resources)).collect();
     let meta = stored.meta();
-    let identity = (&*stored.key.namespace, &meta.labels, meta.controller().map(|owner| &*owner.uid));
+    let identity = (&*stored.key.namespace, &meta.labels, meta.controller().map(|owner| (&owner.uid, &owner.name)));
     serde_json::to_vec(&(identity, spec, containers, allocated)).ok().filter(|all| all.len() <= FINGERPRINT_BYTES_MAX)
 }
 
@@ -153,9 +153,10 @@ struct DeadlineMetadata {
     deletion_timestamp: Option<Time>,
 }
 
-fn unschedulable_message(pod: Pod) -> Option<String> {
+fn unschedulable_message(pod: Pod, generation: i64) -> Option<String> {
     let condition = pod.status?.conditions?.into_iter().find(|condition| condition.type_ == "PodScheduled")?;
-    condition.message.filter(|_| condition.status == "False" && condition.reason.as_deref() == Some("Unschedulable"))
+    let is_unschedulable = condition.status == "False" && condition.reason.as_deref() == Some("Unschedulable");
+    condition.message.filter(|_| is_unschedulable && condition.observed_generation.unwrap_or(0) == generation)
 }
 
 #[cfg(test)]

@@ -93,6 +93,7 @@ impl Queue {
             known.info.is_equivalent(&pod.info)
                 && known.info.node_name == pod.info.node_name
                 && known.info.nominated == pod.info.nominated
+                && known.stored.meta().generation == pod.stored.meta().generation
         };
         let is_parked = self.parked.get(&pod.info.template.id).is_some_and(|group| group.pods.contains_key(&position));
         if !self.pods.get(&key).is_some_and(is_same) {

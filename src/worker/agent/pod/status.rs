@@ -42,8 +42,15 @@ enum Role {
 }
 
 /// The conditions that this agent owns. The last two are removed when they no longer hold.
-const OWN_CONDITIONS: [&str; 6] =
-    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodResizePending", "PodResizeInProgress"];
+const OWN_CONDITIONS: [&str; 7] = [
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    "PodResizePending",
+    "PodResizeInProgress",
+    "PodScheduled",
+];
 
 /// The conditions that are removed when they no longer hold.
 pub(crate) const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
@@ -276,12 +283,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     let foreign = last["conditions"].as_array().into_iter().flatten();
     let foreign = foreign.filter(|it| disruption.is_none() || it["type"] != "DisruptionTarget");
     list.extend(foreign.filter(|it| !OWN_CONDITIONS.iter().any(|own| it["type"] == **own)).cloned());
-    if !list.iter().any(|it| it["type"] == "PodScheduled") {
-        let since = time::format(input.now);
-        list.push(
-            json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": since}),
-        );
-    }
+    list.push(made("PodScheduled", true, None));
     Value::Array(list)
 }
 

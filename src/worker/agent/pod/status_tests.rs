@@ -225,6 +225,18 @@ fn status_never_regresses_and_keeps_fields_of_other_writers() {
 }
 
 #[test]
+fn all_conditions_follow_the_generation_of_the_pod() {
+    let (mut pod, since) = (pod(json!({"containers": [{"name": "a"}]})), "2020-01-01T00:00:00Z");
+    let scheduled =
+        json!({"type": "PodScheduled", "status": "True", "observedGeneration": 1, "lastTransitionTime": since});
+    pod.status = Some(serde_json::from_value(json!({"conditions": [scheduled]})).unwrap());
+    pod.metadata.generation = Some(2);
+    let status = status_of(&pod, &ObservedPod::default(), &admitted(), &[]);
+    assert!(status["conditions"].as_array().unwrap().iter().all(|it| it["observedGeneration"] == 2), "{status}");
+    assert_eq!(objects::conditions::field(&status, "PodScheduled", "lastTransitionTime"), since);
+}
+
+#[test]
 fn a_rejected_pod_has_a_reason_and_no_container_statuses() {
     let record =
         PodRecord { failure: Some(Failure { reason: "OutOfcpu".into(), message: "m".into() }), ..PodRecord::default() };
