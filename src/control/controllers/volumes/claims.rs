@@ -207,6 +207,8 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
                 "Bound" => growth(claim, volume),
                 _ => Step::Bind(name.to_owned()),
             },
+            // The volume has lost its claimRef, as in a restore. It need not match the claim if it was reserved for it.
+            Some((_, volume)) if was_bound && reserved_for(volume).is_none() => Step::Bind(name.to_owned()),
             None | Some((Err(_), _)) if was_bound => Step::Lose,
             Some((Ok(()), _)) => Step::Bind(name.to_owned()),
             Some((Err(reason), _)) => tell("VolumeMismatch", reason),
@@ -362,8 +364,10 @@ mod tests {
             (json!({"storageClassName": "by-hand"}), vec![], "FailedBinding"),
             (json!({"storageClassName": "cloud"}), vec![], "Request(\"disks.example.com\")"),
             (json!({"storageClassName": "gp2"}), vec![], "ProvisioningFailed"),
-            (json!({"storageClassName": "", "volumeName": "v"}), vec![volume("", free)], bind),
-            (json!({"storageClassName": "", "volumeName": "v"}), vec![volume("x", kept)], "VolumeMismatch"),
+            (json!({"storageClassName": "", "volumeName": "v"}), vec![volume("", free.clone())], bind),
+            (json!({"storageClassName": "local"}), vec![volume("", kept.clone())], bind),
+            (json!({"storageClassName": "", "volumeName": "v"}), vec![volume("x", kept)], bind),
+            (json!({"storageClassName": "", "volumeName": "v"}), vec![volume("x", free)], "VolumeMismatch"),
             (json!({"storageClassName": "", "volumeName": "v"}), vec![], "FailedBinding"),
         ] {
             assert_eq!(told(step(spec.clone(), json!({"phase": "Pending"}), &volumes)), expected, "{spec} {volumes:?}");
@@ -384,6 +388,7 @@ mod tests {
         grown["metadata"]["annotations"] = json!({"volumes.barque/size": "536870912"});
         assert_eq!(step(named.clone(), smaller, &[grown]), Step::Growing);
         assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[]), Step::Lose);
+        assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[volume("x", json!(null))]), Step::Bind("v".into()));
         assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[volume("", other)]), Step::Lose);
         assert_eq!(step(named, json!({"phase": "Lost"}), &[volume("", own)]), Step::Nothing);
     }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use objects::selector::Labels;
 use serde_json::{Value, json};
 
-use crate::claims::{capacity_bytes, class_of, requested_bytes};
+use crate::claims::{OLD_CLASS, capacity_bytes, class_of, requested_bytes};
 
 /// Whether a volume is kept for a claim, by a person or because they are bound.
 pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
@@ -42,7 +42,6 @@ pub fn best<'a>(
             || free
                 && !matches!(phase, Some("Released" | "Failed"))
                 && selector.matches_value(&json!(volume.metadata.labels)))
-            && volume.metadata.deletion_timestamp.is_none()
             && disagreement(claim, volume).is_none()
             && usable(volume)
     };
@@ -80,19 +79,31 @@ fn selector(spec: &PersistentVolumeClaimSpec) -> Labels {
     Labels::from_value(&value).unwrap_or_else(|_| Labels::nothing())
 }
 
-/// What a volume lacks for a claim, apart from whose it is.
+/// What a volume lacks for a claim, apart from whose it is. One that is reserved for the claim may be of any class; if the claim
+/// names it too, only their volume modes must agree.
 fn disagreement(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<&'static str> {
     let (Some(wanted), Some(offered)) = (&claim.spec, &volume.spec) else {
         return Some("the volume or claim has no spec");
     };
     let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
     let offers = |mode: &String| offered.access_modes.as_ref().is_some_and(|modes| modes.contains(mode));
-    if class_of(claim).unwrap_or_default() != offered.storage_class_name.as_deref().unwrap_or_default() {
-        Some("storageClassName does not match")
+    let is_reserved = is_reserved_for(volume, claim);
+    let old_class = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(OLD_CLASS));
+    let class = old_class.or(offered.storage_class_name.as_ref()).map_or("", String::as_str);
+    let [wanted_attributes, attributes] = [&wanted.volume_attributes_class_name, &offered.volume_attributes_class_name]
+        .map(|name| name.as_deref().unwrap_or_default());
+    if mode(&wanted.volume_mode) != mode(&offered.volume_mode) {
+        Some("incompatible volumeMode")
+    } else if is_reserved && wanted.volume_name == volume.metadata.name {
+        None
+    } else if volume.metadata.deletion_timestamp.is_some() {
+        Some("the volume is marked for deletion")
     } else if requested_bytes(claim) > capacity_bytes(volume) {
         Some("requested PV is too small")
-    } else if mode(&wanted.volume_mode) != mode(&offered.volume_mode) {
-        Some("incompatible volumeMode")
+    } else if !is_reserved && class_of(claim).unwrap_or_default() != class {
+        Some("storageClassName does not match")
+    } else if !is_reserved && wanted_attributes != attributes {
+        Some("volumeAttributesClassName does not match")
     } else if !wanted.access_modes.iter().flatten().all(offers) {
         Some("incompatible accessMode")
     } else {

@@ -57,7 +57,7 @@ pub const SIZE: &str = "volumes.barque/size";
 /// The annotation of a local volume that is a plain folder, with the bytes in it: nothing limits them.
 pub const USED: &str = "volumes.barque/used-without-limit";
 
-/// The former annotation for the class of a claim.
+/// The former annotation for the class of a claim or volume.
 const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// The class that a claim names; `None` for the default one, and an empty text for no class.

@@ -49,6 +49,10 @@ fn smallest_fitting_available_volume_is_chosen() {
         (json!({"spec.claimRef": {"namespace": "db", "name": "other"}}), ""),
         (json!({"spec.claimRef": {"namespace": "db", "name": "data"}}), "v"),
         (json!({"spec.claimRef": {"namespace": "db", "name": "data", "uid": "earlier"}}), ""),
+        (json!({"spec.claimRef": {"namespace": "db", "name": "data"}, "spec.storageClassName": null}), "v"),
+        (json!({"spec.claimRef": {"namespace": "db", "name": "data"}, "spec.capacity.storage": "4Gi"}), ""),
+        (json!({"spec.storageClassName": null, "metadata.annotations": {OLD_CLASS: "fast"}}), "v"),
+        (json!({"spec.volumeAttributesClassName": "gold"}), ""),
         (json!({"status.phase": "Released"}), ""),
         (json!({"metadata.deletionTimestamp": "2026-01-01T00:00:00Z"}), ""),
     ] {
@@ -96,6 +100,20 @@ fn volume_named_by_a_claim_must_match_its_size_class_access_modes_and_claim_ref(
                 assert!(outcome.as_ref().is_err_and(|reason| reason.contains(words)), "{change}: {outcome:?}")
             }
         }
+    }
+}
+
+#[test]
+fn claim_and_volume_that_name_each_other_need_only_the_same_volume_mode() {
+    for (mut change, fits) in [
+        (json!({"spec.capacity.storage": "1Gi"}), true),
+        (json!({"spec.storageClassName": "slow"}), true),
+        (json!({"spec.accessModes": ["ReadOnlyMany"]}), true),
+        (json!({"spec.volumeMode": "Block"}), false),
+    ] {
+        change["spec.claimRef"] = json!({"namespace": "db", "name": "data"});
+        let outcome = named_volume_fits(&claim(json!({"spec.volumeName": "v"})), &volume("v", change.clone()));
+        assert_eq!(outcome.is_ok(), fits, "{change}");
     }
 }
 
