@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use harness::Error;
+use objects::selector::Labels;
 use scheduler::{NodeInfo, Planner, Snapshot, Templates};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -62,6 +63,8 @@ fn schedule(arguments: &Arguments, constraints: Constraints) -> Result<Duration,
     let mut took = Duration::ZERO;
     for deployment in 0..arguments.deployments {
         let app = format!("app-{deployment}");
+        let selector = Labels::parse(&format!("app={app}")).ok();
+        snapshot.set_selector(&objects::Key::new("replicasets.apps", "default", &app), selector);
         let pods = (0..arguments.replicas).map(|replica| typed(pod(&app, replica, constraints)));
         let pods = pods.collect::<Result<Vec<_>, _>>()?;
         let began = Instant::now();

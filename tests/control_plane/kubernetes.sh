@@ -17,10 +17,9 @@ serve() { # PROGRAMS SUITE
   ip address add $ADDRESS/32 dev lo
   write_credentials $ADDRESS
   if [ "$2" = scheduler ]; then
-    start_api_server "$1" $ADDRESS --disable-admission-plugins ServiceAccount,TaintNodesByCondition,StorageObjectInUseProtection
+    start_api_server "$1" $ADDRESS --disable-admission-plugins RuntimeClass,ServiceAccount,TaintNodesByCondition,StorageObjectInUseProtection
     await kubectl get --raw /readyz
-    # Logs the score of each node.
-    start_scheduler "$1" "${UNTHROTTLED[@]}" --vmodule schedule_one=10
+    # The suite starts the scheduler itself.
   elif [ "$2" = controllers ]; then
     # The address of the suite's metrics server.
     ip address add 192.0.2.10/32 dev lo
@@ -44,7 +43,7 @@ serve() { # PROGRAMS SUITE
 if [ $$ = 1 ] && [ -n "${KUBERNETES_LOGS:-}" ]; then
   export KUBECONFIG=$KUBERNETES_LOGS/kubeconfig KUBECACHEDIR=$KUBERNETES_LOGS/cache GOGC=400
   (cd "$KUBERNETES_LOGS"; serve "$1" "$2")
-  "${@:3}"
+  KUBERNETES_PROGRAMS=$1 "${@:3}"
 else
   [ "$(id -u)" = 0 ] || fail "creating namespaces needs root"
   KUBERNETES_LOGS=$(mktemp -d)

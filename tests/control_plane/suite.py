@@ -2,6 +2,7 @@
 
 import argparse
 import dataclasses
+import functools
 import json
 import os
 import pathlib
@@ -14,10 +15,14 @@ from api import Api, Json
 class Run:
     """On Kubernetes a suite writes its answers; on Barque it compares with them."""
 
-    api: Api
+    kubectl: str
     on_kubernetes: bool
     seeds: range
     answers: pathlib.Path
+
+    @functools.cached_property
+    def api(self) -> Api:
+        return Api(self.kubectl)
 
     def write_answers(self, answers: Iterable[Json]) -> None:
         """Writes one line for each answer, which has the key `seed`."""
@@ -48,4 +53,4 @@ def parse_arguments(suite: str, recorded_seeds: range) -> Run:
     parsed = parser.parse_args()
     directory = pathlib.Path(os.environ.get("ANSWERS") or pathlib.Path(__file__).resolve().parent / "answers")
     directory.mkdir(exist_ok=True)
-    return Run(Api(parsed.kubectl), parsed.cluster == "kubernetes", parsed.seeds, directory / f"{suite}.jsonl")
+    return Run(parsed.kubectl, parsed.cluster == "kubernetes", parsed.seeds, directory / f"{suite}.jsonl")

@@ -31,7 +31,9 @@ pub(crate) struct Drivers {
 struct Room {
     class: String,
     nodes: Labels,
+    /// The size of the largest possible volume.
     bytes: i64,
+    capacity: i64,
 }
 
 impl Drivers {
@@ -70,6 +72,7 @@ impl Drivers {
         let room = Room {
             nodes: read_selector(capacity.node_topology.as_ref()),
             bytes: bytes(&capacity.maximum_volume_size).or_else(|| bytes(&capacity.capacity)).unwrap_or(0),
+            capacity: bytes(&capacity.capacity).unwrap_or(0),
             class: capacity.storage_class_name,
         };
         self.rooms.insert(key, room);
@@ -96,19 +99,21 @@ impl Drivers {
         if more.difference(has).any(is_over) { Err("node(s) exceed max volume count".into()) } else { Ok(()) }
     }
 
-    /// Refuses a node with these labels for which a driver has no room, if the driver tells how much it has.
+    /// Refuses a node with these labels for which a driver has no room, if the driver tells how much it has. Returns
+    /// that capacity.
     pub(crate) fn check_room(
         &self,
         labels: impl FnOnce() -> serde_json::Value,
         class: &Class,
         claim: &PersistentVolumeClaim,
-    ) -> Result<(), String> {
+    ) -> Result<Option<i64>, String> {
         if !self.tracked.contains(&class.provisioner) {
-            return Ok(());
+            return Ok(None);
         }
         let (labels, bytes) = (labels(), claims::requested_bytes(claim));
-        let fits = |room: &Room| room.class == class.name && room.bytes >= bytes && room.nodes.matches_value(&labels);
-        if self.rooms.values().any(fits) { Ok(()) } else { Err("node(s) did not have enough free storage".into()) }
+        let fits = |room: &&Room| room.class == class.name && room.bytes >= bytes && room.nodes.matches_value(&labels);
+        let capacity = self.rooms.values().filter(fits).map(|room| room.capacity).max();
+        capacity.map(Some).ok_or_else(|| "node(s) did not have enough free storage".into())
     }
 }
 

@@ -12,6 +12,7 @@
 mod budgets;
 mod copies;
 mod counts;
+mod default_spread;
 mod drivers;
 mod filters;
 mod grants;

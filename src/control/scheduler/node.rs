@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use placement::{Amounts, claims};
 
 use crate::pod::PodInfo;
+use crate::selectors::HOST;
 
 /// A node, as far as scheduling is concerned.
 #[derive(Debug, Clone)]
@@ -74,8 +75,8 @@ impl NodeInfo {
     pub(crate) fn add(&mut self, pod: Arc<PodInfo>) {
         let template = &pod.template;
         self.requested.add(&template.requests);
-        self.weight =
-            (self.weight.0.saturating_add(template.weight.0), self.weight.1.saturating_add(template.weight.1));
+        let (cpu, memory) = template.placed_weight;
+        self.weight = (self.weight.0.saturating_add(cpu), self.weight.1.saturating_add(memory));
         self.pods.push(pod);
     }
 
@@ -109,7 +110,7 @@ impl NodeInfo {
 
     /// The name by which volumes know the node.
     pub(crate) fn host(&self) -> &str {
-        self.label("kubernetes.io/hostname").unwrap_or(&self.name)
+        self.label(HOST).unwrap_or(&self.name)
     }
 
     pub(crate) fn is_cordoned(&self) -> bool {

@@ -8,12 +8,12 @@ use crate::filters::{Reason, fits, fits_when_empty};
 use crate::pod::{PodInfo, TemplateId};
 use crate::preemption::{self, Nomination, Prospect};
 use crate::ranking::Ranking;
-use crate::scores::{self, Scorer};
+use crate::scores::{self, Scored, Scorer};
 use crate::snapshot::Snapshot;
 use crate::storage::{ClaimBinding, VolumeChoice, room_of};
 use crate::volumes::Demand;
 
-/// Most templates whose rankings are kept; one takes about 40 bytes per node.
+/// Most templates whose rankings are kept; one takes about 60 bytes per node.
 const RANKINGS_MAX: usize = 64;
 
 /// A pod and the node that it is to be bound to, with its claims.
@@ -288,10 +288,7 @@ impl Planner {
         let counts = Counts::of(pod, snapshot, &mut self.topologies);
         let scorer = Scorer::new(pod, snapshot, &self.positions);
         self.evaluations += snapshot.nodes.len();
-        let nodes = snapshot.nodes.iter().enumerate();
-        let feasible =
-            nodes.filter(|(_, node)| fits(pod, node).is_ok() && demand.check(node, &snapshot.storage).is_ok());
-        let best = scores::best(feasible.map(|(index, _)| scorer.score(index)), &counts);
+        let best = scores::best(&score_all(pod, snapshot, &demand, &scorer, &counts));
         let index = best.ok_or_else(|| explain(pod, snapshot, &demand, &counts))?;
         Ok((index, demand.on(&snapshot.nodes[index], &snapshot.storage)?))
     }
@@ -312,6 +309,21 @@ impl Plan {
     fn fail(&mut self, pod: &Arc<PodInfo>, Failure { message, depends_on_pods }: Failure) {
         self.unschedulable.push(Unschedulable { pod: Arc::clone(pod), message, depends_on_pods });
     }
+}
+
+/// Filters and scores every node.
+pub(crate) fn score_all(
+    pod: &PodInfo,
+    snapshot: &Snapshot,
+    demand: &Demand<'_>,
+    scorer: &Scorer<'_>,
+    counts: &Counts,
+) -> Vec<Scored> {
+    let feasible = snapshot.nodes.iter().enumerate().filter_map(|(index, node)| {
+        fits(pod, node).ok()?;
+        Some(scorer.score_with_claims(index, &demand.check(node, &snapshot.storage).ok()?))
+    });
+    scores::normalize(feasible, counts)
 }
 
 /// Why a pod has to wait although its node is chosen.

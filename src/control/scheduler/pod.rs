@@ -3,16 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Affinity, Pod, PodSpec, Toleration};
+use k8s_openapi::api::core::v1::{Affinity, Container, Pod, PodSpec, Toleration};
 use objects::Key;
 use placement::claims::UsedClaim;
 use placement::{Amounts, HostPort, claims};
 
 use crate::NAME;
+use crate::default_spread::controller_key;
 use crate::pod_terms::Terms;
 use crate::selectors::LabelPairs;
 
-/// Default requests for scores: CPU (milli) and memory (bytes) of a pod without requests
+/// Default requests for scores: CPU (milli) and memory (bytes) of a container without requests
 /// (`scheduler/util/pod_resources.go`).
 const DEFAULT_REQUESTS: (i64, i64) = (100, 200 << 20);
 /// Unused templates are dropped only once there are this many templates.
@@ -72,6 +73,8 @@ pub(crate) struct Template {
     pub labels: LabelPairs,
     /// Uid of the owner that manages the pods.
     pub owner: Option<String>,
+    /// The key of that owner, if its selector is part of the default spread constraints.
+    pub controller: Option<Key>,
     pub priority: i32,
     /// False with `preemptionPolicy: Never`.
     pub may_preempt: bool,
@@ -81,8 +84,10 @@ pub(crate) struct Template {
     pub requests: Amounts,
     /// Requests for scores, with defaults: CPU (milli) and memory (bytes).
     pub weight: (i64, i64),
+    /// The same once the pod is on a node.
+    pub placed_weight: (i64, i64),
     pub host_ports: Vec<HostPort>,
-    /// The image of each container, with a tag.
+    /// The image of each container and init container, with a tag.
     pub images: Vec<String>,
     pub tolerations: Vec<Toleration>,
     /// A spec with only the node selector and the node affinity; `None` without both.
@@ -138,34 +143,34 @@ impl Templates {
         let (metadata, no_spec) = (&pod.metadata, PodSpec::default());
         let spec = pod.spec.as_ref().unwrap_or(&no_spec);
         let mut owners = metadata.owner_references.iter().flatten();
-        let owner = owners.find(|owner| owner.controller == Some(true)).map(|owner| &owner.uid);
-        let images: Vec<&str> = spec.containers.iter().map(|one| one.image.as_deref().unwrap_or_default()).collect();
+        let owner = owners.find(|owner| owner.controller == Some(true));
+        let images: Vec<&str> = containers(spec).map(|one| one.image.as_deref().unwrap_or_default()).collect();
         let (requests, host_ports) = (Amounts::requested_by(pod), HostPort::of(pod));
         let may_preempt = spec.preemption_policy.as_deref() != Some("Never");
         let has_other_scheduler = !matches!(spec.scheduler_name.as_deref(), None | Some("" | NAME));
         let preemption = (spec.priority, may_preempt, has_other_scheduler);
-        let identity = (&metadata.namespace, &metadata.labels, owner, preemption, &images);
+        let owner_id = owner.map(|owner| (&owner.uid, &owner.name));
+        let identity = (&metadata.namespace, &metadata.labels, owner_id, preemption, &images);
         let rules = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
         let text = serde_json::to_string(&(identity, rules)).unwrap_or_else(|_| format!("{identity:?}{rules:?}"));
-        let id = format!("{text}{requests:?}{host_ports:?}");
+        let weights = weights(pod, spec, &requests);
+        let id = format!("{text}{requests:?}{weights:?}{host_ports:?}");
         if let Some(known) = self.by_id.get(id.as_str()) {
             return Arc::clone(known);
         }
-        let or_default = |amount: i64, otherwise: i64| if amount > 0 { amount } else { otherwise };
         let labels = metadata.labels.iter().flatten();
         let template = Arc::new(Template {
             id: id.into(),
             namespace: metadata.namespace.clone().unwrap_or_default(),
             labels: labels.map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect(),
-            owner: owner.cloned(),
+            owner: owner.map(|owner| owner.uid.clone()),
+            controller: owner.and_then(|owner| controller_key(metadata.namespace.as_deref()?, owner)),
             priority: spec.priority.unwrap_or(0),
             may_preempt,
             has_other_scheduler,
             is_reservation: false,
-            weight: (
-                or_default(requests.cpu_milli, DEFAULT_REQUESTS.0),
-                or_default(requests.memory, DEFAULT_REQUESTS.1),
-            ),
+            weight: weights[0],
+            placed_weight: weights[1],
             requests,
             host_ports,
             images: images.into_iter().map(with_tag).collect(),
@@ -180,6 +185,25 @@ impl Templates {
         self.by_id.insert(Arc::clone(&template.id), Arc::clone(&template));
         template
     }
+}
+
+fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    spec.containers.iter().chain(spec.init_containers.iter().flatten())
+}
+
+/// [`Template::weight`] and [`Template::placed_weight`]. They differ for a pod with pod-level requests: once it is placed,
+/// defaults apply only to a resource that it names nowhere (`framework/types.go`, `getNonMissingContainerRequests`).
+fn weights(pod: &Pod, spec: &PodSpec, requests: &Amounts) -> [(i64, i64); 2] {
+    let defaults = Amounts { cpu_milli: DEFAULT_REQUESTS.0, memory: DEFAULT_REQUESTS.1, ..Amounts::default() };
+    let Amounts { cpu_milli, memory, .. } = Amounts::requested_with_defaults(pod, &defaults);
+    let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let is_exact = |name: &str| {
+        let lists = containers(spec).filter_map(|container| container.resources.as_ref()?.requests.as_ref());
+        pod_level.is_some_and(|list| !list.is_empty())
+            && lists.chain(&spec.overhead).any(|list| list.contains_key(name))
+    };
+    let placed_cpu = if is_exact("cpu") { requests.cpu_milli } else { cpu_milli };
+    [(cpu_milli, memory), (placed_cpu, if is_exact("memory") { requests.memory } else { memory })]
 }
 
 fn node_rules(spec: &PodSpec) -> Option<Box<PodSpec>> {

@@ -1,4 +1,4 @@
-//! Index of the pods on nodes: by label, by owner, by their anti-affinity, and by claim.
+//! Index of the pods on nodes: by label, by owner, by their affinity terms, and by claim.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ pub(crate) struct Group {
 enum Entry {
     Label(Box<str>, Box<str>),
     Owner(String),
-    /// A term of required anti-affinity selects only pods with this label, or with another value that has an entry too.
-    RepelsLabel(Box<str>, Box<str>),
+    /// An affinity or anti-affinity term selects only pods with this label, or with another value that has an entry too.
+    SelectsLabel(Box<str>, Box<str>),
     /// Such a term requires no particular label.
-    RepelsAny,
+    SelectsAny,
 }
 
 /// Lookups return each group at most once, and may return groups that do not match.
@@ -114,10 +114,10 @@ impl PodIndex {
         self.smallest(choices).unwrap_or_default()
     }
 
-    /// Groups whose required anti-affinity may select the pods of `template`.
-    pub fn repelling(&self, template: &Template) -> Vec<&Group> {
-        let labels = template.labels.iter().map(|(key, value)| Entry::RepelsLabel(key.clone(), value.clone()));
-        self.with_any(&labels.chain([Entry::RepelsAny]).collect::<Vec<_>>())
+    /// Groups whose affinity or anti-affinity terms may select the pods of `template`.
+    pub fn selecting(&self, template: &Template) -> Vec<&Group> {
+        let labels = template.labels.iter().map(|(key, value)| Entry::SelectsLabel(key.clone(), value.clone()));
+        self.with_any(&labels.chain([Entry::SelectsAny]).collect::<Vec<_>>())
     }
 
     /// The pods that use a claim, each with the index of its node.
@@ -140,16 +140,18 @@ impl PodIndex {
 fn entries_of(template: &Template) -> Vec<Entry> {
     let labels = template.labels.iter().map(|(key, value)| Entry::Label(key.clone(), value.clone()));
     let mut entries: Vec<Entry> = labels.chain(template.owner.clone().map(Entry::Owner)).collect();
-    for term in &template.terms.anti_affinity {
+    let terms = &template.terms;
+    let terms = terms.anti_affinity.iter().chain(&terms.affinity).chain(&terms.preferred);
+    for term in terms.filter(|term| !term.selector.is_nothing()) {
         match term.selector.required().next() {
             Some((key, values)) => {
-                entries.extend(values.iter().map(|value| Entry::RepelsLabel(key.into(), value.as_str().into())));
+                entries.extend(values.iter().map(|value| Entry::SelectsLabel(key.into(), value.as_str().into())));
             }
-            None => entries.push(Entry::RepelsAny),
+            None => entries.push(Entry::SelectsAny),
         }
     }
     if template.is_reservation && template.terms.spread.iter().any(|constraint| constraint.required) {
-        entries.push(Entry::RepelsAny);
+        entries.push(Entry::SelectsAny);
     }
     entries
 }

@@ -100,8 +100,10 @@ impl Term {
 
 impl Spread {
     fn of(constraint: &TopologySpreadConstraint) -> Self {
+        let selector = read_selector(constraint.label_selector.as_ref());
         Self {
-            selector: read_selector(constraint.label_selector.as_ref()),
+            // Unlike in an affinity term, an empty selector counts no pods.
+            selector: if selector.is_everything() { Labels::nothing() } else { selector },
             topology_key: constraint.topology_key.clone(),
             skew_max: constraint.max_skew.into(),
             domains_min: constraint.min_domains.unwrap_or(1).into(),

@@ -1,19 +1,19 @@
 //! The planner, which keeps counts and rankings between pods, against a computation from scratch for each pod.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use objects::Key;
+use objects::selector::Labels;
 use serde_json::{Value, json};
 
 use crate::filters::{fits, matches_node_affinity, tolerates, tolerates_taints};
 use crate::fixtures::dice;
 use crate::pod_terms::{Spread, Term};
-use crate::selectors::Namespaces;
-use crate::{NodeInfo, Planner, PodInfo, Snapshot, Templates};
-
-const HOST: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
+use crate::scores::balanced_allocation::balance;
+use crate::selectors::{HOST, Namespaces, ZONE};
+use crate::{NodeInfo, Planner, PodInfo, Snapshot, Templates, default_spread};
 
 /// A cluster without any index.
 #[derive(Default)]
@@ -23,6 +23,8 @@ struct Reference {
     /// Pods with the name of their node.
     pods: Vec<(String, Arc<PodInfo>)>,
     namespaces: Namespaces,
+    /// The selector of a Service in the namespace `d`.
+    service: Option<Labels>,
 }
 
 impl Reference {
@@ -43,23 +45,48 @@ impl Reference {
             }
         }
         let scores: Vec<[i64; 5]> = feasible.iter().map(|node| self.scores(pod, node, &nodes)).collect();
-        let scaled = |at: usize, score: usize| {
-            let all = || scores.iter().map(|raw| raw[score]);
-            let (low, high) = (all().min().unwrap(), all().max().unwrap());
-            (scores[at][score] - low) * 100 / (high - low).max(1)
+        let spread = self.spread(pod, &feasible, &nodes);
+        let all = |score: usize| scores.iter().map(move |raw| raw[score]);
+        let preferences = |at: usize| {
+            let share = |score: usize| 100 * scores[at][score] / all(score).max().unwrap().max(1);
+            let (low, high) = (all(2).min().unwrap(), all(2).max().unwrap());
+            let affinity = 100.0 * ((scores[at][2] - low) as f64 / (high - low).max(1) as f64);
+            [2 * share(1), 2 * affinity as i64, -3 * share(3)]
         };
-        let total = |at: usize| {
-            scores[at][0]
-                + 2 * scaled(at, 1)
-                + 2 * scaled(at, 2)
-                + 3 * (100 - scaled(at, 3))
-                + 3 * (100 - scaled(at, 4))
-        };
-        let best = (0..feasible.len()).max_by_key(|at| (total(*at), Reverse(feasible[*at].pods.len()), Reverse(*at)));
+        let total = |at: usize| scores[at][0] + preferences(at).iter().sum::<i64>() + 2 * spread[at];
+        let tie = |at: usize| Reverse((feasible[at].pods.len(), at));
+        let top = (0..feasible.len()).max_by_key(|&at| (total(at), -scores[at][4], tie(at)));
+        let equal = (0..feasible.len()).filter(|&at| Some(preferences(at)) == top.map(preferences));
+        let best = equal.max_by_key(|&at| (-scores[at][4], total(at), tie(at)));
         let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
         parts.sort();
         best.map(|at| feasible[at].name.clone())
             .ok_or_else(|| format!("0/{} nodes are available: {}.", nodes.len(), parts.join(", ")))
+    }
+
+    /// The spread score of each feasible node.
+    fn spread(&self, pod: &PodInfo, feasible: &[&NodeInfo], nodes: &[NodeInfo]) -> Vec<i64> {
+        let own = &pod.template;
+        let soft = || own.terms.spread.iter().filter(|constraint| !constraint.required);
+        let service = self.service.iter().filter(|selector| own.namespace == "d" && selector.matches(&own.labels));
+        let defaults = service.filter(|_| own.terms.spread.is_empty()).flat_map(default_spread::constraints);
+        let is_labelled = |node: &NodeInfo| soft().all(|one| node.label(&one.topology_key).is_some());
+        let mut raw: Vec<_> = feasible.iter().map(|node| is_labelled(node).then_some(0.0_f64)).collect();
+        for constraint in soft().cloned().chain(defaults) {
+            let key = &constraint.topology_key;
+            let domains: BTreeSet<_> =
+                feasible.iter().filter(|node| is_labelled(node)).map(|node| node.label(key)).collect();
+            let included = nodes.iter().filter(|node| is_labelled(node) && passes_policies(&constraint, pod, node));
+            let included: Vec<_> = included.cloned().collect();
+            for (node, raw) in feasible.iter().zip(&mut raw).filter(|(node, _)| node.label(key).is_some()) {
+                let count = near(node, key, &included, |other| is_spread(&constraint, pod, other));
+                let part = count as f64 * (domains.len() as f64 + 2.0).ln() + (constraint.skew_max - 1) as f64;
+                *raw = raw.map(|sum| sum + part);
+            }
+        }
+        let rounded = || raw.iter().map(|sum| sum.map(|sum| sum.round() as i64));
+        let (low, high) = (rounded().flatten().min().unwrap_or(0), rounded().flatten().max().unwrap_or(0));
+        rounded().map(|sum| sum.map_or(0, |sum| (100 * (high + low - sum)).checked_div(high).unwrap_or(100))).collect()
     }
 
     fn selects(&self, term: &Term, pod: &PodInfo) -> bool {
@@ -76,8 +103,7 @@ impl Reference {
             let mut domains = BTreeMap::<&str, i64>::new();
             for other in nodes {
                 if required().all(|one| other.label(&one.topology_key).is_some())
-                    && (!constraint.honors_affinity || matches_node_affinity(pod, other))
-                    && (!constraint.honors_taints || tolerates_taints(pod, other))
+                    && passes_policies(constraint, pod, other)
                 {
                     let number = other.pods.iter().filter(|one| is_spread(constraint, pod, one)).count();
                     *domains.entry(other.label(&constraint.topology_key).unwrap()).or_default() += number as i64;
@@ -110,16 +136,19 @@ impl Reference {
         is_repelled.then_some("node(s) didn't satisfy existing pods anti-affinity rules")
     }
 
-    /// The absolute scores together, then the raw ones: node affinity, pod affinity, taints, spread.
+    /// The absolute scores together, then the raw ones: node affinity, pod affinity, taints, siblings.
     fn scores(&self, pod: &PodInfo, node: &NodeInfo, nodes: &[NodeInfo]) -> [i64; 5] {
         let (own, offered) = (&pod.template, &node.allocatable);
         let left = |used: i64, offered: i64| (offered - used).max(0) * 100 / offered;
         let least =
             left(node.weight.0 + own.weight.0, offered.cpu_milli) + left(node.weight.1 + own.weight.1, offered.memory);
-        let cpu = ((node.requested.cpu_milli + own.requests.cpu_milli) * 1000 / offered.cpu_milli).min(1000);
-        let memory = ((node.requested.memory + own.requests.memory) * 1000 / offered.memory).min(1000);
-        let common = nodes.iter().filter(|other| other.images.contains_key(&own.images[0])).count() as i64;
-        let size = node.images.get(&own.images[0]).map_or(0, |size| size / nodes.len() as i64 * common);
+        let balanced = match (own.requests.cpu_milli, own.requests.memory) {
+            (0, 0) => 0,
+            (cpu, memory) => (150 + balance(node, cpu, memory) - balance(node, 0, 0)) / 2,
+        };
+        let common = nodes.iter().filter(|other| other.images.contains_key(&own.images[0])).count() as f64;
+        let size =
+            node.images.get(&own.images[0]).map_or(0, |size| (*size as f64 * (common / nodes.len() as f64)) as i64);
         let image = 100 * (size.clamp(23 << 20, 1000 << 20) - (23 << 20)) / (977 << 20);
         let affinity = own.node_rules.as_ref().and_then(|spec| spec.affinity.as_ref()?.node_affinity.as_ref());
         let preferred = affinity.into_iter().flat_map(|one| &one.preferred_during_scheduling_ignored_during_execution);
@@ -134,17 +163,32 @@ impl Reference {
             let is_alike = own.owner.is_some() || !own.labels.is_empty() && own.labels == other.labels;
             alive && own.namespace == other.namespace && own.owner == other.owner && is_alike
         };
-        let constraints = own.terms.spread.iter().filter(|constraint| !constraint.required);
-        let spread = constraints.map(|one| near(node, &one.topology_key, nodes, |other| is_spread(one, pod, other)));
+        let mut by_others = 0;
+        for (host, other) in
+            nodes.iter().flat_map(|host| host.pods.iter().map(move |other| (host, &other.template.terms)))
+        {
+            for term in other.preferred.iter().chain(&other.affinity).filter(|term| self.selects(term, pod)) {
+                let domain = node.label(&term.topology_key);
+                if domain.is_some() && domain == host.label(&term.topology_key) {
+                    by_others += if term.weight == 0 { 1 } else { term.weight };
+                }
+            }
+        }
+        let has_soft_spread = own.terms.spread.iter().any(|constraint| !constraint.required);
         let on_node = node.pods.iter().filter(|other| is_sibling(other)).count() as i64;
         [
-            least / 2 + 100 - (cpu - memory).abs() * 100 / 2000 + image,
+            least / 2 + balanced + image,
             preferred.map(|term| i64::from(term.weight)).sum(),
-            own.terms.preferred.iter().map(attraction).sum(),
+            own.terms.preferred.iter().map(attraction).sum::<i64>() + by_others,
             taints.count() as i64,
-            spread.reduce(|sum, one| sum + one).unwrap_or_else(|| 4 * on_node + near(node, ZONE, nodes, is_sibling)),
+            if has_soft_spread { 0 } else { 4 * on_node + near(node, ZONE, nodes, is_sibling) },
         ]
     }
+}
+
+fn passes_policies(constraint: &Spread, pod: &PodInfo, node: &NodeInfo) -> bool {
+    (!constraint.honors_affinity || matches_node_affinity(pod, node))
+        && (!constraint.honors_taints || tolerates_taints(pod, node))
 }
 
 fn is_spread(constraint: &Spread, pod: &PodInfo, other: &PodInfo) -> bool {
@@ -283,6 +327,10 @@ fn incremental_plans_equal_plans_from_scratch() {
                 8..=19 if !reference.pods.is_empty() => {
                     let (node, pod) = reference.pods.swap_remove(random.below(reference.pods.len()));
                     snapshot.remove_pod(&node, &pod);
+                }
+                20..=21 => {
+                    reference.service = Some(Labels::parse(random.pick(&["app", "app=x", "app!=x"])).unwrap());
+                    snapshot.set_selector(&Key::new("services", "d", "s"), reference.service.clone());
                 }
                 _ => {
                     let (expected, pod) = (reference.select(&pod), Arc::new(pod));

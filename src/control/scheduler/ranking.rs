@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, BinaryHeap};
 
+use objects::selector::Labels;
+
 use crate::counts::{Counts, Topologies};
 use crate::filters::fits;
 use crate::pod::PodInfo;
@@ -26,13 +28,28 @@ struct Entry {
     version: u32,
 }
 
+#[derive(Debug)]
+struct Cell {
+    /// Its index in `Ranking::sizes`.
+    id: u32,
+    entries: BinaryHeap<Entry>,
+}
+
 /// Valid for one epoch of a snapshot.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     pub counts: Counts,
     /// Nodes that pass [`fits`], by their raw scores for node affinity and taints followed by their [`Counts::sign`].
-    cells: BTreeMap<Vec<i64>, BinaryHeap<Entry>>,
+    cells: BTreeMap<Vec<i64>, Cell>,
+    /// The number of nodes in each cell. Spread scores depend on the number of feasible nodes.
+    sizes: Vec<usize>,
+    /// The id of each node's cell.
+    cell_ids: Vec<Option<u32>>,
     versions: Vec<u32>,
+    /// The selector of the default spread constraints in `counts`.
+    default_selector: Option<Labels>,
+    /// The version of the snapshot's selectors for which it was last checked.
+    selectors_version: u64,
     /// The position in the snapshot's log up to which changes are applied.
     position: u64,
     /// The number of changes applied, which bounds the outdated entries.
@@ -45,7 +62,11 @@ impl Ranking {
         let mut ranking = Self {
             counts: Counts::of(pod, snapshot, topologies),
             cells: BTreeMap::new(),
+            sizes: Vec::new(),
+            cell_ids: vec![None; snapshot.nodes.len()],
             versions: vec![0; snapshot.nodes.len()],
+            default_selector: snapshot.default_selector(&pod.template),
+            selectors_version: snapshot.spread_selectors.version,
             position: snapshot.log_position(),
             applied: 0,
         };
@@ -61,6 +82,11 @@ impl Ranking {
     /// Applies the changes since the last call, and returns their number. `None` means that the ranking has to be replaced,
     /// because that is cheaper or because it is no longer valid.
     pub fn update(&mut self, pod: &PodInfo, snapshot: &Snapshot, scorer: &Scorer<'_>) -> Option<usize> {
+        let version = snapshot.spread_selectors.version;
+        if self.selectors_version != version && self.default_selector != snapshot.default_selector(&pod.template) {
+            return None;
+        }
+        self.selectors_version = version;
         let changes = snapshot.changes_since(self.position)?;
         let (number, nodes) = (changes.len(), snapshot.nodes.len());
         self.applied += number;
@@ -73,6 +99,9 @@ impl Ranking {
                 return None;
             }
             self.versions[change.node] += 1;
+            if let Some(id) = self.cell_ids[change.node].take() {
+                self.sizes[id as usize] -= 1;
+            }
             if fits(pod, &snapshot.nodes[change.node]).is_ok() {
                 self.insert(scorer.score(change.node), &mut key);
             }
@@ -83,17 +112,18 @@ impl Ranking {
 
     /// The index of the best feasible node.
     pub fn best(&mut self) -> Option<usize> {
-        self.cells.retain(|_, cell| {
-            while cell.peek().is_some_and(|entry| entry.version != self.versions[entry.node as usize]) {
-                cell.pop();
+        self.cells.retain(|_, Cell { entries, .. }| {
+            while entries.peek().is_some_and(|entry| entry.version != self.versions[entry.node as usize]) {
+                entries.pop();
             }
-            !cell.is_empty()
+            !entries.is_empty()
         });
         let candidates = self.cells.iter().filter_map(|(key, cell)| {
-            let entry = cell.peek()?;
-            Some(Candidate { node: entry.node as usize, rank: entry.rank, node_affinity: key[0], taints: key[1] })
+            let (entry, represents) = (cell.entries.peek()?, self.sizes[cell.id as usize]);
+            let node = entry.node as usize;
+            Some(Candidate { node, represents, rank: entry.rank, node_affinity: key[0], taints: key[1] })
         });
-        scores::best(candidates, &self.counts)
+        scores::best(&scores::normalize(candidates, &self.counts))
     }
 
     /// `key` is a buffer that is reused between calls.
@@ -102,11 +132,16 @@ impl Ranking {
         key.extend([candidate.node_affinity, candidate.taints]);
         self.counts.sign(candidate.node, key);
         let entry = Entry { rank: candidate.rank, node: candidate.node as u32, version: self.versions[candidate.node] };
-        match self.cells.get_mut(key.as_slice()) {
-            Some(cell) => cell.push(entry),
+        let cell = match self.cells.get_mut(key.as_slice()) {
+            Some(cell) => cell,
             None => {
-                self.cells.insert(key.clone(), BinaryHeap::from([entry]));
+                let id = self.sizes.len() as u32;
+                self.sizes.push(0);
+                self.cells.entry(key.clone()).or_insert(Cell { id, entries: BinaryHeap::new() })
             }
-        }
+        };
+        cell.entries.push(entry);
+        self.sizes[cell.id as usize] += 1;
+        self.cell_ids[candidate.node] = Some(cell.id);
     }
 }

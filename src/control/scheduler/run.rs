@@ -120,6 +120,8 @@ async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Optio
 }
 
 #[cfg(test)]
+mod differential_tests;
+#[cfg(test)]
 mod engine_tests;
 #[cfg(test)]
 mod late_write_tests;

@@ -5,6 +5,9 @@ use std::collections::HashMap;
 use objects::selector::Labels;
 use serde_json::Value;
 
+pub(crate) const HOST: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
+
 /// Labels in the form of the indexed metadata.
 pub(crate) type LabelPairs = Vec<(Box<str>, Box<str>)>;
 

@@ -2,12 +2,16 @@
 //! derived from it can follow.
 //!
 //! Pods that are equal for scheduling share one template, and an index finds templates by label, owner and
-//! anti-affinity.
+//! affinity terms.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
+use objects::Key;
+use objects::selector::Labels;
+
 use crate::budgets::Budgets;
+use crate::default_spread::SpreadSelectors;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, Template};
 use crate::pod_index::PodIndex;
@@ -50,6 +54,7 @@ pub struct Snapshot {
     pub(crate) namespaces: Namespaces,
     pub(crate) storage: Storage,
     pub(crate) budgets: Budgets,
+    pub(crate) spread_selectors: SpreadSelectors,
     /// The time of the plan, in Unix time.
     pub(crate) now_seconds: i64,
     /// Increases when a node is added, removed or relabeled.
@@ -132,6 +137,17 @@ impl Snapshot {
         };
         self.epoch += 1;
         true
+    }
+
+    /// Sets or removes the selector of a Service, ReplicationController, ReplicaSet or StatefulSet.
+    pub fn set_selector(&mut self, key: &Key, selector: Option<Labels>) {
+        self.spread_selectors.set(key, selector);
+    }
+
+    /// The selector of a template's default spread constraints, if it gets any.
+    pub(crate) fn default_selector(&self, template: &Template) -> Option<Labels> {
+        let Template { namespace, labels, controller, terms, .. } = template;
+        if terms.spread.is_empty() { self.spread_selectors.of(namespace, labels, controller.as_ref()) } else { None }
     }
 
     /// Adds a pod to the node of this name, which need not exist.

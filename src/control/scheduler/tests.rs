@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use objects::Key;
+use objects::selector::Labels;
 use serde_json::{Value, json};
 
 use crate::fixtures::{asking, labelled, leaving, node, plan, pod, snapshot};
@@ -75,6 +77,17 @@ fn feasible_nodes_are_ranked_by_preferred_affinity_soft_taints_and_load() {
     nodes[0] = node("n1", json!({}), json!({"taints": [{"key": "k", "effect": "PreferNoSchedule"}]}));
     nodes[1].add(asking("busy", "3", "6Gi"));
     assert_eq!(places(nodes, &[pod("p", json!({}))]), ["n3"]);
+}
+
+#[test]
+fn replicas_spread_only_among_the_nodes_that_they_prefer() {
+    let preference = json!({"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]});
+    let spec = json!({"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
+        [{"weight": 1, "preference": preference}]}}});
+    let mut nodes = three();
+    nodes[1].add(asking("busy", "3", "6Gi"));
+    let pods = ["a", "b", "c", "d"].map(|name| labelled(name, json!({"app": "web"}), spec.clone()));
+    assert_eq!(places(nodes, &pods), ["n1", "n2", "n1", "n2"]);
 }
 
 fn rule(kind: &str, topology: &str) -> Value {
@@ -180,12 +193,18 @@ fn one_plan_binds_a_thousand_pods() {
 
 #[test]
 fn identical_pods_reuse_node_evaluations_across_plans() {
-    for spec in [json!({}), rule("podAntiAffinity", "kubernetes.io/hostname")] {
+    let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "kubernetes.io/hostname"});
+    let preferred = json!({"affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
+        [{"weight": 1, "podAffinityTerm": term}]}}});
+    for spec in [json!({}), preferred, rule("podAntiAffinity", "kubernetes.io/hostname")] {
         let zoned = |number: usize| json!({"topology.kubernetes.io/zone": format!("z{}", number % 3)});
         let mut snapshot =
             snapshot((0..300).map(|number| node(&format!("n{number}"), zoned(number), json!({}))).collect());
         let mut planner = Planner::default();
         for number in 0..50 {
+            // The first Service selects the pods; the others must not discard their ranking.
+            let selector = Labels::parse(if number == 0 { "app=web" } else { "app=other" }).unwrap();
+            snapshot.set_selector(&Key::new("services", "d", &format!("s{number}")), Some(selector));
             let pod = labelled(&format!("p{number}"), json!({"app": "web"}), spec.clone());
             assert_eq!(planner.plan(&mut snapshot, &[pod], &[]).bindings.len(), 1);
         }

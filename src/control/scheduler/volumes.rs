@@ -12,8 +12,15 @@ use serde_json::{Value, json};
 
 use crate::drivers::{DriverVolume, driver_of};
 use crate::filters::Reason;
+use crate::selectors::ZONE;
 use crate::storage::{ClaimBinding, ClaimKey, Storage, VolumeChoice};
 use crate::{NodeInfo, PodInfo, Snapshot, copies};
+
+/// The labels that tie a volume to zones and regions, each with its deprecated name.
+const ZONE_LABELS: [[&str; 2]; 2] = [
+    [ZONE, "failure-domain.beta.kubernetes.io/zone"],
+    ["topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"],
+];
 
 /// What a pod needs of its node for its claims.
 #[derive(Debug, Default)]
@@ -33,7 +40,7 @@ enum Need<'a> {
         claim: &'a PersistentVolumeClaim,
         class: Option<&'a Class>,
         copied: Option<Copied>,
-        /// Existing volumes that suit the claim on some node.
+        /// Existing volumes that suit the claim on some node: those that are reserved for it first, then by size.
         suitable: Vec<&'a Arc<PersistentVolume>>,
         /// A volume that is reserved for the claim, whether it suits it or not.
         kept: Option<&'a Arc<PersistentVolume>>,
@@ -105,8 +112,11 @@ impl<'a> Demand<'a> {
                             .and_then(|name| storage.held.get(name))
                             .is_none_or(|held| *held == key)
                     };
-                    let suitable =
+                    let mut suitable: Vec<_> =
                         existing.filter(|volume| claims::best(claim, [*volume], is_free).is_some()).collect();
+                    suitable.sort_by_cached_key(|volume| {
+                        (!claims::is_reserved_for(volume, claim), claims::capacity_bytes(volume))
+                    });
                     let kept = reserved().find(|volume| {
                         volume.metadata.deletion_timestamp.is_none() && claims::is_reserved_for(volume, claim)
                     });
@@ -114,6 +124,11 @@ impl<'a> Demand<'a> {
                 }
             });
         }
+        // Smaller claims choose their volumes first, as upstream's do.
+        needs.sort_by_key(|need| match need {
+            Need::Unbound { claim, .. } => claims::requested_bytes(claim),
+            _ => 0,
+        });
         Ok(Self { needs })
     }
 
@@ -127,12 +142,12 @@ impl<'a> Demand<'a> {
         })
     }
 
-    /// Whether the pod can have its volumes on a node. Cheaper than [`Demand::on`], because it describes no new volumes.
+    /// As [`Demand::on`], but cheaper, because it describes no new volumes.
     ///
     /// # Errors
     /// As [`Demand::on`].
-    pub fn check(&self, node: &NodeInfo, storage: &Storage) -> Result<(), Reason> {
-        self.choose(node, storage, |_, _, _| Value::Null).map(drop)
+    pub fn check(&self, node: &NodeInfo, storage: &Storage) -> Result<Vec<ClaimBinding>, Reason> {
+        self.choose(node, storage, |_, _, _| Value::Null)
     }
 
     fn choose(
@@ -166,6 +181,9 @@ impl<'a> Demand<'a> {
                 Need::Bound { volume, .. } if !claims::reaches(volume, &node.node) => {
                     return Err("node(s) had volume node affinity conflict".into());
                 }
+                Need::Bound { volume, .. } if !is_in_zone_of(volume, node) => {
+                    return Err("node(s) had no available volume zone".into());
+                }
                 Need::Bound { only_with: Some(other), .. } if *other != node.name => {
                     return Err("node(s) didn't match the node where a ReadWriteOnce volume is in use".into());
                 }
@@ -183,16 +201,13 @@ impl<'a> Demand<'a> {
                     .iter()
                     .any(|one| matches!(&one.volume, VolumeChoice::Existing(taken) if Some(taken.as_str()) == name))
             };
-            let usable =
-                suitable.iter().copied().filter(|volume| claims::reaches(volume, &node.node) && !taken(volume));
-            let mut usable = usable.peekable();
-            let existing = if usable.peek().is_some() { claims::best(claim, usable, |_| true) } else { None };
+            let existing = suitable.iter().find(|volume| claims::reaches(volume, &node.node) && !taken(volume));
             // A volume that is kept for the claim is its own, wherever it is: a new one would hide its data.
             if let Some(kept) = kept.filter(|_| existing.is_none()) {
                 claims::named_volume_fits(claim, kept)?;
                 return Err("node(s) had volume node affinity conflict".into());
             }
-            let volume = match (existing, class) {
+            let volume = match (existing, class.filter(|class| class.allows(&node.node))) {
                 (Some(volume), _) => VolumeChoice::Existing(volume.metadata.name.clone().unwrap_or_default()),
                 (None, Some(class)) if class.is_local() => {
                     if copied.is_some_and(|copied| copied.node != host) {
@@ -206,11 +221,11 @@ impl<'a> Demand<'a> {
                         return Err("node(s) didn't match the node selected for volume provisioning".into());
                     }
                     storage.drivers.check_room(|| json!(node.node.metadata.labels), class, claim)?;
-                    driven.insert((class.provisioner.clone(), format!("{}/{}", key.0, key.1)));
                     VolumeChoice::Requested { provisioner: class.provisioner.clone() }
                 }
                 (None, _) => return Err("node(s) didn't find available persistent volumes to bind".into()),
             };
+            driven.extend(class.and_then(|class| future_volume(key, class)));
             bindings.push(ClaimBinding { claim: key.clone(), volume });
         }
         if !driven.is_empty() && storage.drivers.have_limits(&node.name) {
@@ -256,7 +271,34 @@ fn driven_on(node: &NodeInfo, storage: &Storage) -> BTreeSet<DriverVolume> {
         .pods
         .iter()
         .flat_map(|pod| pod.claims.iter().map(|claim| (pod.template.namespace.clone(), claim.name.clone())));
-    claims.filter_map(|key| driver_of(storage.volumes.get(claims::bound_volume(storage.claims.get(&key)?)?)?)).collect()
+    let volumes = claims.filter_map(|key| {
+        let claim = storage.claims.get(&key)?;
+        match claims::bound_volume(claim) {
+            Some(volume) => driver_of(storage.volumes.get(volume)?),
+            None => future_volume(&key, storage.classes.get(claims::class_of(claim)?)?),
+        }
+    });
+    volumes.collect()
+}
+
+/// What an unbound claim counts as for the limit of its class's storage driver.
+fn future_volume((namespace, name): &ClaimKey, class: &Class) -> Option<DriverVolume> {
+    class.is_external().then(|| (class.provisioner.clone(), format!("{namespace}/{name}")))
+}
+
+/// Filter VolumeZone: whether a node is in one of the zones and regions that the labels of a volume name. A node without any
+/// such label is in all.
+fn is_in_zone_of(volume: &PersistentVolume, node: &NodeInfo) -> bool {
+    let agrees = |key: &str, fallback: &str| {
+        let wanted = volume.metadata.labels.as_ref().and_then(|labels| labels.get(key));
+        wanted.is_none_or(|wanted| {
+            let own = node.label(key).or_else(|| node.label(fallback));
+            // A list with an empty item is invalid, and ignored.
+            wanted.split("__").any(|one| one.is_empty() || Some(one) == own)
+        })
+    };
+    ZONE_LABELS.iter().all(|[key, deprecated]| agrees(key, key) && agrees(deprecated, key))
+        || ZONE_LABELS.iter().flatten().all(|key| node.label(key).is_none())
 }
 
 /// The class from which an unbound claim gets its volume; `None` for existing volumes without a class.

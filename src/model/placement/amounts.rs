@@ -39,27 +39,31 @@ pub struct InsufficientResource {
 impl Amounts {
     /// Reads a resource list; what does not parse counts as none.
     pub fn of(list: Option<&List>) -> Self {
-        Self::read(list.into_iter().flatten())
+        Self::default().with(list.into_iter().flatten())
     }
 
-    /// Reads amounts by name; of those that have one name the last counts.
-    fn read<'a>(list: impl Iterator<Item = (&'a String, &'a Quantity)>) -> Self {
-        let mut amounts = Self::default();
+    /// Replaces amounts by name; of those that have one name the last counts.
+    fn with<'a>(mut self, list: impl Iterator<Item = (&'a String, &'a Quantity)>) -> Self {
         for (name, quantity) in list {
-            amounts.set(name, parse(quantity));
+            self.set(name, parse(quantity));
         }
-        amounts
+        self
     }
 
     /// Requests of a pod: its [`pod_resources::total`] and its overhead. A pod that is being resized also holds what was
     /// allocated before, and only that where its node can never give more.
     pub fn requested_by(pod: &Pod) -> Self {
+        Self::requested_with_defaults(pod, &Self::default())
+    }
+
+    /// The same, where each container requests the `defaults` of the resources that it does not name.
+    pub fn requested_with_defaults(pod: &Pod, defaults: &Self) -> Self {
         let Some(spec) = &pod.spec else {
             return Self { pods: 1, ..Self::default() };
         };
-        let containers = spec.containers.iter().map(|container| of_container(pod, container));
+        let containers = spec.containers.iter().map(|container| of_container(pod, container, defaults));
         let init_containers = spec.init_containers.iter().flatten().map(|container| InitContainer {
-            amounts: of_container(pod, container),
+            amounts: of_container(pod, container, defaults),
             is_sidecar: container.restart_policy.as_deref() == Some("Always"),
         });
         let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
@@ -148,16 +152,16 @@ fn parse(quantity: &Quantity) -> objects::quantity::Quantity {
     quantity.0.parse().unwrap_or(objects::quantity::Quantity::ZERO)
 }
 
-fn of_container(pod: &Pod, container: &Container) -> Amounts {
+fn of_container(pod: &Pod, container: &Container, defaults: &Amounts) -> Amounts {
     let Some(resources) = &container.resources else {
-        return Amounts::default();
+        return defaults.clone();
     };
     // The API defaults requests to limits; a pod that was stored without defaults is read the same way.
-    let mut asked = Amounts::read(resources.limits.iter().chain(&resources.requests).flatten());
+    let mut asked = defaults.clone().with(resources.limits.iter().chain(&resources.requests).flatten());
     let Some(status) = &pod.status else { return asked };
     let mut containers = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
     let granted = containers.find(|one| one.name == container.name).and_then(|one| one.allocated_resources.as_ref());
-    let Some(granted) = granted.map(|list| Amounts::of(Some(list))) else { return asked };
+    let Some(granted) = granted.map(|list| defaults.clone().with(list.iter())) else { return asked };
     let never =
         status.conditions.iter().flatten().any(|condition| {
             condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible")

@@ -4,20 +4,24 @@
 mod rules;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use placement::verdict::{Obstacle, TopologyRule};
 
-use rules::{Rule, repelling_keys};
+use rules::{Rule, preferences, repelling_keys};
 
 pub(crate) use topology::Topologies;
 use topology::Topology;
 
 use crate::filters::{matches_node_affinity, tolerates_taints};
 use crate::pod::{PodInfo, Template};
+use crate::pod_terms::Spread;
 use crate::selectors::Namespaces;
 use crate::snapshot::{PodChange, Snapshot};
+
+/// How much worse it is to share a node with a sibling than a zone.
+const SAME_NODE_WEIGHT: i64 = 4;
 
 /// The counts of all rules of a template.
 #[derive(Debug)]
@@ -31,12 +35,12 @@ pub(crate) struct Counts {
 struct Counter {
     rule: Rule,
     topology: Arc<Topology>,
-    by_domain: Vec<i32>,
+    by_domain: Vec<i64>,
     total: i64,
     /// Whether the rule selects the template's own pods.
     selects_own: bool,
-    /// See [`Rule::weights`].
-    weights: (i64, i64),
+    /// For each node, whether its pods count; `None` if those of all nodes do.
+    included: Option<Vec<bool>>,
     /// Only for [`Rule::Spread`].
     skew: Option<Skew>,
 }
@@ -44,19 +48,17 @@ struct Counter {
 /// What a required spread constraint needs to find its emptiest domain.
 #[derive(Debug)]
 struct Skew {
-    /// For each node, whether the constraint includes it.
-    included: Vec<bool>,
     /// The number of domains with an included node.
     domains: i64,
     /// The number of these domains by their count.
-    histogram: BTreeMap<i32, i64>,
+    histogram: BTreeMap<i64, i64>,
 }
 
 impl Counts {
     /// Counts for filters and scores.
     pub fn of(pod: &PodInfo, snapshot: &Snapshot, topologies: &mut Topologies) -> Self {
         let mut rules = Rule::filters(&pod.template, snapshot);
-        rules.extend(Rule::scores(&pod.template));
+        rules.extend(Rule::scores(&pod.template, snapshot));
         Self::count(pod, rules, snapshot, topologies)
     }
 
@@ -67,25 +69,26 @@ impl Counts {
 
     fn count(pod: &PodInfo, rules: Vec<Rule>, snapshot: &Snapshot, topologies: &mut Topologies) -> Self {
         let own = &*pod.template;
-        let required = own.terms.spread.iter().filter(|constraint| constraint.required);
-        let required: Vec<_> = required.map(|one| topologies.get(Some(&one.topology_key), &snapshot.nodes)).collect();
         let counters = rules.into_iter().map(|rule| {
-            let topology = topologies.get(rule.topology_key(own), &snapshot.nodes);
+            let topology = topologies.get(rule.topology_key(own), rule.is_per_node(), &snapshot.nodes);
+            // Per node, only the counts of feasible nodes matter, and those are always included.
+            let constraint = rule.constraint(own).filter(|_| !rule.is_per_node());
+            let included = constraint.and_then(|one| included_nodes(pod, one, snapshot, topologies));
             let mut counter = Counter {
-                skew: match rule {
-                    Rule::Spread(index) => Some(Skew::new(pod, index, &topology, &required, snapshot)),
-                    _ => None,
-                },
+                skew: matches!(rule, Rule::Spread(_)).then(|| Skew::new(&topology, included.as_deref())),
                 by_domain: vec![0; topology.size()],
                 total: 0,
                 selects_own: rule.selects(own, own, &snapshot.namespaces),
-                weights: rule.weights(own),
+                included,
                 topology,
                 rule,
             };
             for group in counter.rule.candidates(own, &snapshot.pods) {
-                if counter.rule.selects(own, &group.template, &snapshot.namespaces) {
-                    group.pods.iter().for_each(|(&(node, deleting), &number)| counter.add(node, deleting, number));
+                let weight = counter.rule.weight(own, &group.template, &snapshot.namespaces);
+                if weight != 0 {
+                    for (&(node, deleting), &number) in &group.pods {
+                        counter.add(node, deleting, weight * i64::from(number));
+                    }
                 }
             }
             counter
@@ -97,13 +100,16 @@ impl Counts {
     pub fn apply(&mut self, change: &PodChange, namespaces: &Namespaces) -> bool {
         let own = &*self.template;
         for counter in &mut self.counters {
-            if counter.rule.selects(own, &change.template, namespaces) {
-                counter.add(change.node, change.deleting, change.delta);
+            let weight = counter.rule.weight(own, &change.template, namespaces);
+            if weight != 0 {
+                counter.add(change.node, change.deleting, weight * i64::from(change.delta));
             }
         }
-        let is_counted =
-            |key: &str| self.counters.iter().any(|one| matches!(&one.rule, Rule::Repelled(known) if known == key));
-        repelling_keys(&change.template, own, namespaces).all(is_counted)
+        let rules = || self.counters.iter().map(|counter| &counter.rule);
+        repelling_keys(&change.template, own, namespaces)
+            .all(|key| rules().any(|rule| matches!(rule, Rule::Repelled(known) if known == key)))
+            && preferences(&change.template, own, namespaces)
+                .all(|(key, _)| rules().any(|rule| matches!(rule, Rule::PreferredByOthers(known) if known == key)))
     }
 
     /// Why a node is excluded, if it is.
@@ -156,21 +162,54 @@ impl Counts {
         })
     }
 
-    /// The raw scores of a node for preferred pod affinity (higher is better) and for spread (lower is better).
-    pub fn scores(&self, node: usize) -> (i64, i64) {
-        self.counters.iter().fold((0, 0), |(affinity, spread), counter| {
-            let count = counter.at(node).unwrap_or(0);
-            (affinity + counter.weights.0 * count, spread + counter.weights.1 * count)
-        })
+    /// The raw score of a node for pod affinity; higher is better.
+    pub fn affinity(&self, node: usize) -> i64 {
+        let counters = self.counters.iter();
+        let counters =
+            counters.filter(|one| matches!(one.rule, Rule::PreferredAffinity(_) | Rule::PreferredByOthers(_)));
+        counters.filter_map(|counter| counter.at(node)).sum()
+    }
+
+    /// The weighted number of siblings on a node and in its zone.
+    pub fn siblings(&self, node: usize) -> i64 {
+        let weighted = self.counters.iter().filter_map(|counter| match counter.rule {
+            Rule::Siblings { by_zone } => Some(counter.at(node)? * if by_zone { 1 } else { SAME_NODE_WEIGHT }),
+            _ => None,
+        });
+        weighted.sum()
+    }
+
+    /// The raw spread score of each feasible node; lower is better (`podtopologyspread/scoring.go`). Each node comes with the
+    /// number of nodes of its signature that it stands for. There is no score without constraints, nor for a node that lacks a
+    /// label of the pod's own constraints.
+    pub fn spread(&self, feasible: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<Option<i64>> {
+        let constraints = self.counters.iter().filter_map(|counter| match &counter.rule {
+            Rule::PreferredSpread(constraint) => Some((counter, constraint.skew_max)),
+            _ => None,
+        });
+        let is_default = self.template.terms.spread.is_empty();
+        let is_scored = |node: usize| is_default || constraints.clone().all(|(counter, _)| counter.at(node).is_some());
+        let weighted = constraints.clone().map(|(counter, skew_max)| {
+            let domains = counter.domains_of(feasible.clone().filter(|(node, _)| is_scored(*node)));
+            (counter, ((domains + 2) as f64).ln(), (skew_max - 1) as f64)
+        });
+        let weighted: Vec<_> = weighted.collect();
+        let score = |node: usize| {
+            let parts =
+                weighted.iter().filter_map(|(counter, weight, base)| Some(counter.at(node)? as f64 * weight + base));
+            parts.sum::<f64>().round() as i64
+        };
+        feasible.map(|(node, _)| (!weighted.is_empty() && is_scored(node)).then(|| score(node))).collect()
     }
 
     /// Appends the signature of a node. Nodes with equal signatures have equal counts, and a signature changes only with
     /// the node's own pods: it has the number of each shared domain, and the count of each domain of that node alone.
     pub fn sign(&self, node: usize, signature: &mut Vec<i64>) {
         signature.extend(self.counters.iter().map(|counter| match counter.topology.domain_of(node) {
-            None => -1,
-            Some(domain) if counter.topology.is_shared(domain) => -2 - domain as i64,
-            Some(domain) => counter.by_domain[domain].into(),
+            // Counts can be negative, but are far from these values.
+            None => i64::MIN,
+            Some(domain) if counter.topology.is_shared(domain) => i64::MAX - domain as i64,
+            Some(domain) => counter.by_domain[domain],
         }));
     }
 
@@ -183,46 +222,72 @@ impl Counts {
 impl Counter {
     /// The count in the domain of a node; `None` if it is in none.
     fn at(&self, node: usize) -> Option<i64> {
-        self.topology.domain_of(node).map(|domain| self.by_domain[domain].into())
+        self.topology.domain_of(node).map(|domain| self.by_domain[domain])
     }
 
-    fn add(&mut self, node: usize, deleting: bool, delta: i32) {
+    /// The number of domains of nodes as [`Counts::spread`] takes them. Those without the label count as one.
+    fn domains_of(&self, nodes: impl Iterator<Item = (usize, usize)>) -> usize {
+        let (mut single, mut shared, is_per_node) = (0, BTreeSet::new(), self.rule.is_per_node());
+        for (node, number) in nodes {
+            let domain = self.topology.domain_of(node);
+            if is_per_node || domain.is_some_and(|domain| !self.topology.is_shared(domain)) {
+                single += number;
+            } else {
+                shared.insert(domain);
+            }
+        }
+        single + shared.len()
+    }
+
+    fn add(&mut self, node: usize, deleting: bool, delta: i64) {
         let Some(domain) = self.topology.domain_of(node) else { return };
-        if deleting && !self.rule.counts_deleting() {
+        if deleting && !self.rule.counts_deleting() || self.included.as_ref().is_some_and(|included| !included[node]) {
             return;
         }
         let count = &mut self.by_domain[domain];
         if let Some(skew) = &mut self.skew {
-            if !skew.included[node] {
-                return;
-            }
             skew.shift(*count, *count + delta);
         }
         *count += delta;
-        self.total += i64::from(delta);
+        self.total += delta;
     }
 }
 
+/// The nodes that pass the policies of a constraint, and have the labels of the pod's other constraints of the same kind.
+/// `None` stands for all.
+fn included_nodes(
+    pod: &PodInfo,
+    constraint: &Spread,
+    snapshot: &Snapshot,
+    topologies: &mut Topologies,
+) -> Option<Vec<bool>> {
+    let others = pod.template.terms.spread.iter();
+    let others =
+        others.filter(|one| one.required == constraint.required && one.topology_key != constraint.topology_key);
+    let others: Vec<_> = others.map(|one| topologies.get(Some(&one.topology_key), false, &snapshot.nodes)).collect();
+    let honors_affinity = constraint.honors_affinity && pod.template.node_rules.is_some();
+    let included = snapshot.nodes.iter().enumerate().map(|(index, node)| {
+        others.iter().all(|topology| topology.domain_of(index).is_some())
+            && (!honors_affinity || matches_node_affinity(pod, node))
+            && (!constraint.honors_taints || tolerates_taints(pod, node))
+    });
+    (!others.is_empty() || honors_affinity || constraint.honors_taints).then(|| included.collect())
+}
+
 impl Skew {
-    /// For the constraint at `index`, with no pods counted. `required` are the topologies of all required constraints.
-    fn new(pod: &PodInfo, index: usize, topology: &Topology, required: &[Arc<Topology>], snapshot: &Snapshot) -> Self {
-        let constraint = &pod.template.terms.spread[index];
-        let included = snapshot.nodes.iter().enumerate().map(|(index, node)| {
-            required.iter().all(|topology| topology.domain_of(index).is_some())
-                && (!constraint.honors_affinity || matches_node_affinity(pod, node))
-                && (!constraint.honors_taints || tolerates_taints(pod, node))
-        });
-        let included: Vec<bool> = included.collect();
-        let mut is_used = vec![false; topology.size()];
+    /// With no pods counted.
+    fn new(topology: &Topology, included: Option<&[bool]>) -> Self {
+        let mut is_used = vec![included.is_none(); topology.size()];
+        let included = included.unwrap_or_default();
         for domain in (0..included.len()).filter(|node| included[*node]).filter_map(|node| topology.domain_of(node)) {
             is_used[domain] = true;
         }
         let domains = is_used.into_iter().map(i64::from).sum();
-        Self { included, domains, histogram: BTreeMap::from([(0, domains)]) }
+        Self { domains, histogram: BTreeMap::from([(0, domains)]) }
     }
 
     /// Records that the count of one domain has changed.
-    fn shift(&mut self, from: i32, to: i32) {
+    fn shift(&mut self, from: i64, to: i64) {
         *self.histogram.entry(to).or_default() += 1;
         let left = self.histogram.entry(from).or_default();
         *left -= 1;
@@ -234,6 +299,6 @@ impl Skew {
     /// The count of the emptiest domain; zero while there are fewer than `domains_min`.
     fn least(&self, domains_min: i64) -> i64 {
         let least = self.histogram.keys().next().filter(|_| self.domains >= domains_min);
-        least.map_or(0, |count| (*count).into())
+        least.copied().unwrap_or(0)
     }
 }

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeSet;
 
+use crate::default_spread;
 use crate::pod::Template;
 use crate::pod_index::{Group, PodIndex};
-use crate::selectors::Namespaces;
+use crate::pod_terms::Spread;
+use crate::selectors::{HOST, Namespaces, ZONE};
 use crate::snapshot::Snapshot;
 
-const ZONE: &str = "topology.kubernetes.io/zone";
-/// How much worse it is to share a node with a sibling than a zone.
-const SAME_NODE_WEIGHT: i64 = 4;
+/// The weight with which the required affinity of a running pod attracts the pods that it selects.
+const REQUIRED_AFFINITY_WEIGHT: i64 = 1;
 
 /// A rule for the pods of one template. Numbers are indexes into the template's terms.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(super) enum Rule {
     /// A spread constraint with `DoNotSchedule`.
     Spread(usize),
@@ -25,10 +26,11 @@ pub(super) enum Rule {
     Repelled(String),
     /// A term of preferred affinity or anti-affinity.
     PreferredAffinity(usize),
-    /// A spread constraint with `ScheduleAnyway`.
-    PreferredSpread(usize),
-    /// The default without such a constraint: pods of the same owner, or without an owner those with equal labels,
-    /// avoid each other's nodes and zones. Upstream's default constraints spread by Service and owner.
+    /// The preferred terms and the required affinity of other pods, in terms with this topology key.
+    PreferredByOthers(String),
+    /// A spread constraint with `ScheduleAnyway`, or a default one.
+    PreferredSpread(Spread),
+    /// Pods of the same owner, or without an owner those with equal labels. Upstream has no such rule.
     Siblings { by_zone: bool },
 }
 
@@ -38,7 +40,7 @@ impl Rule {
         let terms = &own.terms;
         let spread = (0..terms.spread.len()).filter(|index| terms.spread[*index].required);
         // The template itself is included because its pods are about to be placed.
-        let others = snapshot.pods.repelling(own).into_iter().map(|group| &*group.template).chain([own]);
+        let others = snapshot.pods.selecting(own).into_iter().map(|group| &*group.template).chain([own]);
         let keys: BTreeSet<&str> = others.flat_map(|other| repelling_keys(other, own, &snapshot.namespaces)).collect();
         spread
             .map(Self::Spread)
@@ -49,37 +51,60 @@ impl Rule {
     }
 
     /// The rules that score nodes.
-    pub fn scores(own: &Template) -> Vec<Self> {
-        let terms = &own.terms;
-        let spread = (0..terms.spread.len()).filter(|index| !terms.spread[*index].required);
-        let mut rules: Vec<Self> = spread.map(Self::PreferredSpread).collect();
+    pub fn scores(own: &Template, snapshot: &Snapshot) -> Vec<Self> {
+        let spread = own.terms.spread.iter().filter(|constraint| !constraint.required);
+        let mut rules: Vec<Self> = spread.cloned().map(Self::PreferredSpread).collect();
         if rules.is_empty() {
             rules.extend([Self::Siblings { by_zone: false }, Self::Siblings { by_zone: true }]);
         }
-        rules.extend((0..terms.preferred.len()).map(Self::PreferredAffinity));
+        rules.extend(
+            snapshot.default_selector(own).iter().flat_map(default_spread::constraints).map(Self::PreferredSpread),
+        );
+        rules.extend((0..own.terms.preferred.len()).map(Self::PreferredAffinity));
+        let others = snapshot.pods.selecting(own).into_iter().map(|group| &*group.template).chain([own]);
+        let preferences = others.flat_map(|other| preferences(other, own, &snapshot.namespaces));
+        let keys: BTreeSet<&str> = preferences.map(|(key, _)| key).collect();
+        rules.extend(keys.into_iter().map(|key| Self::PreferredByOthers(key.to_owned())));
         rules
+    }
+
+    /// Its spread constraint, if it is one.
+    pub fn constraint<'a>(&'a self, own: &'a Template) -> Option<&'a Spread> {
+        match self {
+            Self::Spread(index) => Some(&own.terms.spread[*index]),
+            Self::PreferredSpread(constraint) => Some(constraint),
+            _ => None,
+        }
+    }
+
+    /// Whether nodes are separate domains even if their labels are equal.
+    pub fn is_per_node(&self) -> bool {
+        matches!(self, Self::PreferredSpread(constraint) if constraint.topology_key == HOST)
     }
 
     /// The node label whose value is the domain; `None` for the node itself.
     pub fn topology_key<'a>(&'a self, own: &'a Template) -> Option<&'a str> {
         let terms = &own.terms;
         match self {
-            Self::Spread(index) | Self::PreferredSpread(index) => Some(&terms.spread[*index].topology_key),
+            Self::Spread(index) => Some(&terms.spread[*index].topology_key),
+            Self::PreferredSpread(constraint) => Some(&constraint.topology_key),
             Self::Affinity(index) => Some(&terms.affinity[*index].topology_key),
             Self::AntiAffinity(index) => Some(&terms.anti_affinity[*index].topology_key),
             Self::PreferredAffinity(index) => Some(&terms.preferred[*index].topology_key),
-            Self::Repelled(key) => Some(key),
+            Self::Repelled(key) | Self::PreferredByOthers(key) => Some(key),
             Self::Siblings { by_zone } => by_zone.then_some(ZONE),
         }
     }
 
-    /// What one counted pod adds to the raw scores for pod affinity and for spread.
-    pub fn weights(&self, own: &Template) -> (i64, i64) {
+    /// What one pod of `other` adds to the count of its domain.
+    pub fn weight(&self, own: &Template, other: &Template, namespaces: &Namespaces) -> i64 {
         match self {
-            Self::PreferredAffinity(index) => (own.terms.preferred[*index].weight, 0),
-            Self::PreferredSpread(_) | Self::Siblings { by_zone: true } => (0, 1),
-            Self::Siblings { by_zone: false } => (0, SAME_NODE_WEIGHT),
-            Self::Spread(_) | Self::Affinity(_) | Self::AntiAffinity(_) | Self::Repelled(_) => (0, 0),
+            Self::PreferredByOthers(key) => {
+                preferences(other, own, namespaces).filter(|(known, _)| known == key).map(|(_, weight)| weight).sum()
+            }
+            _ if !self.selects(own, other, namespaces) => 0,
+            Self::PreferredAffinity(index) => own.terms.preferred[*index].weight,
+            _ => 1,
         }
     }
 
@@ -92,9 +117,8 @@ impl Rule {
     pub fn selects(&self, own: &Template, other: &Template, namespaces: &Namespaces) -> bool {
         let (terms, namespace, labels) = (&own.terms, &other.namespace, &other.labels);
         match self {
-            Self::Spread(index) | Self::PreferredSpread(index) => {
-                own.namespace == *namespace && terms.spread[*index].selector.matches(labels)
-            }
+            Self::Spread(index) => own.namespace == *namespace && terms.spread[*index].selector.matches(labels),
+            Self::PreferredSpread(constraint) => own.namespace == *namespace && constraint.selector.matches(labels),
             // One pod must match all the terms: two that match half of them each do not satisfy the affinity.
             // A nominated pod may never arrive, so its reservation satisfies none.
             Self::Affinity(_) => {
@@ -102,6 +126,7 @@ impl Rule {
             }
             Self::AntiAffinity(index) => terms.anti_affinity[*index].matches(namespace, labels, namespaces),
             Self::PreferredAffinity(index) => terms.preferred[*index].matches(namespace, labels, namespaces),
+            Self::PreferredByOthers(key) => preferences(other, own, namespaces).any(|(known, _)| known == key),
             Self::Repelled(key) => repelling_keys(other, own, namespaces).any(|repelling| repelling == key),
             Self::Siblings { .. } => {
                 own.owner == other.owner
@@ -115,11 +140,12 @@ impl Rule {
     pub fn candidates<'a>(&self, own: &Template, pods: &'a PodIndex) -> Vec<&'a Group> {
         let terms = &own.terms;
         match self {
-            Self::Spread(index) | Self::PreferredSpread(index) => pods.selected_by(&terms.spread[*index].selector),
+            Self::Spread(index) => pods.selected_by(&terms.spread[*index].selector),
+            Self::PreferredSpread(constraint) => pods.selected_by(&constraint.selector),
             Self::Affinity(index) => pods.selected_by(&terms.affinity[*index].selector),
             Self::AntiAffinity(index) => pods.selected_by(&terms.anti_affinity[*index].selector),
             Self::PreferredAffinity(index) => pods.selected_by(&terms.preferred[*index].selector),
-            Self::Repelled(_) => pods.repelling(own),
+            Self::Repelled(_) | Self::PreferredByOthers(_) => pods.selecting(own),
             Self::Siblings { .. } => pods.siblings_of(own),
         }
     }
@@ -139,4 +165,17 @@ pub(super) fn repelling_keys<'a>(
     let spread =
         other.terms.spread.iter().filter(move |one| guards_spread && one.required && one.selector.matches(&own.labels));
     terms.map(|term| term.topology_key.as_str()).chain(spread.map(|one| one.topology_key.as_str()))
+}
+
+/// The topology key and the weight of each term by which `other` attracts `own`, or with a negative weight avoids it.
+pub(super) fn preferences<'a>(
+    other: &'a Template,
+    own: &'a Template,
+    namespaces: &'a Namespaces,
+) -> impl Iterator<Item = (&'a str, i64)> {
+    let required = other.terms.affinity.iter().map(|term| (term, REQUIRED_AFFINITY_WEIGHT));
+    required
+        .chain(other.terms.preferred.iter().map(|term| (term, term.weight)))
+        .filter(|(term, _)| term.matches(&own.namespace, &own.labels, namespaces))
+        .map(|(term, weight)| (term.topology_key.as_str(), weight))
 }

@@ -51,15 +51,18 @@ impl Topology {
 
 /// Cache of topologies, valid for one layout of a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Topologies(HashMap<Option<String>, Arc<Topology>>);
+pub(crate) struct Topologies(HashMap<(Option<String>, bool), Arc<Topology>>);
 
 impl Topologies {
-    /// The topology of a node label. Without one, each node is its own domain.
-    pub fn get(&mut self, label: Option<&str>, nodes: &[NodeInfo]) -> Arc<Topology> {
+    /// The topology of a node label. Without one, each node is its own domain; with `per_node`, each that has the label.
+    pub fn get(&mut self, label: Option<&str>, per_node: bool, nodes: &[NodeInfo]) -> Arc<Topology> {
         if self.0.len() > KEYS_MAX {
             self.0.clear();
         }
-        let values = nodes.iter().map(|node| label.map_or(Some(node.name.as_str()), |label| node.label(label)));
-        Arc::clone(self.0.entry(label.map(str::to_owned)).or_insert_with(|| Arc::new(Topology::of(values))))
+        let values = nodes.iter().map(|node| {
+            let value = label.map_or(Some(node.name.as_str()), |label| node.label(label))?;
+            Some(if per_node { node.name.as_str() } else { value })
+        });
+        Arc::clone(self.0.entry((label.map(str::to_owned), per_node)).or_insert_with(|| Arc::new(Topology::of(values))))
     }
 }

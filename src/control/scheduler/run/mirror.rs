@@ -5,12 +5,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
+use objects::selector::Labels;
 use objects::{Key, Resource, pod_phase};
+use serde::Deserialize;
+use serde_json::{Value, json};
 use state::{Revision, State, Stored};
 
 use super::pod_reader::{PodReader, ReadPod};
 use super::queue::{Changes, Queue, Waiting};
 use super::storage::{self, decode};
+use crate::default_spread::{self, REPLICATION_CONTROLLERS, SERVICES};
 use crate::{NAME, NodeInfo, PodInfo, Snapshot, preemption};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -59,7 +63,7 @@ impl Mirror {
     /// Reads all objects.
     pub fn list(state: &State) -> Self {
         let resources = ["namespaces", "nodes", "pods", BUDGETS].into_iter().chain(storage::RESOURCES);
-        let resources: Vec<Resource> = resources.map(Resource::from).collect();
+        let resources: Vec<Resource> = resources.chain(default_spread::RESOURCES).map(Resource::from).collect();
         let mut mirror = Self::default();
         for stored in resources.iter().flat_map(|resource| state.list(resource)) {
             mirror.sync(&stored.key, Some(stored), state);
@@ -162,6 +166,9 @@ impl Mirror {
                 let labels = stored.map(|namespace| &namespace.meta().labels);
                 self.changes.cluster |= self.snapshot.set_namespace(&key.name, labels);
             }
+            resource if default_spread::RESOURCES.contains(&resource) => {
+                self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
+            }
             _ => {
                 storage::sync(&mut self.snapshot.storage, key, stored.map(Arc::as_ref), state);
                 self.changes.storage = true;
@@ -212,4 +219,24 @@ fn is_relevant(stored: &Stored) -> bool {
     let meta = stored.meta();
     let is_pending = || !meta.deleting && matches!(meta.field("spec.schedulerName"), "" | NAME);
     !pod_phase::is_terminal(meta.field("status.phase")) && (!meta.field("spec.nodeName").is_empty() || is_pending())
+}
+
+/// Only the selector of a Service or a controller.
+#[derive(Deserialize)]
+struct SelectorView {
+    #[serde(default)]
+    spec: SelectorSpec,
+}
+
+impl views::View for SelectorView {}
+
+#[derive(Default, Deserialize)]
+struct SelectorSpec {
+    selector: Option<Value>,
+}
+
+fn selector_of(stored: &Stored) -> Option<Labels> {
+    let selector = decode::<SelectorView>(stored)?.spec.selector?;
+    let is_map = matches!(stored.key.resource.as_str(), SERVICES | REPLICATION_CONTROLLERS);
+    Labels::from_value(&if is_map { json!({"matchLabels": selector}) } else { selector }).ok()
 }

@@ -12,26 +12,26 @@ const SIZE_MAX: i64 = 1000 << 20;
 
 /// The images of a pod.
 pub(super) struct Images<'a> {
-    /// Those that some node has, with the number of such nodes.
-    present: Vec<(&'a str, i64)>,
-    nodes: i64,
+    /// Those that some node has, with the share of such nodes.
+    present: Vec<(&'a str, f64)>,
     /// The size that gives the highest score.
     most: i64,
 }
 
 impl<'a> Images<'a> {
     pub fn of(pod: &'a Template, snapshot: &Snapshot) -> Self {
-        let images = pod.images.iter().map(|image| (image.as_str(), snapshot.nodes_with_image(image)));
+        let nodes = snapshot.nodes.len().max(1) as f64;
+        let images = pod.images.iter().map(|image| (image.as_str(), snapshot.nodes_with_image(image) as f64 / nodes));
         Self {
-            present: images.filter(|(_, nodes)| *nodes > 0).collect(),
-            nodes: snapshot.nodes.len().max(1) as i64,
+            present: images.filter(|(_, share)| *share > 0.0).collect(),
             most: SIZE_MAX * pod.images.len().max(1) as i64,
         }
     }
 
     pub fn score(&self, node: &NodeInfo) -> i64 {
         // An image that is on few nodes counts less, so that not all its pods are bound to these.
-        let held = |(image, nodes): &(&str, i64)| node.images.get(*image).map_or(0, |size| size / self.nodes * nodes);
+        let held =
+            |(image, share): &(&str, f64)| node.images.get(*image).map_or(0, |size| (*size as f64 * share) as i64);
         let sum = self.present.iter().map(held).fold(0, i64::saturating_add);
         if sum <= SIZE_MIN { 0 } else { SCORE_MAX * (sum.min(self.most) - SIZE_MIN) / (self.most - SIZE_MIN) }
     }

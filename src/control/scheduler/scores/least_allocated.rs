@@ -11,5 +11,6 @@ pub(super) fn score(pod: &Template, node: &NodeInfo) -> i64 {
     };
     let cpu = left(node.weight.0.saturating_add(pod.weight.0), node.allocatable.cpu_milli);
     let memory = left(node.weight.1.saturating_add(pod.weight.1), node.allocatable.memory);
-    (cpu + memory) / 2
+    // The mean over the resources that the node has.
+    if node.allocatable.cpu_milli > 0 && node.allocatable.memory > 0 { (cpu + memory) / 2 } else { cpu + memory }
 }

@@ -1,13 +1,14 @@
 //! Scores: each gives a feasible node 0 to 100, and the highest weighted sum wins.
 //!
-//! Weights follow `apis/config/v1/default_plugins.go`; topology spread weighs a little more, because replicas that share
-//! a node fail together.
+//! Scores, weights and rounding are upstream's (`apis/config/v1/default_plugins.go`). [`best`] adds one rule, because replicas
+//! that share a node fail together.
 
-mod balanced_allocation;
+pub(crate) mod balanced_allocation;
 mod image_locality;
 mod least_allocated;
 mod node_affinity;
 mod taint_toleration;
+mod volume_capacity;
 
 use std::cmp::Reverse;
 
@@ -16,6 +17,7 @@ use image_locality::Images;
 use crate::counts::Counts;
 use crate::pod::PodInfo;
 use crate::snapshot::Snapshot;
+use crate::storage::ClaimBinding;
 
 /// The highest score.
 const SCORE_MAX: i64 = 100;
@@ -24,7 +26,7 @@ const SCORE_MAX: i64 = 100;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     /// The sum of the scores that do not depend on other nodes, each with weight 1.
-    points: i64,
+    pub points: i64,
     /// Of nodes with equal scores the one with the fewest pods wins.
     pods: Reverse<u32>,
     /// Then the first by name, so that a plan is reproducible.
@@ -36,11 +38,26 @@ pub(crate) struct Rank {
 pub(crate) struct Candidate {
     /// Index of the node.
     pub node: usize,
+    /// The number of nodes that it stands for: itself, and worse ones with the same counts and raw scores.
+    pub represents: usize,
     pub rank: Rank,
     /// Raw score: the weights of the preferred node affinity terms that match.
     pub node_affinity: i64,
     /// Raw score: the `PreferNoSchedule` taints that are not tolerated.
     pub taints: i64,
+}
+
+/// A feasible node with all its scores, weighted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Scored {
+    /// Index of the node.
+    pub node: usize,
+    /// Its points are the sum of all scores.
+    pub rank: Rank,
+    /// The scores for what users have asked for: taints, node affinity and pod affinity.
+    pub preferences: [i64; 3],
+    /// See [`Counts::siblings`].
+    siblings: i64,
 }
 
 /// Scores nodes for one pod.
@@ -64,32 +81,53 @@ impl<'a> Scorer<'a> {
             + self.images.score(node);
         Candidate {
             node: index,
+            represents: 1,
             rank: Rank { points, pods: Reverse(node.pods.len() as u32), position: Reverse(self.positions[index]) },
             node_affinity: node_affinity::raw(template, node),
             taints: taint_toleration::raw(self.pod, node),
         }
     }
+
+    /// For a pod whose claims would get these volumes on the node.
+    pub fn score_with_claims(&self, index: usize, claims: &[ClaimBinding]) -> Candidate {
+        let mut candidate = self.score(index);
+        candidate.rank.points += volume_capacity::score(claims, &self.snapshot.nodes[index], &self.snapshot.storage);
+        candidate
+    }
 }
 
-/// The index of the best node among the candidates that `counts` does not exclude.
-pub(crate) fn best(candidates: impl Iterator<Item = Candidate>, counts: &Counts) -> Option<usize> {
-    // Lower raw values are better for the last two, so their weights are negative.
-    const WEIGHTS: [i64; 4] = [2, 2, -3, -3];
-    let (mut low, mut high) = ([i64::MAX; 4], [i64::MIN; 4]);
-    let mut feasible = Vec::new();
-    for candidate in candidates.filter(|candidate| counts.check(candidate.node).is_none()) {
-        let (pod_affinity, spread) = counts.scores(candidate.node);
-        let raw = [candidate.node_affinity, pod_affinity, candidate.taints, spread];
-        for (at, value) in raw.into_iter().enumerate() {
-            (low[at], high[at]) = (low[at].min(value), high[at].max(value));
-        }
-        feasible.push((candidate, raw));
-    }
-    // Relative scores are scaled to 0..=100 between the lowest and the highest raw value.
-    let relative = |raw: &[i64; 4]| -> i64 {
-        let scaled = |at: usize| (raw[at] - low[at]).saturating_mul(SCORE_MAX) / (high[at] - low[at]);
-        (0..4).filter(|at| high[*at] > low[*at]).map(|at| WEIGHTS[at] * scaled(at)).sum()
-    };
-    let winner = feasible.iter().max_by_key(|(one, raw)| Rank { points: one.rank.points + relative(raw), ..one.rank });
-    winner.map(|(candidate, _)| candidate.node)
+/// Adds the scores that are relative to other nodes, for the candidates that `counts` does not exclude.
+pub(crate) fn normalize(candidates: impl Iterator<Item = Candidate>, counts: &Counts) -> Vec<Scored> {
+    let feasible: Vec<Candidate> = candidates.filter(|candidate| counts.check(candidate.node).is_none()).collect();
+    let spread = counts.spread(feasible.iter().map(|one| (one.node, one.represents)));
+    let (spread_min, spread_max) = bounds(spread.iter().flatten().copied());
+    let (affinity_min, affinity_max) = bounds(feasible.iter().map(|one| counts.affinity(one.node)));
+    let (_, node_affinity_max) = bounds(feasible.iter().map(|one| one.node_affinity));
+    let (_, taints_max) = bounds(feasible.iter().map(|one| one.taints));
+    let percent = |part: i64, whole: i64| (SCORE_MAX * part).checked_div(whole);
+    let scored = feasible.iter().zip(spread).map(|(one, spread)| {
+        let affinity = (counts.affinity(one.node) - affinity_min) as f64 / (affinity_max - affinity_min).max(1) as f64;
+        let preferences = [
+            3 * (SCORE_MAX - percent(one.taints, taints_max).unwrap_or(0)),
+            2 * percent(one.node_affinity, node_affinity_max).unwrap_or(0),
+            2 * (SCORE_MAX as f64 * affinity) as i64,
+        ];
+        let spread = spread.map_or(0, |raw| percent(spread_max + spread_min - raw, spread_max).unwrap_or(SCORE_MAX));
+        let points = one.rank.points + preferences.iter().sum::<i64>() + 2 * spread;
+        Scored { node: one.node, rank: Rank { points, ..one.rank }, preferences, siblings: counts.siblings(one.node) }
+    });
+    scored.collect()
+}
+
+/// The index of the node for a pod. Upstream takes the one with the highest score. Here it gives way to a node with fewer
+/// siblings that meets every preference equally well.
+pub(crate) fn best(scored: &[Scored]) -> Option<usize> {
+    let top = scored.iter().max_by_key(|one| (one.rank.points, Reverse(one.siblings), one.rank))?;
+    let equal = scored.iter().filter(|one| one.preferences == top.preferences);
+    equal.max_by_key(|one| (Reverse(one.siblings), one.rank)).map(|one| one.node)
+}
+
+/// The least and the greatest value.
+fn bounds(values: impl Iterator<Item = i64>) -> (i64, i64) {
+    values.fold((i64::MAX, i64::MIN), |(least, greatest), value| (least.min(value), greatest.max(value)))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::claims::{DRIVER, LOCAL_PATH_CLASS};
@@ -31,12 +32,17 @@ pub struct Class {
     pub mount_options: Vec<String>,
     /// Parameters for the provisioner.
     pub parameters: BTreeMap<String, String>,
+    /// Its `allowedTopologies`: terms of node labels, each with its allowed values.
+    pub topologies: Vec<Vec<(String, Vec<String>)>>,
 }
 
 impl Class {
     /// Reads a class.
     pub fn of(class: &StorageClass) -> Self {
         let provisioner = class.provisioner.clone();
+        let topologies = class.allowed_topologies.iter().flatten().map(|term| {
+            term.match_label_expressions.iter().flatten().map(|one| (one.key.clone(), one.values.clone())).collect()
+        });
         Self {
             name: class.metadata.name.clone().unwrap_or_default(),
             // A local volume is on the node of its pod, so there is nothing to decide before.
@@ -46,7 +52,16 @@ impl Class {
             reclaim_policy: class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned()),
             mount_options: class.mount_options.clone().unwrap_or_default(),
             parameters: class.parameters.clone().unwrap_or_default(),
+            topologies: topologies.collect(),
         }
+    }
+
+    /// Whether a volume may be provisioned for a node.
+    pub fn allows(&self, node: &Node) -> bool {
+        let matches = |(key, values): &(String, Vec<String>)| {
+            node.metadata.labels.as_ref().and_then(|labels| labels.get(key)).is_some_and(|value| values.contains(value))
+        };
+        self.topologies.is_empty() || self.topologies.iter().any(|term| !term.is_empty() && term.iter().all(matches))
     }
 
     /// Whether its volumes are local ones, made by the agents.

@@ -1,0 +1,1 @@
+"""Compares the scheduler with kube-scheduler on random clusters and pods."""
