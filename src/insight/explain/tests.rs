@@ -262,3 +262,19 @@ fn the_manual_lists_every_cause() {
         );
     }
 }
+
+#[test]
+fn external_name_backend_is_a_problem_unless_traefik_allows_it_or_another_class_serves_it() {
+    let allow = json!([{"name": "TRAEFIK_PROVIDERS_KUBERNETESINGRESS_ALLOWEXTERNALNAMESERVICES", "value": "true"}]);
+    for (class, env, expected) in [("traefik", json!([]), true), ("traefik", allow, false), ("nginx", json!([]), false)]
+    {
+        let spec = json!({"selector": {}, "template": {"spec": {"containers": [{"name": "traefik", "env": env}]}}});
+        let mut traefik = object("apps/v1", "DaemonSet", "barque-ingress", None, json!({"spec": spec}));
+        traefik["metadata"]["namespace"] = json!("kube-system");
+        let service = object("v1", "Service", "nas", None, json!({"spec": {"type": "ExternalName"}}));
+        let spec = json!({"ingressClassName": class, "defaultBackend": {"service": {"name": "nas"}}});
+        let ingress = object("networking.k8s.io/v1", "Ingress", "nas", None, json!({"spec": spec}));
+        let found = causes(&report([traefik, service, ingress], Some("ingress/nas")));
+        assert_eq!(found.contains(&(Cause::ServiceMissing, Severity::Problem)), expected, "{class}: {found:?}");
+    }
+}

@@ -24,6 +24,13 @@ pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 pub const CONTROLLER: &str = "traefik.io/ingress-controller";
 /// The variable that makes Traefik serve Gateway API.
 pub const GATEWAY_SWITCH: &str = "TRAEFIK_PROVIDERS_KUBERNETESGATEWAY";
+/// The variables that limit the time for reading a whole request, body included.
+pub const READ_TIMEOUTS: [&str; 2] = [
+    "TRAEFIK_ENTRYPOINTS_WEB_TRANSPORT_RESPONDINGTIMEOUTS_READTIMEOUT",
+    "TRAEFIK_ENTRYPOINTS_WEBSECURE_TRANSPORT_RESPONDINGTIMEOUTS_READTIMEOUT",
+];
+/// Their value. Traefik's default of 60 s cuts off uploads, and without a limit a stalled client is never disconnected.
+const READ_TIMEOUT: &str = "6h";
 /// The port of probes and metrics, which the Service does not expose.
 const ADMIN_PORT: u16 = 9000;
 const INGRESS_PROBE_PATH: &str = "/loaded/ingresses";
@@ -260,6 +267,7 @@ fn proxies(settings: &Settings) -> Manifest {
     options.push(option("METRICS_PROMETHEUS", true));
     // With the default of 2 s, requests go to backends that have already exited.
     options.push(option("PROVIDERS_PROVIDERSTHROTTLEDURATION", "50ms"));
+    options.extend(READ_TIMEOUTS.map(|name| json!({"name": name, "value": READ_TIMEOUT})));
     for entry_point in ["WEB", "WEBSECURE", "TRAEFIK"] {
         let timer = |name: &str, seconds: u32| {
             option(&format!("ENTRYPOINTS_{entry_point}_TRANSPORT_LIFECYCLE_{name}"), format!("{seconds}s"))

@@ -6,7 +6,7 @@ use k8s_openapi::api::networking::v1::IngressClass;
 use objects::pod_phase;
 use serde::Serialize;
 
-use super::manifests::{CONTROLLER, GATEWAY_SWITCH, NAME, NAMESPACE};
+use super::manifests::{CONTROLLER, GATEWAY_SWITCH, NAME, NAMESPACE, READ_TIMEOUTS};
 use super::settings::{self, CLASS, GatewayDefinitions};
 
 /// How many pods are described before the others are only counted.
@@ -205,6 +205,9 @@ impl Observed {
                 ));
             }
         }
+        if !READ_TIMEOUTS.iter().all(|name| has_variable(&self.proxies, name)) {
+            notes.push("uploads are cut off after 60 s: run `barque ingress enable` to update the settings".into());
+        }
         match &self.definitions {
             GatewayDefinitions::Complete if !serves_gateways(&self.proxies) => {
                 notes.push("Gateway API is installed: run `barque ingress enable` to serve it".into());
@@ -284,10 +287,11 @@ mod tests {
     }
 
     fn healthy() -> Observed {
+        let container = json!({"name": "c", "image": "new", "env": READ_TIMEOUTS.map(|name| json!({"name": name}))});
         Observed {
             proxies: typed(json!({
                 "metadata": {"generation": 2},
-                "spec": {"selector": {}, "template": {"spec": {"containers": [{"name": "c", "image": "new"}]}}},
+                "spec": {"selector": {}, "template": {"spec": {"containers": [container]}}},
                 "status": {"observedGeneration": 2, "desiredNumberScheduled": 3, "updatedNumberScheduled": 3,
                     "numberAvailable": 3, "numberReady": 3},
             })),
@@ -355,10 +359,24 @@ mod tests {
             let service = Some(typed(json!({"status": {"loadBalancer": {"ingress": addresses}}})));
             let mut observed = Observed { service, ..healthy() };
             let variables = variables.iter().map(|end| typed(json!({"name": format!("{GATEWAY_SWITCH}{end}")})));
-            observed.proxies.spec.template.spec.as_mut().unwrap().containers[0].env = Some(variables.collect());
+            observed.proxies.spec.template.spec.as_mut().unwrap().containers[0]
+                .env
+                .as_mut()
+                .unwrap()
+                .append(&mut variables.collect());
             observed.notes().len()
         };
         let with_name = ["", "_STATUSADDRESS_HOSTNAME"];
         assert_eq!([notes(17, &[""]), notes(16, &[""]), notes(17, &[]), notes(17, &with_name)], [1, 0, 0, 0]);
+    }
+
+    #[test]
+    fn proxies_without_a_read_timeout_get_a_note_until_they_are_enabled_again() {
+        let mut observed = healthy();
+        observed.proxies.spec.template.spec.as_mut().unwrap().containers[0].env = None;
+        assert!(observed.report().text().contains("cut off after 60 s: run `barque ingress enable`"));
+        let mut manifests = super::super::manifests::possible().into_iter();
+        observed.proxies = typed(manifests.find(|it| it.object["kind"] == "DaemonSet").unwrap().object);
+        assert!(!observed.report().text().contains("cut off"));
     }
 }
