@@ -381,7 +381,7 @@ fn notified(folder: &Path, name: &str, arguments: &[&str]) -> (UnixDatagram, Run
 }
 
 #[test]
-fn systemd_is_notified_only_once_masters_serve_and_nodes_are_registered() {
+fn systemd_is_notified_once_masters_serve_and_nodes_are_registered_or_restart_without_a_master() {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path();
     let place = Place::make(here, "m", "127.0.0.1", None);
@@ -412,4 +412,9 @@ fn systemd_is_notified_only_once_masters_serve_and_nodes_are_registered() {
     assert_eq!(caller.get("/api/v1/nodes/node-1").expect("an answer").0, 200);
     running.stop();
     master.stop();
+
+    // The machine's boot waits for the unit.
+    let (socket, mut running) = notified(here, "again", &["node", "--config", file.to_str().unwrap()]);
+    assert_eq!(said(&socket, &mut running).as_deref(), Some("READY=1"), "{}", running.log());
+    running.stop();
 }

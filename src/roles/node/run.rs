@@ -20,10 +20,14 @@ use crate::folder::agent_folder;
 use crate::join::{Issuer, Joining, Record, known};
 use crate::{Error, Settings, name};
 
+/// How long a node that has run before delays its readiness for the registration. The machine's boot waits for it, and must
+/// finish without a master too.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(3);
+
 /// The calls from a node to the process that runs it.
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks {
-    /// The node is registered.
+    /// The node is registered, or runs without a master. May be called more than once.
     pub ready: fn(),
     /// The service manager that watches the process.
     pub supervisor: Option<agent::Supervisor>,
@@ -48,6 +52,7 @@ pub fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> BoxFuture<
             Some(record) => (record, false),
             None => (enrol(&settings).await?, true),
         };
+        let has_run_before = !is_enrolled && agent_folder(&settings.dir).exists();
         let runtime = open_runtime(&settings, &record).await?;
         let may_simulate = settings.runtime == RuntimeChoice::Auto;
         let options =
@@ -57,6 +62,11 @@ pub fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> BoxFuture<
         if guard.holds_pods() {
             // systemd watches only a service that is ready, and no master may answer.
             (hooks.ready)();
+        } else if has_run_before {
+            base::task::spawn("readiness without a master", async move {
+                tokio::time::sleep(REGISTRATION_WAIT).await;
+                (hooks.ready)();
+            });
         }
         let (name, mut is_stopping) = (record.name.clone(), false);
         let outcome = Box::pin(async {
