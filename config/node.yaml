@@ -49,6 +49,9 @@ volumesSize: null
 # Kubelet root directory, which the manifests of CSI drivers refer to.
 kubeletDir: /var/lib/kubelet
 
+# Directory in whose `pods` and `containers` log collectors find the logs of containers.
+containerLogsDir: /var/log
+
 # Logging to standard error. Overridden by the flags --log-level and --log-format and by the environment variables
 # BARQUE_LOG_LEVEL and BARQUE_LOG_FORMAT.
 log:

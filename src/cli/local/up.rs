@@ -273,6 +273,7 @@ impl Up {
                 runtime: Some(self.layout.runtime),
                 kubelet_dir: Some(folder.join("kubelet")),
                 share: u32::try_from(self.layout.nodes.len()).ok(),
+                container_logs_dir: edited.container_logs_dir,
                 log: edited.log,
                 reserved: edited.reserved,
                 eviction: edited.eviction,

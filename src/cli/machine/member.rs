@@ -49,6 +49,7 @@ pub struct Node {
     pub runtime: RuntimeChoice,
     pub volumes_dir: Option<PathBuf>,
     pub kubelet_dir: Option<PathBuf>,
+    pub container_logs_dir: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
 }
 
@@ -130,6 +131,7 @@ impl Node {
         let record = node::join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
+        let container_logs_dir = file.effective_container_logs_dir().as_deref().map(as_service);
         let kubelet_dir = file.effective_kubelet_dir(node::was_simulated(&dir));
         if masters.is_empty() {
             masters.extend(record.iter().flat_map(|record| record.masters.clone()).chain(file.masters));
@@ -142,6 +144,7 @@ impl Node {
             runtime: file.runtime.unwrap_or(RuntimeChoice::Auto),
             volumes_dir: file.volumes_dir.as_deref().map(as_service),
             kubelet_dir,
+            container_logs_dir,
             token_file: file.token_file,
         })
     }

@@ -1,7 +1,7 @@
 //! The Kubernetes types that have a view. Each one's deserializer is compiled here, once.
 
 use k8s_openapi::api::{
-    apps, autoscaling, batch, certificates, coordination, core, discovery, networking, policy, rbac, storage,
+    apps, autoscaling, batch, certificates, coordination, core, discovery, networking, node, policy, rbac, storage,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
@@ -55,6 +55,7 @@ views! {
     networking::v1::IngressClass,
     networking::v1::NetworkPolicy,
     networking::v1::ServiceCIDR,
+    node::v1::RuntimeClass,
     policy::v1::PodDisruptionBudget,
     rbac::v1::RoleRef,
     Option<Vec<rbac::v1::Subject>>,

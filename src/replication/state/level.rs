@@ -13,7 +13,7 @@
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`].
+/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`] and [`RUNTIME_HANDLERS`].
 pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -35,6 +35,9 @@ pub const PROTECTION_FINALIZERS: u32 = 3;
 /// The level from which masters store and compare the digests of their states, and repair themselves. Older masters have
 /// no digest.
 pub const DIGESTS: u32 = 3;
+
+/// The level from which a node refuses a pod whose runtime handler it lacks. Older releases ran such pods.
+pub const RUNTIME_HANDLERS: u32 = 3;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

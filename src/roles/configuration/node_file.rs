@@ -11,6 +11,8 @@ use crate::{EvictionFile, ImageCleanupFile, LogFile};
 
 /// Where the manifests of CSI drivers look for a node's agent.
 const KUBELET_DIR: &str = "/var/lib/kubelet";
+/// Where the manifests of log collectors look for `pods` and `containers`.
+const CONTAINER_LOGS_DIR: &str = "/var/log";
 
 /// A node's configuration file. `config/node.yaml` is a commented example.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
@@ -49,6 +51,9 @@ pub struct NodeFile {
     pub volumes_size: Option<String>,
     /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine or the runtime is `sim`.
     pub kubelet_dir: Option<PathBuf>,
+    /// Directory in whose `pods` and `containers` log collectors find the logs. Defaults to `/var/log`, or to `agent/log` in `dir` if agents share the machine or `kubeletDir` is inside `dir`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_logs_dir: Option<PathBuf>,
     /// Number of agents on this machine; each reports its share of the CPU and memory.
     pub share: Option<u32>,
     /// Resources of the machine that pods cannot use, for the system and for a master beside the agent.
@@ -85,6 +90,15 @@ impl NodeFile {
     pub fn effective_kubelet_dir(&self, is_simulated: bool) -> Option<PathBuf> {
         let owns_machine = !is_simulated && self.runtime != Some(RuntimeChoice::Sim) && self.share.unwrap_or(1) == 1;
         self.kubelet_dir.clone().or_else(|| owns_machine.then(|| KUBELET_DIR.into()))
+    }
+
+    /// The directory for the links to containers' logs; `None` is one in the agent's own data directory.
+    pub fn effective_container_logs_dir(&self) -> Option<PathBuf> {
+        // That marks a local cluster, whose files cannot have a key that older releases refuse.
+        let is_local =
+            self.kubelet_dir.as_ref().zip(self.dir.as_ref()).is_some_and(|(kubelet, dir)| kubelet.starts_with(dir));
+        let owns_machine = !is_local && self.share.unwrap_or(1) == 1;
+        self.container_logs_dir.clone().or_else(|| owns_machine.then(|| CONTAINER_LOGS_DIR.into()))
     }
 }
 
@@ -173,5 +187,24 @@ mod tests {
         assert_eq!([dir(Some(RuntimeChoice::Sim), None), dir(None, Some(3))], [None, None]);
         let named = NodeFile { kubelet_dir: Some("/k".into()), share: Some(3), ..NodeFile::default() };
         assert_eq!(named.effective_kubelet_dir(true), Some("/k".into()));
+    }
+
+    #[test]
+    fn only_a_node_that_owns_its_machine_links_logs_in_var_log() {
+        let file = |kubelet: &str, share| NodeFile {
+            dir: Some("/n".into()),
+            kubelet_dir: Some(kubelet.into()),
+            share,
+            ..NodeFile::default()
+        };
+        for (file, expected) in [
+            (NodeFile::default(), Some("/var/log")),
+            (file("/k", Some(1)), Some("/var/log")),
+            (file("/k", Some(3)), None),
+            (file("/n/kubelet", Some(1)), None),
+            (NodeFile { container_logs_dir: Some("/l".into()), ..file("/n/kubelet", Some(3)) }, Some("/l")),
+        ] {
+            assert_eq!(file.effective_container_logs_dir(), expected.map(PathBuf::from), "{file:?}");
+        }
     }
 }

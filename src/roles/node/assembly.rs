@@ -97,6 +97,9 @@ impl Node {
         {
             options.kubelet_dir.clone_from(dir);
         }
+        if let Some(dir) = &settings.container_logs_dir {
+            options.container_logs_dir.clone_from(dir);
+        }
         options.volumes_bytes = settings.volumes_bytes;
         options.to_agents = Some(tls::agent_client(&trust.serving, Arc::clone(&certificates.client.certificate))?);
         options.certificates = Some(certificates);

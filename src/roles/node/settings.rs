@@ -44,6 +44,8 @@ pub struct Settings {
     pub(crate) kubelet_dir: Option<PathBuf>,
     /// The same if the containers turn out to be simulated.
     pub(crate) simulated_kubelet_dir: Option<PathBuf>,
+    /// `None` is a directory of the agent's own.
+    pub(crate) container_logs_dir: Option<PathBuf>,
     pub(crate) volumes_bytes: Option<u64>,
     pub(crate) share: u32,
     pub(crate) reserved: agent::Reserved,
@@ -73,6 +75,7 @@ impl Settings {
     ) -> Result<Self, Error> {
         let [kubelet_dir, simulated_kubelet_dir] =
             [false, true].map(|is_simulated| file.effective_kubelet_dir(is_simulated));
+        let container_logs_dir = file.effective_container_logs_dir();
         let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
         let joined = dir.join("node.json").exists();
         let token_file = file.token_file.clone().filter(|_| token.is_none());
@@ -119,6 +122,7 @@ impl Settings {
             volumes_dir: file.volumes_dir,
             kubelet_dir,
             simulated_kubelet_dir,
+            container_logs_dir,
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
             share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,
@@ -143,6 +147,7 @@ impl Settings {
             "podNetwork": self.pod_network,
             "vxlanPort": self.vxlan_port,
             "kubeletDir": self.kubelet_dir,
+            "containerLogsDir": self.container_logs_dir,
             "share": self.share,
             "shutdown": {
                 "graceSeconds": self.shutdown.grace_seconds,

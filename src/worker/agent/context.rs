@@ -38,6 +38,10 @@ pub(crate) struct Context {
     pub runtime: Arc<dyn Runtime>,
     /// What the container engine enforces.
     pub features: runtime::Features,
+    /// The engine's runtime handlers, if they were read again since the agent's start.
+    pub runtime_handlers: watch::Sender<Option<Vec<String>>>,
+    /// Whether pods are refused if their runtime handler is missing; `None` until a master has answered.
+    pub enforces_handlers: watch::Sender<Option<bool>>,
     pub client: Arc<Client>,
     /// The highest revision that this agent has seen.
     pub floor: RevisionFloor,
@@ -125,6 +129,8 @@ impl Context {
             options,
             runtime,
             features,
+            runtime_handlers: watch::Sender::new(None),
+            enforces_handlers: watch::Sender::new(None),
             configs: ConfigCache::new(client.clone()),
             tokens: TokenCache::new(client.clone()),
             client,

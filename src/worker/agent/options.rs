@@ -28,6 +28,8 @@ pub struct Options {
     pub volumes_bytes: Option<u64>,
     /// The folder in which storage drivers (CSI) look for the kubelet, `/var/lib/kubelet` as a rule.
     pub kubelet_dir: PathBuf,
+    /// The directory in whose `pods` and `containers` log collectors find the logs, `/var/log` as a rule.
+    pub container_logs_dir: PathBuf,
     /// The address of the agent's server for logs, exec, attach and port-forward.
     pub listen: SocketAddr,
     /// The address under which masters reach this node. Unless it is a loopback address, it is also the host address of
@@ -134,6 +136,7 @@ impl Options {
             node: node.into(),
             cluster: cluster.into(),
             kubelet_dir: dir.join("kubelet"),
+            container_logs_dir: dir.join("log"),
             dir,
             memory_dir: Some(MemoryFolders::default()),
             volumes_dir: None,

@@ -20,7 +20,7 @@ use crate::limits::{HOLLOW_RESYNC_INTERVAL, RELIST_INTERVAL};
 use crate::network_context::network_context;
 use crate::node::{self, NodeFacts};
 use crate::pressure::Monitor;
-use crate::{Error, Options, pod_workers, reservation, server, shutdown};
+use crate::{Error, Options, log_links, pod_workers, reservation, server, shutdown};
 
 /// Runs a node agent until `stopping`. The containers go on without it, and an agent that is started with the same data
 /// folder adopts them. After [`Options::machine_stop`] it stops them, and returns by itself.
@@ -96,7 +96,7 @@ pub fn run(
         let _ends_on_drop = ending.clone().trigger_on_drop();
         context.network.inherit_local_address(&context.options.cluster, &context.options.node, context.options.address);
         volumes::report_attached(&context.volumes).await;
-        let monitor = Monitor::new(context.clone(), context.runtime.data_dir().as_deref(), facts.info.engine == "sim");
+        let monitor = Monitor::new(context.clone());
 
         let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
             if !is_enforced {
@@ -118,6 +118,9 @@ pub fn run(
                 node::save_epoch(client.epoch().clone(), context.data_folder.clone(), stopping.clone()),
             );
             monitor.spawn(tasks, &stopping);
+            if !context.runtime.is_simulated() {
+                tasks.spawn("log links", log_links::maintain(context.clone()));
+            }
             crate::stats::spawn_tasks(&context, tasks, &stopping);
             tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
             if let Some(certificates) = context.options.certificates.clone() {

@@ -24,6 +24,7 @@ pub fn sandbox_spec(pod: &Pod, attempt: u32, host_port_address: Option<IpAddr>) 
     Ok(SandboxSpec {
         pod: view::pod_ref(pod),
         attempt,
+        handler: None,
         hostname: dns::hostname(pod)?,
         host_network,
         host_ipc: spec.host_ipc == Some(true),

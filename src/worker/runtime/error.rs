@@ -23,6 +23,15 @@ pub enum Error {
         /// What the engine or the registry said.
         reason: String,
     },
+    /// The engine has the image, but does not report its configuration, without which its user cannot be checked.
+    #[error(
+        "Docker fails to inspect image {reference}, because it shares a layer with an image that has another \
+         compression, such as a loaded one: upgrade to Docker 29.1.2 or newer, or remove both images with `docker rmi`"
+    )]
+    ImageIncomplete {
+        /// The image as it was asked for.
+        reference: String,
+    },
     /// A container of that name exists, usually from an earlier call whose answer was lost: find it in the list.
     #[error(
         "container name {name} is already used by container {id}: adopt or remove that container",

@@ -33,6 +33,8 @@ pub const IMAGE: &str = "io.barque.image";
 pub const IMAGE_REF: &str = "io.barque.image-ref";
 /// Present on sandboxes that use the node's own network.
 pub const HOST_NETWORK: &str = "io.barque.host-network";
+/// The runtime handler that was requested for a sandbox.
+pub const HANDLER: &str = "io.barque.handler";
 /// The address of a sandbox that is on no network of the engine.
 pub const ADDRESS: &str = "io.barque.address";
 /// Its IPv6 address beside that one.

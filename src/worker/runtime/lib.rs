@@ -29,9 +29,9 @@ pub use error::{Error, Result};
 pub use features::{Features, Unenforced};
 pub use labels::Scope;
 pub use model::{
-    Container, ContainerSpec, Credentials, Device, Dns, EnvVar, Exit, Image, ImageUser, Info, IpcNamespace, Listing,
-    Location, Mount, MountSource, PidNamespace, PodRef, PortMapping, Progress, Propagation, Protocol, PullProgress,
-    PullSpec, Resources, Sandbox, SandboxSpec, Seccomp, Security, State,
+    Container, ContainerSpec, Credentials, DataDirs, Device, Dns, EnvVar, Exit, Handler, Image, ImageUser, Info,
+    IpcNamespace, Listing, Location, Mount, MountSource, PidNamespace, PodRef, PortMapping, Progress, Propagation,
+    Protocol, PullProgress, PullSpec, Resources, Sandbox, SandboxSpec, Seccomp, Security, State,
 };
 pub use pods_cgroup::{PodsCgroup, PodsLimits};
 pub use session::{
@@ -41,7 +41,6 @@ pub use session::{
 
 use futures::future::BoxFuture;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,8 +99,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Where a listed sandbox or container is on this machine, without a call to the engine; `None` for simulated ones.
     fn locate(&self, id: &str) -> Option<Arc<Location>>;
 
-    /// The directory with the engine's images, layers and logs; known after [`info`](Self::info).
-    fn data_dir(&self) -> Option<PathBuf>;
+    /// Where the engine's data is; known after [`info`](Self::info). It may change when sandboxes are listed.
+    fn data_dirs(&self) -> Option<DataDirs>;
 
     /// Creates and starts a sandbox and returns it with its address. With an address of the caller's choice
     /// ([`SandboxSpec::address`]) nothing but its own programs reaches it before the caller has put a link into its
@@ -160,11 +159,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// The image of that name on this engine, or `None`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a malformed reference.
+    /// [`Error::Invalid`] for a malformed reference; [`Error::ImageIncomplete`].
     fn image_present<'a>(&'a self, reference: &'a str) -> Answer<'a, Option<Image>>;
 
     /// Removes the image with this id, which was pulled under these `names`, and returns whether it is gone. It stays if
-    /// it has another name or no registry digest, or if any container of the engine was created from it.
+    /// it has another name or was replaced by a loaded copy, or if any container of the engine was created from it.
     fn remove_pulled_image<'a>(&'a self, id: &'a str, names: &'a [String]) -> Answer<'a, bool>;
 
     /// A container's output. The stream is read only as fast as it is polled, and ends when all is read or, with

@@ -50,9 +50,30 @@ pub struct Info {
     /// What the engine enforces.
     #[serde(default)]
     pub features: Features,
+    /// The names of its runtime handlers, sorted.
+    #[serde(default)]
+    pub handlers: Vec<String>,
     /// The range from which sandboxes get their addresses (CIDR); `None` until the cluster's network exists on this
     /// engine, see [`Runtime::ensure_network`](crate::Runtime::ensure_network).
     pub address_range: Option<String>,
+}
+
+/// Where an engine stores its data. The directories may be on different disks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataDirs {
+    /// Images and writable layers.
+    pub images: PathBuf,
+    /// The logs of containers.
+    pub logs: PathBuf,
+}
+
+/// The runtime handler of a sandbox and its containers, such as `runc`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handler {
+    /// Its name in the engine.
+    pub name: String,
+    /// Whether [`SandboxSpec::handler`] named it. Otherwise it was the engine's default.
+    pub is_requested: bool,
 }
 
 /// Everything that carries the labels of this cluster and node, in no particular order.
@@ -88,6 +109,9 @@ pub struct Sandbox {
     pub namespace: Option<PathBuf>,
     /// Whether it uses the node's own network.
     pub host_network: bool,
+    /// What runs it.
+    #[serde(default)]
+    pub handler: Handler,
     /// The hash of the specification it was made from, as given at creation.
     pub spec_hash: String,
     /// When it was created.
@@ -195,6 +219,9 @@ pub struct SandboxSpec {
     pub pod: PodRef,
     /// Which try of the pod's sandbox this is, from 0.
     pub attempt: u32,
+    /// One of [`Info::handlers`], for the sandbox and all its containers; `None` means the engine's default.
+    #[serde(default)]
+    pub handler: Option<String>,
     /// What `hostname` says inside; ignored with host networking.
     pub hostname: String,
     /// Uses the node's own network instead of an address of its own.
@@ -520,6 +547,9 @@ pub struct Image {
     pub id: String,
     /// Its digests in registries (`name@sha256:...`), the best name to report.
     pub digests: Vec<String>,
+    /// Whether the engine also lists `digests` for images that were built or loaded, and are in no registry.
+    #[serde(default)]
+    pub digests_may_be_local: bool,
     /// Its user: `None` means root; a name is looked up inside the image when the container starts.
     pub user: Option<ImageUser>,
     /// Its entrypoint.

@@ -21,6 +21,7 @@ sed -i "/^root:/s|:/root:|:$dir/home:|" "$dir/run/etc/passwd"
 
 mount --bind "$dir/run/etc" /etc
 mount --bind "$dir/lib" /var/lib
+mount -t tmpfs tmpfs /var/log
 mount -t tmpfs shm /dev/shm
 mount --no-mtab --rbind "$dir/run" /run
 echo "$name" >/proc/sys/kernel/hostname

@@ -1,6 +1,6 @@
 //! Test hosts for `init`, `join`, `leave` and `doctor`.
 //!
-//! Each has its own network, mount, PID and UTS namespaces, its own /etc, /run, /var/lib and home directory, and a stand-in
+//! Each has its own network, mount, PID and UTS namespaces, its own /etc, /run, /var/lib, /var/log and home directory, and a stand-in
 //! for systemd (`systemctl.py`). They share the real Docker engine: never change its configuration from a test.
 
 use std::io::{BufRead, BufReader};

@@ -1,6 +1,7 @@
 //! `barque upgrade`: goes with an administrator from one release to another, a machine at a time, and ends the way back
 //! when told so.
 
+mod handlers;
 mod plan;
 mod policies;
 mod table;
@@ -37,15 +38,22 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
     let (cluster, own) = (look(&client).await?, own());
     let (obstacles, policies) = (cluster.obstacles(&own), policies(&client, &cluster).await?);
+    let mismatches = Box::pin(mismatches(&client, &cluster)).await?;
     match options.output {
         Output::Json => {
             let next = cluster.next(&own);
             println!(
                 "{}",
-                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles, "networkPolicies": policies})
+                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles,
+                    "networkPolicies": policies, "runtimeHandlerMismatches": mismatches})
             );
         }
-        Output::Text => print!("{}{}", policies.before_finish(), table::render(&cluster, &own, &obstacles)),
+        Output::Text => print!(
+            "{}{}{}",
+            policies.before_finish(),
+            handlers::render(&mismatches),
+            table::render(&cluster, &own, &obstacles)
+        ),
     }
     match obstacles.len() {
         0 => Ok(()),
@@ -107,6 +115,26 @@ async fn policies(client: &Client, cluster: &Cluster) -> Result<Policies, Error>
         Value::Null
     };
     Ok(Policies::new(list["items"].as_array().map_or(&[][..], Vec::as_slice), &cluster.nodes))
+}
+
+/// The pods that do not get the handler of their RuntimeClass.
+async fn mismatches(client: &Client, cluster: &Cluster) -> Result<Vec<handlers::Mismatch>, Error> {
+    const PODS: &str = "/api/v1/pods?fieldSelector=status.phase!%3DSucceeded,status.phase!%3DFailed";
+    if !cluster.quorum {
+        return Ok(Vec::new());
+    }
+    let classes = list(client, "/apis/node.k8s.io/v1/runtimeclasses").await?;
+    let nodes = list(client, "/api/v1/nodes").await?;
+    // Most clusters are spared a list of all pods. Nodes also list the pods of classes that were deleted.
+    if classes.is_empty() && nodes.iter().all(|node| handlers::default_handler_pods(node).is_none()) {
+        return Ok(Vec::new());
+    }
+    Ok(handlers::mismatches(&list(client, PODS).await?, &classes, &nodes))
+}
+
+async fn list<T: views::View>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+    let list = quorum::guard(client, client.list(path)).await?;
+    views::items(&list).map_err(|error| Error::Upgrade(format!("failed to decode {path}: {error}")))
 }
 
 /// The cluster as its masters describe it.

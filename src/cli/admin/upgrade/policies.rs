@@ -63,7 +63,7 @@ pub fn reported_problem(status: &Value) -> Option<String> {
 }
 
 /// A heading, its items and an empty line; nothing without items.
-fn paragraph(heading: &str, items: &[String]) -> String {
+pub fn paragraph(heading: &str, items: &[String]) -> String {
     if items.is_empty() {
         return String::new();
     }

@@ -3,7 +3,7 @@
 //! The engine is asked without the `runtime` crate, which refuses the old and foreign engines that must be named here.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use http_body_util::{BodyExt, Limited};
 use serde::de::DeserializeOwned;
@@ -57,11 +57,26 @@ pub struct Info {
     cgroup_driver: String,
     cgroup_version: String,
     driver: String,
+    driver_status: Option<Vec<Vec<String>>>,
+    containerd: Option<Containerd>,
     logging_driver: String,
     containers: u64,
     containers_running: u64,
     security_options: Option<Vec<String>>,
     swarm: Option<Swarm>,
+}
+
+impl Info {
+    /// The directory of images and writable layers, if containerd stores them.
+    pub async fn image_dir(&self) -> Option<PathBuf> {
+        runtime::docker::image_dir(&self.driver, self.driver_status.as_ref()?, &self.containerd.as_ref()?.address).await
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Containerd {
+    address: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -110,6 +110,9 @@ async fn check_engine(target: &Target, host: &str) -> Vec<Check> {
     let mut checks = [engine::judge(&engine), kernel::cgroups(info)].concat();
     if let Some(info) = info {
         checks.push(disk::space("disk.engine", Path::new(&info.docker_root_dir)).await);
+        if let Some(dir) = info.image_dir().await {
+            checks.push(disk::space("disk.images", &dir).await);
+        }
     }
     checks
 }

@@ -68,6 +68,9 @@ pub async fn clean(node: &Node, force: bool, progress: &mut Progress) -> Result<
         }
         progress.note(&message);
     }
+    if let Some(Err(error)) = node.container_logs_dir.as_deref().map(agent::remove_stale_log_links) {
+        progress.note(&format!("failed to remove the links to container logs: {error}"));
+    }
     progress.begin("remove router, rules and mounts");
     agent::remove_router(&record.cluster, &record.name).await?;
     volumes::delete_memory_volumes(&record.cluster)?;

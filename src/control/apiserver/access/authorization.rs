@@ -216,6 +216,7 @@ fn node_decision(node: &str, wanted: &Attributes<'_>) -> NodeDecision {
         ("snapshot.storage.k8s.io", "volumesnapshotcontents", "" | "status", "get" | "update" | "patch") => {
             NodeDecision::IfRelated
         }
+        ("node.k8s.io", "runtimeclasses", "", "get" | "list" | "watch") => NodeDecision::Allow,
         ("storage.k8s.io", "csidrivers", "", "get" | "list" | "watch") => NodeDecision::Allow,
         ("storage.k8s.io", "volumeattachments", "", "get") => NodeDecision::IfRelated,
         // Admission checks which CSINode is created: the name is in the body.
@@ -272,6 +273,7 @@ mod tests {
             "endpointslices" => "discovery.k8s.io",
             "tokenreviews" => "authentication.k8s.io",
             "subjectaccessreviews" => "authorization.k8s.io",
+            "runtimeclasses" => "node.k8s.io",
             "csidrivers" | "csinodes" | "volumeattachments" => "storage.k8s.io",
             "floatingaddresses" | "addresspools" => "network.barque",
             "volumesnapshotcontents" | "volumesnapshots" => "snapshot.storage.k8s.io",
@@ -355,6 +357,8 @@ mod tests {
             ("patch", "volumesnapshotcontents/status", "", "c", "related"),
             ("delete", "volumesnapshotcontents", "", "c", "none"),
             ("get", "volumesnapshots", "d", "s", "none"),
+            ("get", "runtimeclasses", "", "c", "allow"),
+            ("patch", "runtimeclasses", "", "c", "none"),
             ("get", "csidrivers", "", "d", "allow"),
             ("patch", "csidrivers", "", "d", "none"),
             ("create", "csinodes", "", "", "allow"),

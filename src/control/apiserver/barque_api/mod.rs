@@ -261,6 +261,9 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     }
     // Older masters would log every usage report as a denied request, so agents wait for these invitations.
     let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true, "servesPolicies": true});
+    if state.level() >= state::level::RUNTIME_HANDLERS {
+        answer["enforcesRuntimeHandlers"] = json!(true);
+    }
     if !to_probe.is_empty() {
         answer["probe"] = json!(to_probe);
     }

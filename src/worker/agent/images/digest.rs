@@ -4,11 +4,14 @@ use super::logins;
 use runtime::Image;
 
 /// The full name and registry digest of the image that `reference` resolved to, or its id if it comes from no registry.
-/// This is the form of a kubelet with containerd.
-pub(crate) fn image_ref(reference: &str, image: &Image) -> String {
+/// This is the form of a kubelet with containerd. `was_pulled` says whether this node has pulled it.
+pub(crate) fn image_ref(reference: &str, image: &Image, was_pulled: bool) -> String {
     let own = repository(reference);
     if let Some((_, digest)) = reference.split_once('@') {
         return format!("{own}@{digest}");
+    }
+    if image.digests_may_be_local && !was_pulled {
+        return image.id.clone();
     }
     let digests = image.digests.iter().filter_map(|full| Some((repository(full), full.split_once('@')?.1)));
     // An image that was pulled under several names has a digest for each.
@@ -41,7 +44,15 @@ mod tests {
         ] {
             let digests = digests.iter().map(ToString::to_string).collect();
             let image = Image { id: "sha256:id".to_owned(), digests, ..Image::default() };
-            assert_eq!(image_ref(reference, &image), expected, "{reference}");
+            assert_eq!(image_ref(reference, &image, false), expected, "{reference}");
         }
+    }
+
+    #[test]
+    fn digest_that_may_be_local_is_reported_only_for_a_pulled_image() {
+        let digests = vec!["r.example/app@sha256:id".to_owned()];
+        let image = Image { id: "sha256:id".to_owned(), digests, digests_may_be_local: true, ..Image::default() };
+        assert_eq!(image_ref("r.example/app:1", &image, false), "sha256:id");
+        assert_eq!(image_ref("r.example/app:1", &image, true), "r.example/app@sha256:id");
     }
 }

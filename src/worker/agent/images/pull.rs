@@ -73,6 +73,8 @@ impl Puller<'_> {
         let reference = self.reference;
         let present = match self.context.runtime.image_present(reference).await {
             Ok(present) => present,
+            // The tag may name a usable image by now. If not, the pull fails with the same error.
+            Err(runtime::Error::ImageIncomplete { .. }) if policy != Some("Never") => None,
             Err(runtime::Error::Invalid { .. }) => {
                 let message = format!("Failed to apply default image tag \"{reference}\": couldn't parse image name");
                 return Err(ImageError { reason: "InvalidImageName", message });

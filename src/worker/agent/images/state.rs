@@ -3,7 +3,7 @@
 use super::under_way::PrivatePulls;
 use crate::data_folder::{OwnImages, PulledImages};
 use crate::limits::PULLS_PARALLEL;
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 /// The images of a node.
@@ -33,5 +33,10 @@ impl Images {
             private_pulls: PrivatePulls::default(),
             permits: Semaphore::new(PULLS_PARALLEL),
         }
+    }
+
+    /// Whether this node has pulled the image with this id.
+    pub fn was_pulled(&self, id: &str) -> bool {
+        self.pulled.lock().unwrap_or_else(PoisonError::into_inner).ids().any(|pulled| pulled == id)
     }
 }

@@ -119,6 +119,9 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_encryption(&answer);
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 context.network.set_policies_served(answer["servesPolicies"] == true);
+                // A master that lags behind must not turn it off again.
+                let enforces = Some(answer["enforcesRuntimeHandlers"] == true);
+                context.enforces_handlers.send_modify(|known| *known = enforces.max(*known));
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
                 let recipient = usage_recipient_of(master, &answer);

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::data_folder::STOP;
 use crate::limits::{NODE_STATUS_INTERVAL, STATUS_DEADLINE, WRITE_PAUSE};
 use crate::managed_fields::without_managed_fields;
+use crate::runtime_class::{DEFAULT_HANDLER_PODS, default_handler_pods};
 use crate::status_patch::CONTENT_TYPE;
 use base::{Backoff, Stopping, blocking};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
@@ -20,8 +21,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What the last written status was made of: problems, the IPv6 address, volumes in use.
-type Reported = (NodeProblems, Option<Ipv6Addr>, BTreeSet<String>);
+/// What the last written status was made of: problems, the IPv6 address, volumes in use, runtime handlers.
+type Reported = (NodeProblems, Option<Ipv6Addr>, BTreeSet<String>, Vec<String>);
 
 /// Keeps the Node registered until `stopping`, and sends its uid to `uid`.
 pub(crate) async fn keep_registered(
@@ -43,6 +44,7 @@ pub(crate) async fn keep_registered(
     let (mut reservation, mut shutdown) = (context.reservation_problem.subscribe(), context.shutdown.0.subscribe());
     let mut annotated = context.network.announcements.annotations();
     let mut encryption = context.network.encryption_changes();
+    let mut handlers = context.runtime_handlers.subscribe();
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
@@ -83,7 +85,10 @@ pub(crate) async fn keep_registered(
             context.volumes.retain_listed(&in_use);
             facts.volumes_in_use.clone_from(&in_use);
         }
-        let state = (problems, facts.ipv6, facts.volumes_in_use.clone());
+        if let Some(current) = &*handlers.borrow_and_update() {
+            facts.info.handlers.clone_from(current);
+        }
+        let state = (problems, facts.ipv6, facts.volumes_in_use.clone(), facts.info.handlers.clone());
         let due = written.as_ref().is_none_or(|(at, last)| *last != state || at.elapsed() >= NODE_STATUS_INTERVAL)
             || !context.volumes.are_listed(&facts.volumes_in_use);
         let seen_version = seen.as_deref().map_or(&Value::Null, |node| &node["metadata"]["resourceVersion"]);
@@ -131,6 +136,7 @@ pub(crate) async fn keep_registered(
         let (mut wanted, mut is_annotated) = (annotated.borrow_and_update().clone(), true);
         encryption.mark_unchanged();
         wanted.extend(context.network.encryption_annotation());
+        wanted.insert(DEFAULT_HANDLER_PODS, default_handler_pods(&context));
         if let Some(node) = seen.as_deref()
             && let Err(error) = Box::pin(annotations::update(&context.client, &facts.options.node, node, &wanted)).await
         {
@@ -145,6 +151,7 @@ pub(crate) async fn keep_registered(
             changed = changes.changed() => if changed.is_err() { return },
             changed = snapshots.changed() => if changed.is_err() { return },
             changed = pressure.changed() => if changed.is_err() { return },
+            changed = handlers.changed() => if changed.is_err() { return },
             changed = ipv6.changed() => if changed.is_err() { return },
             changed = network.changed() => if changed.is_err() { return },
             changed = policies.changed() => if changed.is_err() { return },

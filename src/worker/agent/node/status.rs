@@ -138,6 +138,7 @@ impl NodeFacts {
             "conditions": own_conditions(last, problems, self.info.features.unenforced.message(), now),
             "daemonEndpoints": {"kubeletEndpoint": {"Port": self.port}},
             "volumesInUse": if self.volumes_in_use.is_empty() { Value::Null } else { json!(self.volumes_in_use) },
+            "runtimeHandlers": Vec::from_iter(self.info.handlers.iter().map(|name| json!({"name": name}))),
             "nodeInfo": {
                 "machineID": self.machine.0,
                 "systemUUID": self.machine.0,
@@ -317,6 +318,7 @@ mod tests {
             architecture: "amd64".into(),
             cgroup_version: 1,
             features: runtime::Features::default(),
+            handlers: Vec::new(),
             address_range: None,
         };
         let capacity = NodeFacts::capacity(&options, &info, 20 << 30);

@@ -51,6 +51,7 @@ pub(crate) fn sandbox(attempt: u32, state: State) -> Sandbox {
         namespace: None,
         state,
         host_network: false,
+        handler: runtime::Handler::default(),
         spec_hash: String::new(),
         created: Some(at(0)),
     }

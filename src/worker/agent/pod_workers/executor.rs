@@ -7,6 +7,7 @@ use crate::images;
 use crate::instruments::{POD_OPERATIONS, STORAGE_OPERATIONS};
 use crate::pod::resize;
 use crate::pod::sync::Action;
+use crate::runtime_class::choose_handler;
 use base::blocking;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pods::config::{Freshness, volume_references};
@@ -189,6 +190,7 @@ impl Executor {
 
     async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Outcome {
         // Before the permit: others could not start meanwhile.
+        let handler = Box::pin(choose_handler(&self.context, pod)).await;
         if view::spec(pod).host_network != Some(true) {
             self.context.network.settled().await;
             self.context.network.policies_known(&self.pod_ref.uid, attempt).await;
@@ -202,6 +204,10 @@ impl Executor {
         let mut spec = match runtime_spec::sandbox_spec(pod, attempt, self.context.options.host_port_address) {
             Ok(spec) => spec,
             Err(error) => return failed(error.0),
+        };
+        spec.handler = match handler {
+            Ok(handler) => handler,
+            Err(reason) => return failed(reason),
         };
         let routed = match self.context.network.prepare(&mut spec, &self.context.runtime_cache.snapshot()) {
             Ok(routed) => routed,

@@ -136,12 +136,13 @@ impl Launch<'_> {
         seccomp_file: Option<String>,
     ) -> Result<ContainerSpec, String> {
         let Self { context, pod, container, attempt, .. } = self;
+        let was_pulled = context.images.was_pulled(&self.image.id);
         let launch = LaunchContext {
             attempt,
             sandbox_id: self.sandbox_id,
             target: self.target,
             image: self.image,
-            image_ref: images::image_ref(container.image.as_deref().unwrap_or_default(), self.image),
+            image_ref: images::image_ref(container.image.as_deref().unwrap_or_default(), self.image, was_pulled),
             env,
             mounts,
             devices,

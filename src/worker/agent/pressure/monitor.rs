@@ -5,7 +5,7 @@ use super::readings::Meters;
 use super::reclaim::Reclaimer;
 use super::storage_limits;
 use super::thresholds::{Pressure, Signal};
-use super::tracker::{Assessment, Reading, Shortage, Source, Tracker};
+use super::tracker::{Assessment, Reading, Scope, Shortage, Source, Tracker};
 use super::victims::{self, Candidate, Next, Progress, Victim};
 use crate::context::Context;
 use crate::instruments::EVICTIONS;
@@ -15,7 +15,6 @@ use base::{Stopping, TaskGroup, blocking};
 use k8s_openapi::api::core::v1::Pod;
 use pods::view;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -50,9 +49,9 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// Takes the first readings, so that the node's first status invites no pods to a full disk.
-    pub fn new(context: Arc<Context>, engine_dir: Option<&Path>, is_simulated: bool) -> Self {
+    pub fn new(context: Arc<Context>) -> Self {
         let mut monitor = Self {
-            meters: Meters::new(&context.options.dir, engine_dir, is_simulated),
+            meters: Meters::new(&context.options.dir, context.runtime.clone()),
             context,
             reclaimer: Arc::default(),
             tracker: Tracker::default(),
@@ -96,7 +95,7 @@ impl Monitor {
             if handled.contains(&pressure) {
                 continue;
             }
-            let may_reclaim = !is_exhausted && self.meters.covers_engine(shortage.source.signal);
+            let may_reclaim = !is_exhausted && self.meters.contents(shortage.source).is_reclaimable();
             if may_reclaim {
                 self.reclaimer.request();
             }
@@ -182,14 +181,14 @@ impl Monitor {
             return false;
         }
         let pods = self.context.evictable_pods();
-        let usage = self.measure(&pods, signal).await;
+        let usage = self.measure(&pods, source).await;
         // Read again: a hog that has just died is missing in the usage, and its neighbour would be evicted in its place.
         let (assessment, readings) = self.assess();
         let Some(shortage) = assessment.shortages.iter().find(|it| it.source == source) else { return false };
         let candidates: Vec<Candidate> = pods.iter().zip(usage).map(|(pod, usage)| Candidate { pod, usage }).collect();
         let chosen = victims::choose(shortage, &candidates);
         let history = self.history.entry(signal.pressure()).or_default();
-        let of_pods = readings.iter().find(|it| it.source == Source { signal, of_pods: true });
+        let of_pods = readings.iter().find(|it| it.source == Source { signal, scope: Scope::Pods });
         if of_pods.is_some_and(|it| victims::is_hog_missing(it.capacity - it.available, &candidates, chosen.as_ref())) {
             let deferred = history.deferred.filter(|since| since.elapsed() < UNACCOUNTED_WAIT * 2);
             if history.deferred.insert(deferred.unwrap_or_else(Instant::now)).elapsed() < UNACCOUNTED_WAIT {
@@ -208,8 +207,8 @@ impl Monitor {
     }
 
     /// What each pod uses of a signal's resource now.
-    async fn measure(&self, pods: &[Arc<Pod>], signal: Signal) -> Vec<u64> {
-        let context = &self.context;
+    async fn measure(&self, pods: &[Arc<Pod>], source: Source) -> Vec<u64> {
+        let (context, signal) = (&self.context, source.signal);
         if signal.pressure() != Pressure::Disk {
             let summary = sample_now(context).await;
             let usage = |pod: &Arc<Pod>| {
@@ -219,11 +218,12 @@ impl Monitor {
             return pods.iter().map(|pod| usage(pod).unwrap_or(0)).collect();
         }
         let (snapshot, summary) = (context.runtime_cache.snapshot(), context.stats.latest());
+        let disk = self.meters.contents(source);
         let places = |pod: &Arc<Pod>| {
             let uid = pod.metadata.uid.as_deref().unwrap_or_default();
             let (observed, volumes) =
                 (snapshot.pods.get(uid).map(|it| &it.1), context.data_folder.pods.volumes_dir(uid));
-            Places::of(pod, (observed, &*context.runtime), stats_of(&summary, pod), &volumes, (&self.meters, signal))
+            Places::of(pod, (observed, &*context.runtime), stats_of(&summary, pod), &volumes, disk)
         };
         let places: Vec<Places> = pods.iter().map(places).collect();
         let measured = blocking(move || Ok::<_, String>(pod_storage::measure(&places))).await.unwrap_or_default();

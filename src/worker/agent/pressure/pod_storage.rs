@@ -14,8 +14,7 @@ use pods::observed::ObservedPod;
 use pods::view;
 use runtime::Runtime;
 
-use super::readings::Meters;
-use super::thresholds::Signal;
+use super::readings::Contents;
 use crate::stats::PodStats;
 use crate::usage;
 use crate::usage::{DiskUsage, Hierarchy, directory_usage, rotated_file_usage};
@@ -57,13 +56,12 @@ impl Places {
         (observed, runtime): (Option<&ObservedPod>, &dyn Runtime),
         stats: Option<&PodStats>,
         volumes_dir: &Path,
-        (meters, signal): (&Meters, Signal),
+        disk: Contents,
     ) -> Self {
-        let volumes = view::spec(pod).volumes.iter().flatten().filter(|_| meters.covers_volumes(signal));
+        let volumes = view::spec(pod).volumes.iter().flatten().filter(|_| disk.volumes);
         let on_disk =
             volumes.filter(|it| it.empty_dir.as_ref().is_some_and(|it| it.medium.as_deref() != Some("Memory")));
         let names: Vec<&String> = on_disk.map(|volume| &volume.name).collect();
-        let has_layers = meters.covers_engine(signal);
         let instances = || observed.into_iter().flat_map(|observed| &observed.containers);
         let running = instances().filter(|it| it.state.is_running()).filter_map(|instance| {
             let (container, location) = (view::container(pod, &instance.name)?, runtime.locate(&instance.id)?);
@@ -77,13 +75,14 @@ impl Places {
             })
         });
         let known_volumes = stats.iter().flat_map(|it| &it.volumes).filter(|it| names.contains(&&it.name));
-        let known_containers = stats.iter().flat_map(|it| &it.containers).filter(|_| has_layers);
-        let known =
-            known_volumes.map(|it| it.used).chain(known_containers.flat_map(|it| [it.rootfs, it.logs]).flatten());
+        let containers = stats.iter().flat_map(|it| &it.containers);
+        let known_containers =
+            containers.flat_map(|it| [it.rootfs.filter(|_| disk.layers), it.logs.filter(|_| disk.logs)]);
+        let known = known_volumes.map(|it| it.used).chain(known_containers.flatten());
         Self {
             empty_dirs: names.iter().map(|name| volumes_dir.join(name)).collect(),
-            has_layers,
-            logs: instances().filter(|_| has_layers).filter_map(|it| runtime.locate(&it.id)?.log.clone()).collect(),
+            has_layers: disk.layers,
+            logs: instances().filter(|_| disk.logs).filter_map(|it| runtime.locate(&it.id)?.log.clone()).collect(),
             running: running.collect(),
             known: sum(known),
         }

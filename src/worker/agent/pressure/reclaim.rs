@@ -1,6 +1,6 @@
 //! Disk space without an eviction: the removal of finished containers and of unused images.
 
-use super::readings::Meters;
+use super::readings::{Contents, Meters};
 use crate::context::Context;
 use crate::images::cleanup;
 use base::Stopping;
@@ -19,7 +19,7 @@ const PASS_LIFE: Duration = Duration::from_secs(10);
 /// The deadline of such a pass, for which evictions wait.
 const PASS_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Frees space on the disk of the container engine.
+/// Frees space on the disks of the container engine.
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
     wanted: Notify,
@@ -55,25 +55,25 @@ impl Reclaimer {
             if is_wanted && !self.is_exhausted() {
                 let pass = async {
                     remove_finished_containers(&context).await;
-                    cleanup::remove_unused(&context, started, || is_short(&context, &meters)).await;
+                    cleanup::remove_unused(&context, started, || is_short(&context, &meters, |disk| disk.layers)).await;
                 };
                 if tokio::time::timeout(PASS_DEADLINE, Box::pin(pass)).await.is_err() {
                     tracing::warn!("timed out removing containers and images to free disk space");
                 }
                 // After a pass that has ended the shortage, the next one may find more.
-                self.passed.send_replace(is_short(&context, &meters).then(Instant::now));
+                self.passed.send_replace(is_short(&context, &meters, Contents::is_reclaimable).then(Instant::now));
                 continue;
             }
-            let is_used = |percent: u8| meters.engine_disk().is_some_and(|disk| cleanup::is_used(&disk, percent));
+            let is_used = |percent: u8| meters.image_disk().is_some_and(|disk| cleanup::is_used(&disk, percent));
             let is_due = is_used(options.high_percent);
             Box::pin(cleanup::remove_unused(&context, started, || is_due && is_used(options.low_percent))).await;
         }
     }
 }
 
-/// Whether the engine's disk has less free than any of its thresholds and `minReclaim` ask for.
-fn is_short(context: &Context, meters: &Meters) -> bool {
-    meters.read(None).iter().filter(|reading| meters.covers_engine(reading.source.signal)).any(|reading| {
+/// Whether a disk whose contents match has less free than any of its thresholds and `minReclaim` ask for.
+fn is_short(context: &Context, meters: &Meters, matches: fn(Contents) -> bool) -> bool {
+    meters.read(None).iter().filter(|reading| matches(meters.contents(reading.source))).any(|reading| {
         let thresholds = context.options.eviction.thresholds(reading.source.signal, reading.capacity);
         let highest = thresholds.soft.map_or(thresholds.hard, |(soft, _)| soft.max(thresholds.hard));
         reading.available < highest.saturating_add(thresholds.min_reclaim)

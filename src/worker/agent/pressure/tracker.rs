@@ -31,8 +31,18 @@ const URGENT_SECONDS: u64 = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub signal: Signal,
-    /// Whether it is the limit of the pods' cgroup, and not the machine.
-    pub of_pods: bool,
+    pub scope: Scope,
+}
+
+/// Tells the readings of one signal apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    /// The machine, or the disk that the signal is named after.
+    Machine,
+    /// The limit of the pods' cgroup.
+    Pods,
+    /// The engine's disk for logs, where images are on another one.
+    Logs,
 }
 
 /// One measurement.
@@ -165,16 +175,19 @@ fn interval(reading: &Reading, threshold: u64) -> Duration {
 
 /// The message of a condition.
 fn describe(reading: &Reading, threshold: u64) -> String {
-    let Source { signal, of_pods } = reading.source;
+    let Source { signal, scope } = reading.source;
     let [available, capacity, threshold] = [reading.available, reading.capacity, threshold].map(|it| signal.format(it));
     let (place, remedy) = match signal {
         Signal::Memory | Signal::Pids => {
-            let place = if of_pods { "for all pods together" } else { "on the machine" };
+            let place = if scope == Scope::Pods { "for all pods together" } else { "on the machine" };
             (place, "see the evicted pods and `kubectl top pods -A`")
         }
         Signal::NodeFs | Signal::NodeFsInodes => ("on the disk of the data directory", "delete pods or files"),
+        Signal::ImageFs | Signal::ImageFsInodes if scope == Scope::Logs => {
+            ("on the disk of Docker's data-root", "see `docker system df`, and delete pods or Docker volumes")
+        }
         Signal::ImageFs | Signal::ImageFsInodes => {
-            ("on the disk of the container engine", "see `docker system df`, and delete pods or images")
+            ("on the disk of the container engine's images", "see `docker system df`, and delete pods or images")
         }
     };
     format!("{} fell to {available} of {capacity} {place} (threshold {threshold}): {remedy}", signal.name())
@@ -186,7 +199,7 @@ mod tests {
     use crate::pressure::thresholds::Amount;
 
     fn reading(signal: Signal, available: u64) -> Reading {
-        Reading { source: Source { signal, of_pods: false }, available, capacity: 1000 }
+        Reading { source: Source { signal, scope: Scope::Machine }, available, capacity: 1000 }
     }
 
     /// For each reading, a second apart: `H` or `S` for a shortage, `c` for the condition alone, else `-`.

@@ -161,13 +161,14 @@ impl Victim {
 mod tests {
     use super::*;
     use crate::pod::fixtures;
+    use crate::pressure::tracker::Scope;
     use serde_json::json;
 
     const MI: u64 = 1 << 20;
 
     /// With a threshold of 1000 MiB.
     fn shortage(signal: Signal, available_mib: u64) -> Shortage {
-        let (source, available) = (Source { signal, of_pods: false }, available_mib * MI);
+        let (source, available) = (Source { signal, scope: Scope::Machine }, available_mib * MI);
         Shortage { source, available, threshold: 1000 * MI, is_hard: true, is_urgent: false }
     }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -44,6 +44,8 @@ pub(super) struct Cluster {
     pub masters: Mutex<Vec<String>>,
     /// The interval in the response to a heartbeat.
     pub interval_ms: Mutex<Option<u64>>,
+    /// Whether the response to a heartbeat says that runtime handlers are enforced.
+    pub enforces_handlers: AtomicBool,
     /// Requests for tokens, by path; the n-th is answered with `token-n`.
     pub token_requests: Mutex<Vec<(String, Value)>>,
     /// The specs of token reviews and access reviews. The token `may-X` is that of a user who may get `nodes/X`.
@@ -67,6 +69,7 @@ impl Cluster {
             heartbeats: Mutex::default(),
             masters: Mutex::default(),
             interval_ms: Mutex::default(),
+            enforces_handlers: AtomicBool::new(false),
             token_requests: Mutex::default(),
             reviews: Mutex::default(),
             token_seconds: Mutex::new(3607),
@@ -203,7 +206,9 @@ impl Cluster {
             "POST" if path == "/barque/v1/heartbeat" => {
                 self.heartbeats.lock().unwrap().push(body);
                 let interval = *self.interval_ms.lock().unwrap();
-                reply(200, &json!({"masters": *self.masters.lock().unwrap(), "intervalMs": interval}))
+                let mut answer = json!({"masters": *self.masters.lock().unwrap(), "intervalMs": interval});
+                answer["enforcesRuntimeHandlers"] = json!(self.enforces_handlers.load(Ordering::Relaxed));
+                reply(200, &answer)
             }
             "GET" if path == "/readyz" => reply(200, &json!("ok")),
             "GET" if query.contains("watch=true") => {

@@ -15,6 +15,7 @@ mod nfs;
 mod pressure;
 mod probes;
 mod rollback;
+mod runtime_class;
 mod scrapers;
 mod server;
 mod shutdown;

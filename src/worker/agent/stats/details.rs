@@ -62,7 +62,7 @@ pub(crate) struct ContainerDetails {
 /// Reads the details of a node that is one of `share` on its machine.
 pub(super) fn read(node: String, share: u32, sources: BTreeMap<String, Vec<Arc<Source>>>) -> Details {
     let (memory, parts) = (machine::memory(), u64::from(share.max(1)));
-    let interface = machine::default_interface().filter(|_| parts == 1);
+    let interface = runtime::docker::default_interface().filter(|_| parts == 1);
     let mut devices = BTreeMap::new();
     Details {
         node,

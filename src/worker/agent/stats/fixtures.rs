@@ -35,6 +35,7 @@ impl FakeNode {
                 ipv6: None,
                 namespace: None,
                 host_network: false,
+                handler: runtime::Handler::default(),
                 spec_hash: String::new(),
                 created: None,
             }),

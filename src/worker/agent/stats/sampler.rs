@@ -49,7 +49,8 @@ pub(crate) async fn sample_now(context: &Context) -> Arc<Summary> {
         let pods = collector.pods(&snapshot, &find, &figures, now);
         let node = NodeStats {
             fs: FileSystem::of(&dir).ok(),
-            image_fs: runtime.data_dir().and_then(|dir| FileSystem::of(&dir).ok()),
+            image_fs: runtime.data_dirs().and_then(|dirs| FileSystem::of(&dirs.images).ok()),
+            log_fs: runtime.data_dirs().and_then(|dirs| FileSystem::of(&dirs.logs).ok()),
             process_ids: machine::process_ids(),
             ..collector.node(Machine { cpu_nanos, memory, agent, share }, &pods, now)
         };

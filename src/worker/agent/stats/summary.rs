@@ -29,6 +29,8 @@ pub(crate) struct NodeStats {
     pub fs: Option<FileSystem>,
     /// The file system of images and writable layers.
     pub image_fs: Option<FileSystem>,
+    /// The file system of containers' logs.
+    pub log_fs: Option<FileSystem>,
     pub process_ids: Option<ProcessIds>,
 }
 

@@ -62,13 +62,6 @@ pub fn block_device(number: &str) -> Option<String> {
     Some(format!("/dev/{}", target.file_name()?.to_str()?))
 }
 
-/// The name of the interface that has the default IPv4 route.
-pub fn default_interface() -> Option<String> {
-    let routes = text::read("/proc/net/route")?;
-    let default = routes.lines().find(|line| line.split('\t').nth(1) == Some("00000000"))?;
-    default.split('\t').next().map(str::to_owned)
-}
-
 fn parse_memory(meminfo: &str) -> Option<MachineMemory> {
     let bytes = |key| field(meminfo, key).map(|kibibytes| kibibytes.saturating_mul(1024));
     let (total, available) = (bytes("MemTotal")?, bytes("MemAvailable")?);

@@ -472,3 +472,13 @@ pub async fn cluster_removal_covers_all_nodes_of_only_that_cluster(fixture: &Fix
     );
     assert_fails!(remove_cluster("../up").await, Error::Invalid { .. });
 }
+
+pub async fn sandbox_gets_the_requested_handler_or_is_refused(fixture: &Fixture) {
+    let spec = |handler: &str| crate::SandboxSpec { handler: Some(handler.to_owned()), ..sandbox_spec(handler) };
+    assert!(fixture.runtime.info().await.unwrap().handlers.contains(&"runc".to_owned()));
+    assert_fails!(fixture.runtime.run_sandbox(spec("absent")).await, Error::Invalid { .. });
+    let requested = fixture.runtime.run_sandbox(spec("runc")).await.unwrap().handler;
+    assert!(requested.is_requested && requested.name == "runc", "{requested:?}");
+    let default = fixture.sandbox("web").await.handler;
+    assert!(!default.is_requested && !default.name.is_empty(), "{default:?}");
+}

@@ -52,6 +52,7 @@ contract!(
     exec_with_a_terminal_can_be_resized,
     attach_connects_to_the_main_process,
     events_report_container_lifecycle,
+    sandbox_gets_the_requested_handler_or_is_refused,
     host_port_conflict_is_reported,
     sandbox_with_an_assigned_address_reports_it_and_maps_no_host_ports,
     a_port_of_a_pod_can_be_dialed,

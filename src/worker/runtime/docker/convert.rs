@@ -3,8 +3,8 @@
 use crate::labels::{self, Identity, Labels};
 use crate::limits::{CPU_LIMIT_MIN_NANOS, CPU_PERIOD_MICROS, CPU_SHARES_MIN, LOG_FILE, MEMORY_MIN_BYTES};
 use crate::{
-    Container, ContainerSpec, Error, Exit, IpcNamespace, MountSource, PidNamespace, Propagation, Resources, Result,
-    Sandbox, SandboxSpec, Scope, Seccomp, State,
+    Container, ContainerSpec, Error, Exit, Handler, IpcNamespace, MountSource, PidNamespace, Propagation, Resources,
+    Result, Sandbox, SandboxSpec, Scope, Seccomp, State,
 };
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status,
@@ -39,6 +39,7 @@ pub(super) fn sandbox_body(
     if spec.host_network {
         own.insert(labels::HOST_NETWORK.to_owned(), "true".to_owned());
     }
+    own.extend(spec.handler.clone().map(|handler| (labels::HANDLER.to_owned(), handler)));
     own.extend(spec.address.map(|address| (labels::ADDRESS.to_owned(), address.to_string())));
     own.extend(spec.ipv6.map(|address| (labels::IPV6.to_owned(), address.to_string())));
     let (network, (exposed, bindings)) = match spec.address {
@@ -47,6 +48,7 @@ pub(super) fn sandbox_body(
     };
     let dns = spec.dns.clone().unwrap_or_default();
     let host = HostConfig {
+        runtime: spec.handler.clone(),
         network_mode: Some(network.to_owned()),
         ipc_mode: Some(if spec.host_ipc { "host" } else { "shareable" }.to_owned()),
         port_bindings: some(bindings),
@@ -296,6 +298,10 @@ pub(super) fn item(scope: &Scope, inspected: &ContainerInspectResponse) -> Optio
             namespace: namespace(inspected).filter(|_| !host_network),
             state,
             host_network,
+            handler: Handler {
+                name: inspected.host_config.as_ref().and_then(|host| host.runtime.clone()).unwrap_or_default(),
+                is_requested: own.value(labels::HANDLER).is_some(),
+            },
             spec_hash: identity.spec_hash,
             created,
         }),

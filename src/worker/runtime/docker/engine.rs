@@ -3,10 +3,11 @@
 use super::cgroup_driver::Driver;
 use super::errors;
 use super::features::{self, Detected};
+use super::image_store::image_dir;
 use super::network::ClusterNetwork;
 use super::pods::CachedItem;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
-use crate::{Error, Info, PodsCgroup, PodsLimits, Result, Scope};
+use crate::{DataDirs, Error, Info, PodsCgroup, PodsLimits, Result, Scope};
 use http::HeaderValue;
 use std::collections::HashMap;
 use std::future::Future;
@@ -45,7 +46,7 @@ struct Shared {
     // Held while the image is loaded, so that pods that start together load it once.
     sandbox_image: tokio::sync::Mutex<Option<String>>,
     lowers_oom_score: OnceLock<bool>,
-    root_dir: Mutex<Option<PathBuf>>,
+    dirs: Mutex<Option<DataDirs>>,
     // How the parent cgroup of the pods was set up, once it was.
     pods_cgroup: Mutex<Option<(Driver, PodsLimits, PodsCgroup)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
@@ -101,7 +102,8 @@ impl Docker {
         let connection = self.connection().await?;
         let info = self.system_info().await?;
         let range = self.find_network().await?.map(|network| network.range);
-        *self.shared.root_dir.lock().unwrap_or_else(PoisonError::into_inner) = info.docker_root_dir.map(PathBuf::from);
+        let mut handlers: Vec<String> = info.runtimes.unwrap_or_default().into_keys().collect();
+        handlers.sort();
         let architecture = go_architecture(info.architecture.as_deref().unwrap_or_default());
         let cgroup_version = info.cgroup_version.map(|version| version.to_string().parse().unwrap_or(1));
         Ok(Info {
@@ -116,19 +118,27 @@ impl Docker {
             // Engines that do not report it are older than cgroup v2 support.
             cgroup_version: cgroup_version.unwrap_or(1),
             features: self.detected().await?.features,
+            handlers,
             address_range: range,
         })
     }
 
-    /// The engine's `data-root`, as of the last [`Self::describe`].
-    pub(super) fn root_dir(&self) -> Option<PathBuf> {
-        self.shared.root_dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// The engine's directories, once [`Self::detected`] has succeeded.
+    pub(super) fn dirs(&self) -> MutexGuard<'_, Option<DataDirs>> {
+        self.shared.dirs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the engine supports.
     pub(super) async fn detected(&self) -> Result<Detected> {
         let connection = self.connection().await?;
-        let detect = || async { Ok(features::detect(&self.system_info().await?, connection.api).await) };
+        let detect = || {
+            Box::pin(async {
+                let info = self.system_info().await?;
+                let dirs = data_dirs(&info).await;
+                *self.dirs() = dirs;
+                Ok(features::detect(&info, connection.api).await)
+            })
+        };
         connection.detected.get_or_try_init(detect).await.copied()
     }
 
@@ -243,6 +253,15 @@ impl Docker {
     pub(super) fn cached_network(&self) -> MutexGuard<'_, Option<ClusterNetwork>> {
         self.shared.network.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The directories of the engine with this description.
+async fn data_dirs(info: &bollard::models::SystemInfo) -> Option<DataDirs> {
+    let root = PathBuf::from(info.docker_root_dir.as_ref()?);
+    let socket = info.containerd.as_ref().and_then(|containerd| containerd.address.as_deref()).unwrap_or_default();
+    let (driver, status) =
+        (info.driver.as_deref().unwrap_or_default(), info.driver_status.as_deref().unwrap_or_default());
+    Some(DataDirs { images: image_dir(driver, status, socket).await.unwrap_or_else(|| root.clone()), logs: root })
 }
 
 /// The engine's address: as configured, else from the environment, else the default.

@@ -16,6 +16,8 @@ const API_ANNOTATIONS: (u32, u32) = (1, 43);
 pub(super) struct Detected {
     pub features: Features,
     pub oom_group: OomGroup,
+    /// Whether images are stored in containerd.
+    pub has_containerd_store: bool,
     pub cgroup_driver: Option<cgroup_driver::Driver>,
 }
 
@@ -33,6 +35,7 @@ pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
     Detected {
         features: features(info, swaps.lines().count() > 1),
         oom_group,
+        has_containerd_store: super::image_store::is_containerd(info.driver_status.as_deref().unwrap_or_default()),
         cgroup_driver: cgroup_driver::Driver::of(info),
     }
 }

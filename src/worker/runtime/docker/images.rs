@@ -26,12 +26,18 @@ impl Docker {
         let image = match self.call("inspecting an image", QUERY_DEADLINE, call).await {
             Ok(image) => image,
             Err(Error::ImageMissing { .. } | Error::NotFound { .. }) => return Ok(None),
+            // The containerd store has answered with an empty `RootFS` and no configuration (moby#51566).
+            Err(Error::Engine { status: 0, message, .. }) if message.contains("missing field `Type`") => {
+                return Err(Error::ImageIncomplete { reference: reference.to_owned() });
+            }
             Err(error) => return Err(error),
         };
+        let digests_may_be_local = self.detected().await?.has_containerd_store;
         let config = image.config.unwrap_or_default();
         Ok(Some(Image {
             id: image.id.unwrap_or_default(),
             digests: image.repo_digests.unwrap_or_default(),
+            digests_may_be_local,
             user: ImageUser::parse(config.user.as_deref().unwrap_or_default()),
             entrypoint: config.entrypoint.unwrap_or_default(),
             args: config.cmd.unwrap_or_default(),
@@ -113,8 +119,7 @@ impl Docker {
             Err(error) => return Err(error),
         };
         let tags = image.repo_tags.unwrap_or_default();
-        let is_pulled = |tag: &String| names.iter().any(|name| is_same_name(name, tag));
-        if image.repo_digests.unwrap_or_default().is_empty() || !tags.iter().all(is_pulled) {
+        if !is_only_pulled(&tags, !image.repo_digests.unwrap_or_default().is_empty(), names) {
             return Ok(false);
         }
         let filters = Some(HashMap::from([("ancestor".to_owned(), vec![id.to_owned()])]));
@@ -172,6 +177,13 @@ impl Docker {
         // Unlike the machine's name in the engine's description, this is a Go name already.
         Ok(version.await?.arch.unwrap_or_default())
     }
+}
+
+/// Whether an image that was pulled under `names` has not been taken over by someone else since.
+fn is_only_pulled(tags: &[String], has_digests: bool, names: &[String]) -> bool {
+    // In the classic store a tag without a digest was loaded. In the containerd store an image whose tag has moved has
+    // neither, and one that was pulled by digest lists that as a tag.
+    tags.iter().all(|tag| has_digests && names.iter().any(|name| is_same_name(name, tag)))
 }
 
 /// Whether two references are spellings of one name, as `nginx` and `docker.io/library/nginx:latest`.
@@ -234,6 +246,20 @@ mod tests {
             ("nginx:1@sha256:0", "nginx:1", false),
         ] {
             assert_eq!(is_same_name(pulled, tag), same, "{pulled} {tag}");
+        }
+    }
+
+    #[test]
+    fn image_whose_tag_has_moved_is_removable_but_a_retagged_or_loaded_one_is_not() {
+        for (tags, has_digests, expected) in [
+            ("", false, true),
+            ("", true, true),
+            ("app:1", true, true),
+            ("app:1", false, false),
+            ("app:1 mine:1", true, false),
+        ] {
+            let tags: Vec<String> = tags.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(is_only_pulled(&tags, has_digests, &["app:1".to_owned()]), expected, "{tags:?} {has_digests}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! This file maps each call of [`Runtime`] to its module: `engine` holds the connection and sets deadlines, `convert`
 //! and `errors` convert values and errors (both pure), `pods` manages sandboxes and containers; `network`, `images`,
 //! `features`, `cgroups`, `cgroup_driver`, `pods_cgroup`, `open_files`, `oom`, `streams`, `exec_control`, `followed_log`,
-//! `terminal` and `port_forward` do the rest.
+//! `image_store`, `terminal` and `port_forward` do the rest.
 //!
 //! Any engine from API 1.40 (Docker 19.03) on will do; the version is negotiated. Podman's Docker socket is not tested.
 
@@ -17,6 +17,7 @@ mod exec_control;
 mod fake_engine;
 mod features;
 mod followed_log;
+mod image_store;
 mod images;
 mod metrics;
 mod network;
@@ -31,12 +32,13 @@ mod terminal;
 mod timestamps;
 
 pub use engine::{DEFAULT_SOCKET, Docker};
+pub use image_store::image_dir;
 pub use metrics::show_metrics;
+pub use network::default_interface;
 #[cfg(test)]
 pub(crate) use network::link_mtu;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,8 +91,8 @@ impl Runtime for Docker {
         self.cache().get(id)?.location.clone()
     }
 
-    fn data_dir(&self) -> Option<PathBuf> {
-        self.root_dir()
+    fn data_dirs(&self) -> Option<crate::DataDirs> {
+        self.dirs().clone()
     }
 
     fn run_sandbox(&self, spec: SandboxSpec) -> Answer<'_, Sandbox> {

@@ -170,8 +170,12 @@ fn network_name(cluster: &str) -> String {
 /// The longest packet of the link over which this machine reaches others, in bytes; `None` where it has no default
 /// route.
 pub(crate) fn link_mtu() -> Option<u32> {
-    let routes = std::fs::read_to_string(ROUTES).ok()?;
-    std::fs::read_to_string(format!("{LINKS}/{}/mtu", default_link(&routes)?)).ok()?.trim().parse().ok()
+    std::fs::read_to_string(format!("{LINKS}/{}/mtu", default_interface()?)).ok()?.trim().parse().ok()
+}
+
+/// The interface of this machine's default IPv4 route.
+pub fn default_interface() -> Option<String> {
+    default_link(&std::fs::read_to_string(ROUTES).ok()?).map(str::to_owned)
 }
 
 /// The link of the default route, of several that of the lowest metric.

@@ -4,9 +4,7 @@
 //! limit, so an engine without CAP_SYS_RESOURCE can grant it, and `default-ulimits` keeps working.
 
 use super::cgroups::main_process;
-use super::engine::Docker;
-use crate::Result;
-use bollard::models::ResourcesUlimits;
+use bollard::models::{ContainerInspectResponse, ResourcesUlimits};
 
 /// systemd's soft limit, which containers inherit since Docker 29. Too low for most servers.
 const SOFT_DEFAULT: i64 = 1024;
@@ -16,14 +14,11 @@ const LIMIT_MAX: i64 = 1 << 20;
 /// by the limit run out of memory with that.
 const INFINITE: i64 = 1 << 29;
 
-impl Docker {
-    /// The `nofile` limit for a container in this sandbox; `None` for the engine's default.
-    pub(super) async fn open_files_limit(&self, sandbox: &str) -> Result<Option<ResourcesUlimits>> {
-        let Some((process, _)) = main_process(&self.inspect(sandbox).await?).await else { return Ok(None) };
-        let limits = tokio::fs::read_to_string(process.join("limits")).await.unwrap_or_default();
-        let name = Some("nofile".to_owned());
-        Ok(choose(&limits).map(|limit| ResourcesUlimits { name, soft: Some(limit), hard: Some(limit) }))
-    }
+/// The `nofile` limit for a container in this sandbox; `None` for the engine's default.
+pub(super) async fn limit(sandbox: &ContainerInspectResponse) -> Option<ResourcesUlimits> {
+    let (process, _) = main_process(sandbox).await?;
+    let limit = choose(&tokio::fs::read_to_string(process.join("limits")).await.ok()?)?;
+    Some(ResourcesUlimits { name: Some("nofile".to_owned()), soft: Some(limit), hard: Some(limit) })
 }
 
 /// The limit to use instead of the one in this `/proc/PID/limits`, if that is unsuitable.

@@ -3,8 +3,8 @@
 use super::cgroups::{self, OomGroup};
 use super::convert::{self, Item, label_filter};
 use super::engine::Docker;
-use super::errors;
-use crate::labels::{CLUSTER, Labels, NODE, POD_UID, SANDBOX_ID};
+use super::{errors, image_store, open_files};
+use crate::labels::{CLUSTER, HANDLER, Labels, NODE, POD_UID, SANDBOX_ID};
 use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
@@ -146,6 +146,14 @@ impl Docker {
                 cgroups::set_oom_group(&cgroup).await;
             }
         }
+        if detected.has_containerd_store
+            && matches!(item, Item::Sandbox(_))
+            && let Some((process, _)) = cgroups::main_process(&inspected).await
+            && let Some(images) = image_store::dir_of_process(&process).await
+            && let Some(dirs) = self.dirs().as_mut()
+        {
+            dirs.images = images;
+        }
         let mut oom_exit = None;
         if let Item::Container(Container { id, state: State::Exited(exit), .. }) = &mut item {
             let known = self.cache().get(id).and_then(|cached| cached.oom_exit.clone());
@@ -220,7 +228,9 @@ impl Docker {
         }
         let (name, mut body) = convert::container_body(&self.scope, &spec)?;
         let host = body.host_config.get_or_insert_default();
-        host.ulimits = self.open_files_limit(&spec.sandbox_id).await?.map(|limit| vec![limit]);
+        let sandbox = Box::new(self.inspect(&spec.sandbox_id).await?);
+        host.ulimits = open_files::limit(&sandbox).await.map(|limit| vec![limit]);
+        host.runtime = sandbox.config.and_then(|config| config.labels?.remove(HANDLER));
         host.annotations =
             self.detected().await?.oom_group.annotations(spec.security.privileged, host.memory.is_some());
         self.create_named(name, body).await

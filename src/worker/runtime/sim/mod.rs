@@ -248,6 +248,7 @@ impl Runtime for Sim {
                 architecture: if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }.to_owned(),
                 cgroup_version: 0,
                 features: crate::Features::default(),
+                handlers: vec![record::HANDLER.to_owned()],
                 address_range: Some(format!("{first}/{RANGE_PREFIX}")),
             })
         })
@@ -293,7 +294,7 @@ impl Runtime for Sim {
         None
     }
 
-    fn data_dir(&self) -> Option<std::path::PathBuf> {
+    fn data_dirs(&self) -> Option<crate::DataDirs> {
         None
     }
 

@@ -3,7 +3,7 @@
 use super::Shared;
 use super::exits::sleep;
 use super::program::OnTerm;
-use super::record::{ContainerRecord, Record, SandboxRecord};
+use super::record::{ContainerRecord, HANDLER, Record, SandboxRecord};
 use crate::labels::Identity;
 use crate::{
     Change, ContainerSpec, Error, Exit, Listing, PidNamespace, PodRef, Resources, Result, Sandbox, SandboxSpec, State,
@@ -40,6 +40,9 @@ impl Shared {
         let record = {
             let mut inner = self.reach()?;
             spec.check()?;
+            if let Some(handler) = spec.handler.as_ref().filter(|handler| *handler != HANDLER) {
+                return Err(Error::invalid(format!("unknown runtime handler {handler:?}")));
+            }
             if spec.address.is_some() {
                 spec.ports.clear();
             }

@@ -46,6 +46,9 @@ impl Record {
     }
 }
 
+/// The only runtime handler of the simulation.
+pub const HANDLER: &str = "runc";
+
 impl SandboxRecord {
     pub fn state(&self) -> State {
         match &self.ended {
@@ -64,6 +67,7 @@ impl SandboxRecord {
             ipv6: self.spec.ipv6.filter(|_| state.is_running()),
             namespace: None,
             state,
+            handler: crate::Handler { name: HANDLER.to_owned(), is_requested: self.spec.handler.is_some() },
             host_network: self.spec.host_network,
             spec_hash: self.spec.spec_hash.clone(),
             created: Some(self.created),

@@ -113,9 +113,6 @@ impl Walk<'_> {
             }
             ("HTTPGetAction", "protocol") => (is_set && *value != "HTTP1", "not supported by Barque: HTTP/1.1 is used"),
             ("GRPCAction", "mode") => (*value == "TLS", "not supported by Barque: the probe does not use TLS"),
-            ("PodSpec", "runtimeClassName") => {
-                (is_set, "Barque ignores the handler of the class: containers use the engine's default runtime")
-            }
             ("PodSpec", "resources") => (
                 value["limits"].is_object() && long_running(object) > 1,
                 "Barque applies the pod's limits to each container, not to their sum",

@@ -18,6 +18,7 @@ const IMPLEMENTED: &[(&str, &str, &str)] = &[
     ("agent", "PodSpec", "terminationGracePeriodSeconds dnsPolicy dnsConfig hostAliases enableServiceLinks os"),
     ("agent", "PodSpec", "hostname hostnameOverride subdomain setHostnameAsFQDN serviceAccountName imagePullSecrets"),
     ("agent", "PodSpec", "hostNetwork hostPID hostIPC shareProcessNamespace securityContext readinessGates"),
+    ("agent", "PodSpec", "runtimeClassName"),
     ("scheduler", "PodSpec", "nodeName schedulerName schedulingGates priority affinity topologySpreadConstraints"),
     ("scheduler", "PodSpec", "preemptionPolicy"),
     ("placement", "PodSpec", "nodeSelector tolerations overhead"),
@@ -145,7 +146,7 @@ fn refused() -> Vec<(&'static str, Value)> {
 
 /// Fields without any implementation: a message, and its fields. Every value gets a warning.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("PodSpec", "resourceClaims schedulingGroup evictionResponders runtimeClassName"),
+    ("PodSpec", "resourceClaims schedulingGroup evictionResponders"),
     ("PodSecurityContext", "seLinuxOptions seLinuxChangePolicy windowsOptions"),
     ("SecurityContext", "seLinuxOptions windowsOptions"),
     ("Container", "restartPolicyRules"),

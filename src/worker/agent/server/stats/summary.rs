@@ -99,7 +99,7 @@ impl Encoder<'_> {
             "memory": container.memory.map(memory),
             "swap": details.and_then(|details| details.swap).map(|bytes| self.swap(bytes)),
             "rootfs": container.rootfs.map(|used| self.fs(used, self.summary.node.image_fs)),
-            "logs": container.logs.map(|used| self.fs(used, self.summary.node.image_fs)),
+            "logs": container.logs.map(|used| self.fs(used, self.summary.node.log_fs)),
         })
     }
 
