@@ -24,13 +24,15 @@ NODES ?= 3
 NEXTEST := tests/tools/isolated.sh cargo nextest run --locked --config-file tests/nextest.toml
 # The programs of earlier releases are not part of a checkout. Without them their tests are reported as skipped, not as passed.
 RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/))
+# These need the engine of `make test-docker`.
+RUNNABLE += and not test(/^containers::private_engine::/)
 ifdef BARQUE_RELEASED
 override BARQUE_RELEASED := $(abspath $(BARQUE_RELEASED))
 export BARQUE_RELEASED
 endif
 
 .PHONY: up down env build images reference test lint check stress fuzz simulate chaos bench differential
-.PHONY: package test-package test-machines fields
+.PHONY: package test-docker test-package test-machines fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
 
@@ -94,6 +96,7 @@ phase-build:
 
 phase-tests:
 	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
+	@echo 'Skipping the tests that need an engine of their own: make test-docker runs them.'
 	$(NEXTEST) --workspace -E '$(RUNNABLE)'; status=$$?; mv target/nextest/default/junit.xml $(BARQUE_BUILD)/; exit $$status
 
 # Some tests: FILTER=name selects by a part of the name, CRATE=objects by crate or by test program (api, cluster, docker).
@@ -154,6 +157,14 @@ differential-kubelet: tools-build tools-kubernetes tools-nextest
 	PATH="$(CLIENTS)/kubernetes/bin:$$PATH" tests/kubelet/kubernetes.sh $(CLIENTS)/kubernetes/bin $(CLIENTS)/kubernetes/images.tar \
 		python3 -B tests/kubelet/run.py kubernetes '$(SCENARIOS)' $(if $(RECORD),--record)
 	CI=true SCENARIOS='$(SCENARIOS)' $(IN_TREE) $(NEXTEST) --workspace --test docker --no-capture kubelet::
+
+# Debian testing's Docker with both image stores, as root: the runtime's contract, node pressure, images, runtime handlers and a log
+# collector. STORES=containerd and FILTER=name select.
+ON_PRIVATE_DOCKER := (package(runtime) & test(/^contract::(on_docker|real)::/)) | test(/^containers::(pressure|private_engine)::/)
+test-docker: tools-build tools-nextest tools-test-docker
+	CI=true $(IN_TREE) sh -c 'make phase-build && cargo fetch --locked || exit; for store in $(or $(STORES),classic containerd); do \
+		tests/tools/private_docker.sh $$store $(NEXTEST) --offline --workspace --test-threads 1 -E "$(ON_PRIVATE_DOCKER)" $(FILTER) || failed=1; \
+		done; exit $${failed:-0}'
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque

@@ -17,6 +17,9 @@ pub const POSTGRES_IMAGE: &str = "barque-test/postgres:1";
 /// conda-forge's Traefik, in the version that `barque ingress enable` pins.
 pub const TRAEFIK_IMAGE: &str = "barque-test/traefik:3.7.1";
 
+/// Debian's syslog-ng with its Kubernetes source.
+pub const SYSLOG_NG_IMAGE: &str = "barque-test/syslog-ng:1";
+
 /// Loads [`IMAGE`] unless the engine has it.
 ///
 /// # Errors
@@ -47,6 +50,14 @@ pub fn ensure_postgres_image() -> Result<(), Error> {
 /// As [`ensure_image`].
 pub fn ensure_traefik_image() -> Result<(), Error> {
     ensure("traefik")
+}
+
+/// Loads [`SYSLOG_NG_IMAGE`] unless the engine has it.
+///
+/// # Errors
+/// As [`ensure_image`].
+pub fn ensure_syslog_ng_image() -> Result<(), Error> {
+    ensure("syslog-ng")
 }
 
 fn ensure(name: &str) -> Result<(), Error> {

@@ -26,8 +26,8 @@ pub use cluster::{Cluster, Master, Node, Shape, engine_answers, kubectl_binary, 
 pub use error::{Error, Finding};
 pub use fixture::{Timers, settle, settle_blocking};
 pub use image::{
-    IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, TRAEFIK_IMAGE, ensure_image, ensure_nginx_image, ensure_postgres_image,
-    ensure_traefik_image,
+    IMAGE, NGINX_IMAGE, POSTGRES_IMAGE, SYSLOG_NG_IMAGE, TRAEFIK_IMAGE, ensure_image, ensure_nginx_image,
+    ensure_postgres_image, ensure_syslog_ng_image, ensure_traefik_image,
 };
 pub use probe::{Probe, Written};
 pub use testkit::precondition::fetched_client;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -25,6 +25,23 @@ const SILENCE: Duration = Duration::from_secs(30);
 pub struct Repository {
     /// The content type and the body of each path.
     content: HashMap<String, (&'static str, Body)>,
+    latest: Latest,
+}
+
+/// The moving tag `latest` of a repository.
+#[derive(Debug, Clone, Default)]
+pub struct Latest(Arc<Mutex<String>>);
+
+impl Latest {
+    /// Makes it an alias of another tag.
+    pub fn move_to(&self, tag: &str) {
+        tag.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    fn resolve(&self, path: &str) -> String {
+        let tag = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        path.strip_suffix("/latest").map_or_else(|| path.to_owned(), |manifests| format!("{manifests}/{tag}"))
+    }
 }
 
 #[derive(Debug)]
@@ -51,6 +68,11 @@ impl Repository {
         let name = digest(tag.as_bytes());
         let layer = self.blob(LAYER, &name, Body::Zeros(mib, pause));
         self.manifest(tag, &json!({"os": "linux", "rootfs": {"type": "layers", "diff_ids": [name]}}), vec![layer]);
+    }
+
+    /// The tag `latest`, which can be moved while the repository is served.
+    pub fn latest(&self) -> Latest {
+        self.latest.clone()
     }
 
     fn blob(&mut self, media_type: &str, digest: &str, body: Body) -> Value {
@@ -91,10 +113,12 @@ impl Repository {
     /// Answers the requests of one connection.
     fn answer(&self, mut stream: &TcpStream, authorization: Option<&str>) -> io::Result<()> {
         stream.set_read_timeout(Some(SILENCE))?;
-        // Docker tries TLS first, whose first byte is this.
+        // Docker tries TLS first, whose first byte is this. Its containerd store falls back only after an answer in HTTP.
         let mut first = [0];
-        if stream.peek(&mut first)? == 0 || first == [0x16] {
-            return Ok(());
+        if stream.peek(&mut first)? == 1 && first == [0x16] {
+            stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")?;
+            // Closing with unread data would reset the connection.
+            return io::copy(&mut stream, &mut io::sink()).map(drop);
         }
         let error = |code: &str, message: &str| {
             (JSON, Body::Bytes(json!({"errors": [{"code": code, "message": message}]}).to_string().into_bytes()))
@@ -109,7 +133,7 @@ impl Repository {
             let given = headers.find(|(name, _)| name.eq_ignore_ascii_case("authorization")).map(|(_, value)| value);
             let mut parts = request.split(' ');
             let (method, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-            let (status, (kind, body)) = match self.content.get(path) {
+            let (status, (kind, body)) = match self.content.get(&self.latest.resolve(path)) {
                 _ if authorization.is_some() && given != authorization => ("401 Unauthorized", &refusal),
                 Some(found) => ("200 OK", found),
                 None => ("404 Not Found", &absence),

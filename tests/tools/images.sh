@@ -5,6 +5,7 @@
 #   images.sh nginx      barque-test/nginx:1: serves /var/www/html on port 80
 #   images.sh postgres   barque-test/postgres:1: runs as user 999
 #   images.sh traefik    barque-test/traefik:3.7.1: conda-forge's Traefik
+#   images.sh syslog-ng  barque-test/syslog-ng:1: a log collector, after `install.sh test-docker`
 set -euo pipefail
 umask 022
 
@@ -74,6 +75,13 @@ build_postgres() {
   instructions=("ENV PATH=/${versions[-1]}:/usr/bin" 'USER 999:999')
 }
 
+build_syslog-ng() {
+  mkdir -p tmp var/lib/syslog-ng
+  unpack syslog-ng
+  excluded=(./usr/share/doc ./usr/share/man ./usr/share/locale gconv)
+  instructions=('ENTRYPOINT ["/usr/sbin/syslog-ng", "--foreground", "--stderr", "--no-caps"]')
+}
+
 build_traefik() {
   local program=$CLIENTS/traefik-$TRAEFIK_VERSION/bin/traefik loader
   [ -f "$program" ] || fail "failed to find $program: run 'tests/tools/install.sh test' to download it"
@@ -86,7 +94,7 @@ build_traefik() {
   instructions=('ENTRYPOINT ["/traefik"]')
 }
 
-[ $# -gt 0 ] || fail "usage: images.sh busybox|nginx|postgres|traefik..."
+[ $# -gt 0 ] || fail "usage: images.sh busybox|nginx|postgres|syslog-ng|traefik..."
 docker version >/dev/null || fail "failed to reach the Docker engine: run 'tests/tools/install.sh engine'"
 # Tests call this side by side, and a second import would move the tag.
 exec 8<"$0"
@@ -96,9 +104,9 @@ trap 'rm -rf "$work"' EXIT
 for name; do
   case "$name" in
     busybox) image=barque-test/busybox:2 ;;
-    nginx | postgres) image=barque-test/$name:1 ;;
+    nginx | postgres | syslog-ng) image=barque-test/$name:1 ;;
     traefik) image=barque-test/traefik:$TRAEFIK_VERSION ;;
-    *) fail "unknown image $name: use busybox, nginx, postgres or traefik" ;;
+    *) fail "unknown image $name: use busybox, nginx, postgres, syslog-ng or traefik" ;;
   esac
   if docker image inspect "$image" >/dev/null 2>&1; then continue; fi
   excluded=() instructions=()

@@ -10,6 +10,7 @@
 #   install.sh bench    etcd and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
+#   install.sh test-docker  Debian testing's Docker, unpacked, and a log collector
 #   install.sh test-machines  what builds and runs Debian machines
 set -euo pipefail
 
@@ -214,21 +215,39 @@ download_postgres() {
 }
 
 # From Debian 13, whatever runs here: older ones are built without the discovery of Kubernetes.
-download_prometheus() { unpack_from_debian_13 prometheus; }
-download_promtool() { unpack_from_debian_13 promtool; }
+download_prometheus() { unpack_from_debian trixie prometheus; }
+download_promtool() { unpack_from_debian trixie promtool; }
 
-unpack_from_debian_13() { # PACKAGE
+# The engine that tests/tools/private_docker.sh runs.
+download_docker() { unpack_from_debian testing docker.io containerd runc tini-static libc6; }
+
+# A log collector with a Kubernetes source, and all that it depends on but the large client for AWS.
+download_syslog_ng() {
+  apt_for_suite testing install --download-only -y --no-install-recommends syslog-ng-mod-python syslog-ng-scl >/dev/null &&
+    mv apt/*.deb . && rm -rf apt python3-boto*.deb
+}
+
+unpack_from_debian() { # SUITE PACKAGE...
+  local package
+  apt_for_suite "$1" download "${@:2}" || return 1
+  for package in *.deb; do dpkg-deb -x "$package" . || return 1; done
+  rm -r apt ./*.deb
+}
+
+# Runs apt-get as on a machine of this suite that has nothing installed. Its files are in ./apt.
+apt_for_suite() { # SUITE ARGUMENT...
   local keys=/usr/share/keyrings/debian-archive-keyring.gpg options mirror
   mirror=$("$HERE/debian_mirror.sh") || return 1
-  mkdir -p apt/lists/partial
-  echo "deb [signed-by=$keys] $mirror trixie main" >apt/sources
+  mkdir -p apt/lists/partial apt/partial
+  touch apt/status
+  echo "deb [signed-by=$keys] $mirror $1 main" >apt/sources
   options=(
     -o Dir::Etc::sourcelist="$PWD/apt/sources" -o Dir::Etc::sourceparts=- -o Dir::State::lists="$PWD/apt/lists"
+    -o Dir::State::status="$PWD/apt/status" -o Dir::Cache::archives="$PWD/apt"
     -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= -o APT::Sandbox::User=root
     -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
   )
-  apt-get "${options[@]}" update -qq && apt-get "${options[@]}" download -qq "$1" &&
-    dpkg-deb -x "$1"_*.deb . && rm -r apt "$1"_*.deb
+  apt-get "${options[@]}" update -qq && apt-get "${options[@]}" -qq "${@:2}"
 }
 
 download() { # PACKAGE...
@@ -333,6 +352,16 @@ test_tools() {
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
 }
 
+private_docker_tools() {
+  local package
+  for package in busybox-static debian-archive-keyring e2fsprogs iproute2 iptables nftables; do need_package "$package"; done
+  # For its client.
+  command -v docker >/dev/null || install docker.io
+  fetch_clients
+  fetch_packages docker download_docker
+  fetch_packages syslog-ng download_syslog_ng
+}
+
 # QEMU, Docker and kubectl are part of the machines' own root.
 machine_tools() {
   local package
@@ -353,6 +382,7 @@ case "${1:-}" in
   kubernetes) kubernetes_tools ;;
   package) need_package dpkg-dev ;;
   test-package) start_engine; need_package debootstrap ;;
+  test-docker) private_docker_tools ;;
   test-machines) machine_tools ;;
-  *) say "usage: install.sh build|up|engine|images|lint|nextest|test|bench|kubernetes|package|test-package|test-machines"; exit 2 ;;
+  *) say "usage: install.sh build|up|engine|images|lint|nextest|test|bench|kubernetes|package|test-package|test-docker|test-machines"; exit 2 ;;
 esac

@@ -5,6 +5,7 @@ mod commands;
 mod failover;
 mod preemption;
 mod pressure;
+mod private_engine;
 mod private_images;
 mod shutdown;
 mod top;

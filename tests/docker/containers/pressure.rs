@@ -24,7 +24,7 @@ const HOGS: [(&str, &str, &str); 5] = [
     ("files", "cd /data; busybox seq 6000 | busybox xargs busybox touch", "inodes"),
 ];
 
-fn docker(arguments: &[&str]) -> Result<String, Error> {
+pub(super) fn docker(arguments: &[&str]) -> Result<String, Error> {
     run(Command::new("docker").args(arguments))
 }
 
@@ -55,16 +55,21 @@ impl Drop for Images {
     }
 }
 
-fn is_present(image: &str) -> bool {
-    !docker(&["image", "ls", "--quiet", image]).expect("the engine answers").is_empty()
+/// The ids of the images that a name or a flag selects. The containerd store fails to list while it removes one.
+pub(super) fn image_ids(selection: &str) -> String {
+    testkit::until("a list of images", || docker(&["image", "ls", "--quiet", "--no-trunc", selection]))
 }
 
-fn checked<T>(node: &SmallNode, outcome: Result<T, Error>) -> T {
+fn is_present(image: &str) -> bool {
+    !image_ids(image).is_empty()
+}
+
+pub(super) fn checked<T>(node: &SmallNode, outcome: Result<T, Error>) -> T {
     outcome.unwrap_or_else(|error| fail(&node.cluster, &error))
 }
 
 /// Waits until a pod is evicted with these words, and returns whether that counts as a disruption.
-fn evicted(node: &SmallNode, name: &str, words: &str) -> bool {
+pub(super) fn evicted(node: &SmallNode, name: &str, words: &str) -> bool {
     let status = checked(node, node.wait_for_phase(name, "Failed"));
     let message = status["message"].as_str().unwrap_or_default();
     assert!(status["reason"] == "Evicted" && message.contains(words), "{name}: {status:#}");
