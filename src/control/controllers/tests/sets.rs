@@ -249,3 +249,31 @@ async fn a_cron_job_creates_jobs_and_updates_its_status() {
     world.until("all gone", |world| jobs(world).is_empty() && world.list("pods", "default").is_empty()).await;
     world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn stateful_set_reports_a_taken_pod_name_and_creates_the_pod_once_it_is_free() {
+    let world = started(&["n1"]).await;
+    let (key, pod) = (world.create(set("StatefulSet", "a", json!({}))), Key::new("pods", "default", "s-0"));
+    world.reports(&key, json!({"readyReplicas": 1})).await;
+    world.edit(&pod, |value| value["metadata"]["labels"]["app"] = json!("debug"));
+    world.reports(&key, json!({"replicas": 0})).await;
+    let is_reported = |event: &Value| event["message"].as_str().unwrap().contains("\"s-0\" already exists");
+    world.until("an event says why", |world| world.list("events", "default").iter().any(is_reported)).await;
+    world.delete(&pod, Propagation::Background);
+    world.reports(&key, json!({"readyReplicas": 1})).await;
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn revision_in_use_counts_against_the_history_limit_of_a_daemon_set() {
+    let world = started(&["n1"]).await;
+    let spec = json!({"revisionHistoryLimit": 1, "updateStrategy": {"type": "OnDelete"}});
+    let key = world.create(set("DaemonSet", "a", spec));
+    world.reports(&key, json!({"numberReady": 1})).await;
+    for (image, generation) in [("b", 2), ("c", 3)] {
+        world.set_image(&key, image);
+        world.reports(&key, json!({"observedGeneration": generation})).await;
+    }
+    world.until("b is deleted", |world| world.list("controllerrevisions.apps", "default").len() == 2).await;
+    world.stop().await;
+}

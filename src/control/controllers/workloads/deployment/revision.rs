@@ -125,6 +125,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn long_name_is_cut_so_that_the_hash_fits() {
+        let wanted = Deployment { name: "w".repeat(NAME_MAX), ..Deployment::default() };
+        assert_eq!(set_name(&wanted, "hash"), format!("{}-hash", "w".repeat(248)));
+    }
+
+    #[test]
     fn templates_are_compared_without_the_hash_label() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {}});
         let labelled = json!({"metadata": {"labels": {"a": "b", HASH_LABEL: "x"}}, "spec": {}});
