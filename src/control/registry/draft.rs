@@ -10,7 +10,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use objects::lifecycle::{self, DeleteOptions, Deletion};
 use objects::managed_fields::{self, ManagedFields, Manager};
-use objects::{Key, Kind, Object, Status, canonical, kind, time};
+use objects::{Key, Kind, Object, canonical, kind, time};
 use serde_json::Value;
 use state::{Change, Committed, Precondition, State, Stored};
 use store::FencedStore;
@@ -21,30 +21,7 @@ use crate::control_plane::{ControlPlane, validates};
 use crate::custom_resources::crd;
 use crate::object::refuse_invalid;
 use crate::replicas::Replica;
-use crate::{Registry, Target, create, managers, service_account};
-
-/// Why an object cannot be written.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The store refused a write or could not do it.
-    #[error(transparent)]
-    Store(#[from] store::Error),
-    /// A stored object cannot be decoded.
-    #[error(transparent)]
-    Object(#[from] objects::Error),
-    /// The object is invalid, or admission refused it.
-    #[error("{}", .0.message)]
-    Refused(Box<Status>),
-    /// The kind of a stored object is not known.
-    #[error("objects of the resource {0} are not served")]
-    Unserved(String),
-}
-
-impl From<Status> for Error {
-    fn from(status: Status) -> Self {
-        Self::Refused(Box::new(status))
-    }
-}
+use crate::{Error, Registry, Target, create, managers, service_account};
 
 /// A transaction in preparation.
 #[derive(Debug, Default)]

@@ -41,6 +41,7 @@ mod service_account;
 mod target;
 mod transaction;
 mod update;
+mod write_error;
 mod writer;
 
 #[cfg(test)]
@@ -62,7 +63,7 @@ pub use api_address::api_address;
 pub use attempts::{Attempts, contended};
 pub use create::create;
 pub use delete::{Deleted, delete, delete_with};
-pub use draft::{Draft, Error, kind_of, value_of};
+pub use draft::{Draft, kind_of, value_of};
 pub use extensions::{ExtensionServers, Unreachable};
 pub use object::{forget_revision, now, parse_revision, revision_in};
 pub use options::{FieldValidation, WriteOptions};
@@ -70,6 +71,7 @@ pub use pod_ranges::{network, range_holder};
 pub use target::Target;
 pub use transaction::SideChanges;
 pub use update::{Replacement, Written, read, read_local, replace, store_change};
+pub use write_error::Error;
 pub use writer::Writer;
 
 /// Limits of writes, and the ranges of what is allocated.
