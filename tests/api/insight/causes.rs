@@ -165,7 +165,7 @@ fn why_explains_jobs_over_quota_unbound_claims_and_blocked_deletions() {
     site.apply_text(include_str!("without_events.yaml"));
     let stage = Stage { blind: site.user("blind", "--role without-events"), site };
     let site = &stage.site;
-    let hard = json!({"spec": {"hard": {"count/pods": "1", "count/jobs.batch": "1"}}});
+    let hard = json!({"spec": {"hard": {"count/pods": "1", "count/jobs.batch": "1", "count/replicasets.apps": "0"}}});
     site.apply(&[object("Namespace", "quota", &json!({})), object("ResourceQuota", "quota/one", &hard)]);
     let uid = site.kubectl("create configmap owner -o jsonpath={.metadata.uid}");
     site.cluster.settle().expect("idle controllers");
@@ -176,6 +176,7 @@ fn why_explains_jobs_over_quota_unbound_claims_and_blocked_deletions() {
     let nightly = json!({"spec": {"schedule": "0 0 * * *", "jobTemplate": {"spec": job["spec"]}}});
     site.apply(&[
         job,
+        plain("Deployment", "quota/web"),
         object("CronJob", "quota/nightly", &nightly),
         object("ConfigMap", "dependent", &held),
         claim("unmatched", &json!({"storageClassName": ""})),
@@ -193,6 +194,7 @@ fn why_explains_jobs_over_quota_unbound_claims_and_blocked_deletions() {
     set_status(site.kubectl("-n quota get pods -o name").trim(), json!({"phase": "Succeeded"}));
     set_status("cronjob/nightly", json!({"lastScheduleTime": "2026-01-01T00:00:00Z"}));
     stage.shows("cronjob/nightly", "The Jobs of CronJob quota/nightly are refused: exceeded quota: one");
+    stage.shows("deployment/web", "The ReplicaSet of Deployment quota/web is refused: exceeded quota: one");
     stage.expect(&[
         ("job/twice", "ResourceQuota quota/one is used up"),
         ("configmap/owner", "The finalizer example.com/backup blocks the deletion of ConfigMap default/dependent"),

@@ -88,14 +88,20 @@ fn deployment<'a>(view: &Inspector<'a>, workload: &Workload, name: &ObjectRef) -
     if let Some(refusal) = refusal.filter(|_| !view.may_list("replicasets.apps", &name.namespace)) {
         return admission::refusal(view, name, &refusal.message);
     }
-    let late = status.conditions.with("Progressing", "False").map(|progress| {
+    let stalled = status.conditions.with("Progressing", "False").map(|progress| {
+        if progress.reason == "ReplicaSetCreateError" {
+            return Cause::PodRefused
+                .problem(format!("The ReplicaSet of {name} is refused: {}", admission::reason(&progress.message)))
+                .fix("Correct the Deployment, or the quota or policy that refuses its ReplicaSet.")
+                .run(name.kubectl("edit"));
+        }
         Cause::Deadline
             .problem(format!("The rollout of {name} is past its progress deadline."))
             .because(&progress.message)
             .fix("Remove the cause, or return to the previous revision.")
             .run(name.kubectl("rollout undo"))
     });
-    late.into()
+    stalled.into()
 }
 
 /// An ordered StatefulSet creates no pod while an earlier one is not ready.
