@@ -41,7 +41,7 @@ enum Role {
     Ephemeral,
 }
 
-/// The conditions that this agent owns. The last two are removed when they no longer hold.
+/// The conditions that this agent owns.
 const OWN_CONDITIONS: [&str; 7] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -57,10 +57,9 @@ pub(crate) const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResi
 /// The reason of the condition DisruptionTarget when this agent sets it.
 const TERMINATED_BY_AGENT: &str = "TerminationByKubelet";
 
-/// Whether this agent writes a condition. As a kubelet, it takes over PodScheduled.
+/// Whether this agent writes a condition.
 pub(crate) fn is_own_condition(condition: &Value) -> bool {
     match condition["type"].as_str().unwrap_or_default() {
-        "PodScheduled" => true,
         "DisruptionTarget" => condition["reason"] == TERMINATED_BY_AGENT,
         name => OWN_CONDITIONS.contains(&name),
     }
