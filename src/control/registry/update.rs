@@ -193,6 +193,10 @@ pub(crate) async fn with_value(
     if target.kind.custom.is_some() {
         target.kind.from_stored(&mut value);
     }
+    // Earlier releases stored Jobs without the default of `manualSelector`, which must not count as a change.
+    if stored.key.resource.as_str() == "jobs.batch" {
+        defaulting::apply(target.kind.stored(), &mut value);
+    }
     // By the fields of the stored version: those of the requested one would drop some.
     canonical::canonicalize(target.kind.stored(), &mut value)?;
     Ok((stored, value))

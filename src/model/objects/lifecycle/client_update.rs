@@ -3,13 +3,14 @@
 use serde_json::Value;
 
 use super::{metadata_of, prepare_update};
-use crate::{Kind, Status, validation};
+use crate::values::number;
+use crate::{Cause, Kind, Status, conditions, validation};
 
 /// As [`prepare_update`]. Also refuses to begin or change a deletion, and counts a Deployment's annotations in its
 /// generation, because they are copied to its ReplicaSets.
 ///
 /// # Errors
-/// 422 for a new deletion time or grace period; and as [`prepare_update`].
+/// 422 for a new deletion time or grace period, and for a Job status that undoes progress; and as [`prepare_update`].
 pub fn prepare_client_update(
     kind: &Kind,
     old: &Value,
@@ -26,11 +27,35 @@ pub fn prepare_client_update(
         check_immutable(kind, old, new, "deletionGracePeriodSeconds")?;
     }
     prepare_update(kind, old, new, subresource)?;
+    if kind.group == "batch" && kind.kind == "Job" && subresource == Some("status") {
+        let causes = undone_progress(&old["spec"], &old["status"], &new["status"]);
+        if !causes.is_empty() {
+            return Err(Status::invalid(&kind.group, &kind.kind, before["name"].as_str().unwrap_or(""), causes));
+        }
+    }
     let is_deployment = kind.group == "apps" && kind.kind == "Deployment";
     if is_deployment && subresource.is_none() && before["annotations"] != new["metadata"]["annotations"] {
         metadata_of(new).insert("generation".into(), Value::from(before["generation"].as_i64().unwrap_or(0) + 1));
     }
     Ok(())
+}
+
+/// The ways in which a new status of a Job undoes the progress of the old one.
+fn undone_progress(spec: &Value, old: &Value, new: &Value) -> Vec<Cause> {
+    let decreases = |key: &str| number(&new[key]) < number(&old[key]);
+    let changes = |key: &str| !old[key].is_null() && old[key] != new[key];
+    let clears = |name: &str| conditions::is_true(old, name) && !conditions::is_true(new, name);
+    let is_elastic = spec["completionMode"] == "Indexed" && spec["completions"] == spec["parallelism"];
+    let is_suspended = spec["suspend"] == true || conditions::is_true(old, "Suspended");
+    let rules = [
+        ("failed", decreases("failed"), "cannot decrease the failed counter"),
+        ("succeeded", decreases("succeeded") && !is_elastic, "cannot decrease the succeeded counter"),
+        ("startTime", changes("startTime") && !is_suspended, "field is immutable for unsuspended job once set"),
+        ("completionTime", changes("completionTime"), "field is immutable"),
+        ("conditions", clears("Complete") || clears("Failed"), "cannot disable a terminal condition"),
+    ];
+    let broken = rules.into_iter().filter(|(_, is_broken, _)| *is_broken);
+    broken.map(|(key, _, detail)| validation::invalid(&format!("status.{key}"), &new[key], detail)).collect()
 }
 
 /// Checks the uid in the result of a patch. Unlike that of a PUT it is no precondition, but an immutable field.

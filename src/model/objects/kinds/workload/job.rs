@@ -22,7 +22,11 @@ pub(in crate::kinds) static JOB: Declaration = Declaration {
     generation: true,
     selectable_fields: &["status.succeeded"],
     selectable_aliases: &[("status.successful", "status.succeeded")],
-    defaults: &[("spec.completionMode", Text("NonIndexed")), ("spec.suspend", Flag(false))],
+    defaults: &[
+        ("spec.completionMode", Text("NonIndexed")),
+        ("spec.manualSelector", Flag(false)),
+        ("spec.suspend", Flag(false)),
+    ],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
     warn: Some(warn),
