@@ -1,4 +1,4 @@
-//! Index of the pods on nodes: by label, by owner, by their affinity terms, and by claim.
+//! Index of the pods on nodes: by namespace, by label, by owner, by their affinity terms, and by claim.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,11 +20,13 @@ pub(crate) struct Group {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Entry {
     Label(Box<str>, Box<str>),
+    Namespace(String),
     Owner(String),
     /// An affinity or anti-affinity term selects only pods with this label, or with another value that has an entry too.
-    SelectsLabel(Box<str>, Box<str>),
+    /// It has the namespace of those pods, if there is only one.
+    SelectsLabel(Option<String>, Box<str>, Box<str>),
     /// Such a term requires no particular label.
-    SelectsAny,
+    SelectsAny(Option<String>),
 }
 
 /// Lookups return each group at most once, and may return groups that do not match.
@@ -94,14 +96,15 @@ impl PodIndex {
         Some((*self.priorities.first_key_value()?.0, *self.priorities.last_key_value()?.0))
     }
 
-    /// Groups that a selector may select. Without an `=` or `in` requirement these are all.
-    pub fn selected_by(&self, selector: &Labels) -> Vec<&Group> {
+    /// Groups that a selector may select in one namespace, or in any. Without an `=` or `in` requirement these are all there.
+    pub fn selected_by(&self, selector: &Labels, namespace: Option<&str>) -> Vec<&Group> {
         if selector.is_nothing() {
             return Vec::new();
         }
         let choices = selector
             .required()
             .map(|(key, values)| values.iter().map(|value| Entry::Label(key.into(), value.as_str().into())).collect());
+        let choices = choices.chain(namespace.map(|name| vec![Entry::Namespace(name.to_owned())]));
         self.smallest(choices).unwrap_or_else(|| self.groups.values().collect())
     }
 
@@ -116,8 +119,13 @@ impl PodIndex {
 
     /// Groups whose affinity or anti-affinity terms may select the pods of `template`.
     pub fn selecting(&self, template: &Template) -> Vec<&Group> {
-        let labels = template.labels.iter().map(|(key, value)| Entry::SelectsLabel(key.clone(), value.clone()));
-        self.with_any(&labels.chain([Entry::SelectsAny]).collect::<Vec<_>>())
+        let mut entries = Vec::new();
+        for scope in [None, Some(template.namespace.clone())] {
+            let labels = template.labels.iter();
+            entries.extend(labels.map(|(key, value)| Entry::SelectsLabel(scope.clone(), key.clone(), value.clone())));
+            entries.push(Entry::SelectsAny(scope));
+        }
+        self.with_any(&entries)
     }
 
     /// The pods that use a claim, each with the index of its node.
@@ -140,18 +148,45 @@ impl PodIndex {
 fn entries_of(template: &Template) -> Vec<Entry> {
     let labels = template.labels.iter().map(|(key, value)| Entry::Label(key.clone(), value.clone()));
     let mut entries: Vec<Entry> = labels.chain(template.owner.clone().map(Entry::Owner)).collect();
+    entries.push(Entry::Namespace(template.namespace.clone()));
     let terms = &template.terms;
     let terms = terms.anti_affinity.iter().chain(&terms.affinity).chain(&terms.preferred);
     for term in terms.filter(|term| !term.selector.is_nothing()) {
+        let scope = || term.only_namespace().map(str::to_owned);
         match term.selector.required().next() {
             Some((key, values)) => {
-                entries.extend(values.iter().map(|value| Entry::SelectsLabel(key.into(), value.as_str().into())));
+                entries
+                    .extend(values.iter().map(|value| Entry::SelectsLabel(scope(), key.into(), value.as_str().into())));
             }
-            None => entries.push(Entry::SelectsAny),
+            None => entries.push(Entry::SelectsAny(scope())),
         }
     }
     if template.is_reservation && template.terms.spread.iter().any(|constraint| constraint.required) {
-        entries.push(Entry::SelectsAny);
+        entries.push(Entry::SelectsAny(Some(template.namespace.clone())));
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pod::Templates;
+
+    #[test]
+    fn equal_workloads_in_other_namespaces_are_not_candidates() {
+        let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "zone"});
+        let terms =
+            json!({"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "podAffinityTerm": term}]});
+        let mut index = PodIndex::default();
+        for namespace in ["a", "b", "c"] {
+            let pod = json!({"metadata": {"namespace": namespace, "labels": {"app": "web"}},
+                "spec": {"containers": [], "affinity": {"podAntiAffinity": terms}}});
+            let pod = Arc::new(Templates::default().read(&serde_json::from_value(pod).unwrap()));
+            index.add(0, &pod);
+            assert_eq!(index.selecting(&pod.template).len(), 1);
+            assert_eq!(index.selected_by(&Labels::parse("app=web").unwrap(), Some(namespace)).len(), 1);
+        }
+    }
 }

@@ -89,6 +89,14 @@ impl Term {
         }
     }
 
+    /// The namespace of the selected pods, if there can be only one.
+    pub fn only_namespace(&self) -> Option<&str> {
+        match (self.namespaces.as_slice(), &self.namespace_selector) {
+            ([name], None) => Some(name.as_str()),
+            _ => None,
+        }
+    }
+
     /// Whether the term selects a pod with these labels in `namespace`.
     pub fn matches(&self, namespace: &str, labels: &LabelPairs, namespaces: &Namespaces) -> bool {
         let by_label = |selector: &Labels| selector.matches(namespaces.get(namespace).map_or(&[][..], Vec::as_slice));

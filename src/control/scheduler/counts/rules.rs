@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::default_spread;
 use crate::pod::Template;
 use crate::pod_index::{Group, PodIndex};
-use crate::pod_terms::Spread;
+use crate::pod_terms::{Spread, Term};
 use crate::selectors::{HOST, Namespaces, ZONE};
 use crate::snapshot::Snapshot;
 
@@ -139,12 +139,14 @@ impl Rule {
     /// A superset of the groups that the rule selects.
     pub fn candidates<'a>(&self, own: &Template, pods: &'a PodIndex) -> Vec<&'a Group> {
         let terms = &own.terms;
+        let of_spread = |constraint: &Spread| pods.selected_by(&constraint.selector, Some(own.namespace.as_str()));
+        let of_term = |term: &Term| pods.selected_by(&term.selector, term.only_namespace());
         match self {
-            Self::Spread(index) => pods.selected_by(&terms.spread[*index].selector),
-            Self::PreferredSpread(constraint) => pods.selected_by(&constraint.selector),
-            Self::Affinity(index) => pods.selected_by(&terms.affinity[*index].selector),
-            Self::AntiAffinity(index) => pods.selected_by(&terms.anti_affinity[*index].selector),
-            Self::PreferredAffinity(index) => pods.selected_by(&terms.preferred[*index].selector),
+            Self::Spread(index) => of_spread(&terms.spread[*index]),
+            Self::PreferredSpread(constraint) => of_spread(constraint),
+            Self::Affinity(index) => of_term(&terms.affinity[*index]),
+            Self::AntiAffinity(index) => of_term(&terms.anti_affinity[*index]),
+            Self::PreferredAffinity(index) => of_term(&terms.preferred[*index]),
             Self::Repelled(_) | Self::PreferredByOthers(_) => pods.selecting(own),
             Self::Siblings { .. } => pods.siblings_of(own),
         }

@@ -71,8 +71,11 @@ struct Replay {
 impl Replay {
     fn new(case: &Case) -> Self {
         let (store, direct) = DirectProposer::start();
-        direct.write(case.objects.iter().chain(&case.nodes).map(|value| put(&created(value))).collect());
-        let mirror = Mirror::list(&store.current());
+        direct.write(case.nodes.iter().map(|value| put(&created(value))).collect());
+        let before = store.current();
+        direct.write(case.objects.iter().map(|value| put(&created(value))).collect());
+        // Half of the cases list these objects, and the others get their events.
+        let mirror = Mirror::list(&if case.seed.is_multiple_of(2) { before } else { store.current() });
         Self { store, direct, mirror, planner: Planner::default(), running: BTreeMap::new() }
     }
 

@@ -166,8 +166,14 @@ impl Mirror {
                 let labels = stored.map(|namespace| &namespace.meta().labels);
                 self.changes.cluster |= self.snapshot.set_namespace(&key.name, labels);
             }
-            resource if default_spread::RESOURCES.contains(&resource) => {
+            SERVICES | REPLICATION_CONTROLLERS => {
                 self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
+            }
+            resource if default_spread::RESOURCES.contains(&resource) => {
+                // The selectors of the other kinds are immutable, and their status changes often.
+                if stored.is_none_or(|stored| Some(stored.created) > self.revision) {
+                    self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
+                }
             }
             _ => {
                 storage::sync(&mut self.snapshot.storage, key, stored.map(Arc::as_ref), state);
