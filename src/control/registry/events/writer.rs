@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use base::{Backoff, Stopping, task};
-use objects::managed_fields::{self, Manager};
 use objects::{Key, Object, kind};
 use state::{Change, Precondition, Refusal, State};
 use std::time::Duration;
@@ -131,8 +130,7 @@ fn next_batch(state: &State, namespace: &str, notes: &[(Note, i64)]) -> (Batch, 
         if objects::canonical::canonicalize(kind, &mut event).is_err() {
             continue;
         }
-        let manager = if note.component == "default-scheduler" { Manager::SCHEDULER } else { Manager::CONTROLLERS };
-        managed_fields::track(kind, value.as_ref(), &mut event, manager, &crate::now());
+        // Without managed fields: no client applies these, and tracking would slow the creation of every pod.
         if let Ok(object) = Object::new(kind, &event) {
             batch.push(Change::Put { key, object: Arc::new(object) }, known.map(|stored| stored.revision));
         }
