@@ -139,7 +139,10 @@ pub fn restore_after_admission(
     let said = |key: &str| before["metadata"][key].as_str().unwrap_or("");
     match old {
         None => prepare_create(kind, changed, said("uid"), said("creationTimestamp"), "")?,
-        Some(old) => drop(prepare_update(kind, old, changed, subresource)?),
+        Some(old) => {
+            prepare_update(kind, old, changed, subresource)?;
+            client_update::count_metadata(kind, old, changed, subresource);
+        }
     }
     // These fields are set outside of the strategies: the status of a definition, and the requestor of a certificate.
     match kind.kind.as_str() {

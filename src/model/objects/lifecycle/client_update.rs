@@ -6,8 +6,7 @@ use super::{metadata_of, prepare_update};
 use crate::values::number;
 use crate::{Cause, Kind, Status, conditions, validation};
 
-/// As [`prepare_update`]. Also refuses to begin or change a deletion, and counts a Deployment's annotations in its
-/// generation, because they are copied to its ReplicaSets.
+/// As [`prepare_update`]. Also refuses to begin or change a deletion, and counts some metadata in the generation.
 ///
 /// # Errors
 /// 422 for a new deletion time or grace period, and for a Job status that undoes progress; and as [`prepare_update`].
@@ -33,11 +32,21 @@ pub fn prepare_client_update(
             return Err(Status::invalid(&kind.group, &kind.kind, before["name"].as_str().unwrap_or(""), causes));
         }
     }
-    let is_deployment = kind.group == "apps" && kind.kind == "Deployment";
-    if is_deployment && subresource.is_none() && before["annotations"] != new["metadata"]["annotations"] {
+    count_metadata(kind, old, new, subresource);
+    Ok(())
+}
+
+/// Increases the generation of a Deployment whose annotations have changed, and of an EndpointSlice whose labels have.
+pub(super) fn count_metadata(kind: &Kind, old: &Value, new: &mut Value, subresource: Option<&str>) {
+    let before = &old["metadata"];
+    let counted = match (kind.group.as_str(), kind.kind.as_str(), subresource) {
+        ("apps", "Deployment", None) => "annotations",
+        ("discovery.k8s.io", "EndpointSlice", None) => "labels",
+        _ => return,
+    };
+    if before[counted] != new["metadata"][counted] {
         metadata_of(new).insert("generation".into(), Value::from(before["generation"].as_i64().unwrap_or(0) + 1));
     }
-    Ok(())
 }
 
 /// The ways in which a new status of a Job undoes the progress of the old one.

@@ -369,3 +369,27 @@ fn admission_patches_change_only_client_writable_fields() {
     restore_after_admission(of("CertificateSigningRequest"), None, &request(json!("me")), &mut changed, None).unwrap();
     assert_eq!(changed["spec"], json!({"username": "me"}));
 }
+
+#[test]
+fn annotations_of_a_deployment_count_in_its_generation_also_after_admission() {
+    let old = json!({"metadata": {"name": "a", "generation": 3}});
+    let mut new = json!({"metadata": {"annotations": {"a": "b"}}});
+    prepare_client_update(of("Deployment"), &old, &mut new, None).unwrap();
+    let mut admitted = new.clone();
+    restore_after_admission(of("Deployment"), Some(&old), &new, &mut admitted, None).unwrap();
+    assert_eq!([&new["metadata"]["generation"], &admitted["metadata"]["generation"]], [4, 4]);
+}
+
+#[test]
+fn job_status_cannot_undo_progress() {
+    let job = crate::kind::by_kind("batch/v1", "Job").unwrap();
+    let old = json!({"metadata": {"name": "a"}, "status": {"failed": 1, "succeeded": 1, "startTime": NOW,
+        "completionTime": NOW, "conditions": [{"type": "Complete", "status": "True"}]}});
+    prepare_client_update(job, &old, &mut old.clone(), Some("status")).unwrap();
+    for key in old["status"].as_object().unwrap().keys() {
+        let mut new = old.clone();
+        new["status"][key] = Value::Null;
+        let status = prepare_client_update(job, &old, &mut new, Some("status")).unwrap_err();
+        assert!(status.code == 422 && status.message.contains(key.as_str()), "{status}");
+    }
+}

@@ -95,6 +95,18 @@ fn set_defaults(map: &mut Map<String, Value>) {
         defaults::spec(spec);
         defaults::spec_of_pod(spec);
     }
+    if let Some(status) = map.get_mut("status") {
+        mirror_address(status);
+    }
+}
+
+/// Makes `podIP` the first of `podIPs`.
+fn mirror_address(status: &mut Value) {
+    match (status["podIP"].as_str().filter(|ip| !ip.is_empty()), status["podIPs"][0]["ip"].as_str()) {
+        (Some(primary), first) if first != Some(primary) => status["podIPs"] = json!([{"ip": primary}]),
+        (None, Some(first)) => status["podIP"] = json!(first),
+        _ => {}
+    }
 }
 
 fn prepare_create(pod: &mut Value) {
@@ -113,13 +125,8 @@ fn prepare_create(pod: &mut Value) {
     }
 }
 
-/// Keeps the QoS class, which is set on creation, and the observed generation. Makes `podIP` the first of `podIPs`.
+/// Keeps the QoS class, which is set on creation, and the observed generation.
 fn prepare_status_update(old: &Value, new: &mut Value) {
-    match (new["status"]["podIP"].as_str(), new["status"]["podIPs"][0]["ip"].as_str()) {
-        (Some(primary), first) if first != Some(primary) => new["status"]["podIPs"] = json!([{"ip": primary}]),
-        (None, Some(first)) => new["status"]["podIP"] = json!(first),
-        _ => {}
-    }
     for key in ["qosClass", "observedGeneration"] {
         if new["status"][key].is_null() && !old["status"][key].is_null() {
             crate::values::ensure_map(new, "status").insert(key.into(), old["status"][key].clone());

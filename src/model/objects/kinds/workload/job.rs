@@ -32,6 +32,7 @@ pub(in crate::kinds) static JOB: Declaration = Declaration {
     warn: Some(warn),
     validate_update: Some(validate_update),
     prepare_create: Some(prepare_create),
+    prepare_status_update: Some(|_, new| inherit_labels(values::ensure_object(new))),
     orphans_dependents: true,
     columns: &[
         NAME,
@@ -54,7 +55,12 @@ const NAME_LABELS: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
 fn set_defaults(map: &mut Map<String, Value>) {
     let Some(spec) = object(map.get_mut("spec")) else { return };
     fill_spec(spec);
-    let labels = spec.get("template").map(|template| template["metadata"]["labels"].clone()).unwrap_or_default();
+    inherit_labels(map);
+}
+
+/// Gives a job without labels those of its template.
+fn inherit_labels(map: &mut Map<String, Value>) {
+    let labels = map.get("spec").map(|spec| spec["template"]["metadata"]["labels"].clone()).unwrap_or_default();
     if !is_empty(&labels)
         && let Some(metadata) = ensure_struct(map, "metadata")
         && is_empty(metadata.get("labels").unwrap_or(&Value::Null))
