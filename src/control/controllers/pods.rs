@@ -186,7 +186,8 @@ pub(crate) fn pods() -> Resource {
 /// A pod of a template, controlled by its owner (`controller_utils.go`, `GetPodFromTemplate`).
 pub(crate) fn from_template(owner: &Stored, template: &Value) -> Result<Value, Error> {
     let mut metadata = json!({
-        "generateName": format!("{}-", owner.key.name),
+        // With the dash, at most the 253 characters of a name.
+        "generateName": format!("{:.252}-", owner.key.name),
         "namespace": &*owner.key.namespace,
         "ownerReferences": [controller_ref(owner)?],
     });

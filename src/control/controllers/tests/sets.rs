@@ -253,14 +253,25 @@ async fn a_cron_job_creates_jobs_and_updates_its_status() {
 #[tokio::test(start_paused = true)]
 async fn stateful_set_reports_a_taken_pod_name_and_creates_the_pod_once_it_is_free() {
     let world = started(&["n1"]).await;
-    let (key, pod) = (world.create(set("StatefulSet", "a", json!({}))), Key::new("pods", "default", "s-0"));
-    world.reports(&key, json!({"readyReplicas": 1})).await;
+    let key = world.create(set("StatefulSet", "a", json!({"replicas": 2, "podManagementPolicy": "Parallel"})));
+    let pod = Key::new("pods", "default", "s-0");
+    world.reports(&key, json!({"readyReplicas": 2})).await;
     world.edit(&pod, |value| value["metadata"]["labels"]["app"] = json!("debug"));
-    world.reports(&key, json!({"replicas": 0})).await;
+    world.edit(&key, |value| value["spec"]["replicas"] = json!(1));
+    world.reports(&key, json!({"replicas": 1, "observedGeneration": 2})).await;
+    assert_eq!(names(&world.live_pods()), ["s-0", "s-1"], "the surplus pod stays");
     let is_reported = |event: &Value| event["message"].as_str().unwrap().contains("\"s-0\" already exists");
     world.until("an event says why", |world| world.list("events", "default").iter().any(is_reported)).await;
     world.delete(&pod, Propagation::Background);
-    world.reports(&key, json!({"readyReplicas": 1})).await;
+    world.until("the new pod replaces both", |world| names(&world.live_pods()) == ["s-0"]).await;
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deployment_with_the_longest_name_gets_its_pods() {
+    let (world, mut value) = (started(&["n1"]).await, deployment(1, "a"));
+    value["metadata"]["name"] = json!("w".repeat(253));
+    world.rolled_out(&world.create(value), 1).await;
     world.stop().await;
 }
 

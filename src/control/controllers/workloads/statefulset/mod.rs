@@ -109,19 +109,28 @@ impl StatefulSets {
         pods: &[SetPod],
         step: Step,
     ) -> Result<bool, Error> {
+        let (replaced, surplus): (Vec<&SetPod>, Vec<&SetPod>) =
+            pods.iter().filter(|pod| step.delete.contains(&pod.1.info.name)).partition(|pod| wanted.has(pod.1.ordinal));
+        let mut changed = self.delete_pods(owner, &replaced).await?;
+        for &ordinal in &step.create {
+            if let Some(revision) = history.named(wanted.revision_of(ordinal)) {
+                changed |= self.create_pod(state, owner, ordinal, revision).await?;
+            }
+        }
+        // Surplus pods stay while a missing one is refused.
+        Ok(self.delete_pods(owner, &surplus).await? || changed)
+    }
+
+    /// Returns whether anything was written.
+    async fn delete_pods(&self, owner: &Owner, pods: &[&SetPod]) -> Result<bool, Error> {
         let mut changed = false;
-        for (pod, _) in pods.iter().filter(|(_, replica)| step.delete.contains(&replica.info.name)) {
+        for (pod, _) in pods {
             let mut draft = Draft::new();
             draft.require_exists(&owner.stored);
             if draft.delete(pod, &background(), base::clock::now())? {
                 draft.commit(&self.context.store).await?;
                 self.record(&owner.stored, "Delete", format!("delete Pod {}", pod.key.name), None);
                 changed = true;
-            }
-        }
-        for ordinal in step.create {
-            if let Some(revision) = history.named(wanted.revision_of(ordinal)) {
-                changed |= self.create_pod(state, owner, ordinal, revision).await?;
             }
         }
         Ok(changed)
