@@ -165,6 +165,9 @@ fn prepare_update(old: &Value, new: &mut Value) {
             port.remove("nodePort");
         }
     }
+    if has_node_ports(before) && has_node_ports(&after) {
+        keep_node_ports_by_name(&before["ports"], spec.get_mut("ports"));
+    }
     let health = "healthCheckNodePort";
     if has_health_port(before) && has_health_port(&after) && after[health].as_i64().unwrap_or(0) == 0 {
         set_or_remove(spec, health, before[health].clone());
@@ -184,6 +187,19 @@ fn prepare_update(old: &Value, new: &mut Value) {
         && before["externalTrafficPolicy"] == after["externalTrafficPolicy"]
     {
         spec.remove("externalTrafficPolicy");
+    }
+}
+
+/// Gives a port whose number or protocol has changed the node port that it had under its name, unless another has that now.
+fn keep_node_ports_by_name(before: &Value, ports: Option<&mut Value>) {
+    let Some(Value::Array(ports)) = ports else { return };
+    let olds = values::by_name(before);
+    let mut used: HashSet<i64> = ports.iter().map(|port| values::number(&port["nodePort"])).collect();
+    for port in ports.iter_mut().filter(|port| port.is_object() && values::number(&port["nodePort"]) == 0) {
+        let held = olds.get(text(port, "name")).map_or(0, |old| values::number(&old["nodePort"]));
+        if held != 0 && used.insert(held) {
+            port["nodePort"] = json!(held);
+        }
     }
 }
 

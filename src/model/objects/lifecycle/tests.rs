@@ -393,3 +393,12 @@ fn job_status_cannot_undo_progress() {
         assert!(status.code == 422 && status.message.contains(key.as_str()), "{status}");
     }
 }
+
+#[test]
+fn renumbered_service_port_keeps_its_node_port() {
+    let service = |port: Value| json!({"metadata": {"name": "a"}, "spec": {"type": "NodePort", "ports": [port]}});
+    let old = service(json!({"name": "web", "port": 80, "nodePort": 30080}));
+    let mut new = service(json!({"name": "web", "port": 81}));
+    prepare_update(crate::kind::by_kind("v1", "Service").unwrap(), &old, &mut new, None).unwrap();
+    assert_eq!(new["spec"]["ports"][0]["nodePort"], 30080);
+}
