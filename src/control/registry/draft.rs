@@ -87,8 +87,8 @@ impl Draft {
         let write = Write { writer: &writer, target: &target, state, old: None, subresource: None, dry_run: false };
         let is_equal = |last: &Replica| last.revision == state.revision() && last.requested == value;
         if let Some(mut replica) = self.replica.take().filter(is_equal) {
-            replica.renew();
-            let created = self.add_admitted(&write, &replica.admitted);
+            let object = replica.renew(kind)?;
+            let created = self.add_admitted(&write, &replica.admitted, object);
             self.replica = Some(replica);
             return created;
         }
@@ -98,15 +98,15 @@ impl Draft {
         create::set_managed_fields(kind, manager.name, &mut value)?;
         service_account::add(state, &target, &mut value)?;
         let admitted = create::prepare(&write, value).await?;
-        let created = self.add_admitted(&write, &admitted);
-        self.replica = requested.map(|requested| Replica { requested, admitted, revision: state.revision() });
+        let first = Object::new(kind, &admitted)?;
+        let created = self.add_admitted(&write, &admitted, first.clone());
+        self.replica = requested.map(|requested| Replica { requested, admitted, first, revision: state.revision() });
         created
     }
 
     /// Charges an admitted object to quotas, and creates it.
-    fn add_admitted(&mut self, write: &Write<'_>, value: &Value) -> Result<Key, Error> {
+    fn add_admitted(&mut self, write: &Write<'_>, value: &Value, mut object: Object) -> Result<Key, Error> {
         let Target { kind, namespace, .. } = write.target;
-        let mut object = Object::new(kind, value)?;
         if store::check_system_object(&object, None).is_err() {
             object = object.without_managed_fields().unwrap_or(object);
             store::check_system_object(&object, None)?;

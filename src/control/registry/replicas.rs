@@ -2,7 +2,7 @@
 //!
 //! This applies only in a cluster without webhooks and policies. Quota is charged for each pod.
 
-use objects::Kind;
+use objects::{Kind, Object};
 use serde_json::{Value, json};
 use state::{Revision, State};
 
@@ -22,6 +22,8 @@ const EXTENSIONS: [&str; 4] = [
 pub(crate) struct Replica {
     pub requested: Value,
     pub admitted: Value,
+    /// The first admitted pod, serialized.
+    pub first: Object,
     pub revision: Revision,
 }
 
@@ -34,12 +36,16 @@ impl Replica {
                 || EXTENSIONS.iter().all(|resource| state.list(&(*resource).into()).next().is_none()))
     }
 
-    /// Gives the admitted pod a new name and uid.
-    pub fn renew(&mut self) {
+    /// Gives the admitted pod a new name and uid, and serializes it.
+    pub fn renew(&mut self, kind: &Kind) -> Result<Object, objects::Error> {
         let metadata = &mut self.admitted["metadata"];
         let name = metadata["name"].as_str().unwrap_or("");
         let prefix = name.get(..name.len().saturating_sub(SUFFIX_LENGTH)).unwrap_or("");
-        metadata["name"] = json!(format!("{prefix}{}", base::random::suffix(SUFFIX_LENGTH)));
-        metadata["uid"] = json!(base::random::uid());
+        let name = format!("{prefix}{}", base::random::suffix(SUFFIX_LENGTH));
+        let uid = base::random::uid();
+        let copy = self.first.renamed(&name, &uid);
+        metadata["name"] = json!(name);
+        metadata["uid"] = json!(uid);
+        copy.map_or_else(|| Object::new(kind, &self.admitted), Ok)
     }
 }

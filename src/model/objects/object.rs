@@ -202,6 +202,26 @@ impl Object {
         Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice, hash: CachedHash::default() })
     }
 
+    /// A copy with another name and uid, which need no escapes. Cheaper than serializing it again. `None` unless the object
+    /// has a namespace, and both keep their lengths.
+    pub fn renamed(&self, name: &str, uid: &str) -> Option<Self> {
+        let text = std::str::from_utf8(&self.bytes).ok()?;
+        // Keys are sorted: the uid ends the metadata, and the namespace follows the name.
+        let uid_at = text.find(&*self.meta.uid)?;
+        let name_end = text[..uid_at].rfind(r#"","namespace":""#)?;
+        let name_at = name_end.checked_sub(name.len())?;
+        let follows = |at: usize, key: &str| self.bytes[..at].ends_with(key.as_bytes());
+        if !follows(name_at, r#""name":""#) || !follows(uid_at, r#""uid":""#) || uid.len() != self.meta.uid.len() {
+            return None;
+        }
+        let mut bytes = self.bytes.to_vec();
+        bytes[name_at..name_end].copy_from_slice(name.as_bytes());
+        bytes[uid_at..uid_at + uid.len()].copy_from_slice(uid.as_bytes());
+        let mut meta = self.meta.clone();
+        meta.uid = uid.into();
+        Some(Self { meta, bytes: bytes.into(), splice: self.splice, hash: CachedHash::default() })
+    }
+
     /// The same object without its managed fields; `None` if it has none, or is sealed.
     pub fn without_managed_fields(&self) -> Option<Self> {
         let mut value = crate::json::parse(&self.bytes).ok()?;
@@ -333,6 +353,19 @@ mod tests {
         assert_eq!(object.meta.field("spec.nodeName"), "n1");
         assert_eq!(object.meta.field("status.phase"), "");
         assert_eq!(object.meta.label("a"), Some("1"));
+    }
+
+    #[test]
+    fn renamed_copy_equals_the_object_serialized_with_that_name_and_uid() {
+        let pod = |name: &str, uid: &str| {
+            let value = json!({"metadata": {"name": name, "namespace": "d", "uid": uid,
+                "labels": {"name": "web-a", "namespace": "d"}, "ownerReferences": [{"name": "web-a", "uid": "0"}]}});
+            Object::new(kind::by_kind("v1", "Pod").unwrap(), &value).unwrap()
+        };
+        let first = pod("web-a", "111");
+        assert_eq!(first.renamed("web-b", "222"), Some(pod("web-b", "222")));
+        assert_eq!(first.renamed("web-bb", "222"), None);
+        assert_eq!(first.renamed("web-b", "22"), None);
     }
 
     #[test]
