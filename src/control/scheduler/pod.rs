@@ -191,19 +191,24 @@ fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
     spec.containers.iter().chain(spec.init_containers.iter().flatten())
 }
 
-/// [`Template::weight`] and [`Template::placed_weight`]. They differ for a pod with pod-level requests: once it is placed,
-/// defaults apply only to a resource that it names nowhere (`framework/types.go`, `getNonMissingContainerRequests`).
+/// [`Template::weight`] and [`Template::placed_weight`]. As upstream, pod-level requests count only once the pod is placed, and
+/// defaults then apply only to a resource that it names nowhere (`framework/types.go`, `getNonMissingContainerRequests`).
 fn weights(pod: &Pod, spec: &PodSpec, requests: &Amounts) -> [(i64, i64); 2] {
     let defaults = Amounts { cpu_milli: DEFAULT_REQUESTS.0, memory: DEFAULT_REQUESTS.1, ..Amounts::default() };
     let Amounts { cpu_milli, memory, .. } = Amounts::requested_with_defaults(pod, &defaults);
     let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    let is_exact = |name: &str| {
+    if pod_level.is_none_or(|list| list.is_empty()) {
+        return [(cpu_milli, memory); 2];
+    }
+    let is_named = |name: &str| {
         let lists = containers(spec).filter_map(|container| container.resources.as_ref()?.requests.as_ref());
-        pod_level.is_some_and(|list| !list.is_empty())
-            && lists.chain(&spec.overhead).any(|list| list.contains_key(name))
+        lists.chain(&spec.overhead).any(|list| list.contains_key(name))
     };
-    let placed_cpu = if is_exact("cpu") { requests.cpu_milli } else { cpu_milli };
-    [(cpu_milli, memory), (placed_cpu, if is_exact("memory") { requests.memory } else { memory })]
+    let placed_cpu = if is_named("cpu") { requests.cpu_milli } else { cpu_milli };
+    let placed_memory = if is_named("memory") { requests.memory } else { memory };
+    let only_containers = Pod { spec: Some(PodSpec { resources: None, ..spec.clone() }), ..Pod::default() };
+    let pending = Amounts::requested_with_defaults(&only_containers, &defaults);
+    [(pending.cpu_milli, pending.memory), (placed_cpu, placed_memory)]
 }
 
 fn node_rules(spec: &PodSpec) -> Option<Box<PodSpec>> {
