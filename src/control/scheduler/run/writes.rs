@@ -115,7 +115,7 @@ impl Writer {
     /// Writes what was planned from `state`. When it returns, each write is in the state or will never be, unless the
     /// tenure is over.
     pub async fn write(&self, writes: Writes, state: &State) -> Failed {
-        let Writes { grants, notes, nomination, batches, mut singles, conditions, .. } = writes;
+        let Writes { grants, notes, nomination, batches, mut singles, mut conditions, .. } = writes;
         let mut failed = Failed::default();
         notes.into_iter().for_each(|note| self.recorder.record(note));
         for grant in grants {
@@ -136,6 +136,10 @@ impl Writer {
             .map(|(stored, binding)| async move { (stored.key.clone(), self.bind(&stored, &binding, state).await) });
         let mut results: Vec<_> = singles.buffer_unordered(WRITES_MAX).collect().await;
         for (key, result) in &results {
+            if result.is_err() {
+                // The pod does not wait for a volume that could not be requested, and saying so would replace the error.
+                conditions.retain(|(other, _)| other != key);
+            }
             if let Some((error, pod)) = result.as_ref().err().filter(|error| is_permanent(error)).zip(state.get(key))
                 && let Err(error) = self.commit(mark_rejected(pod, error)).await
             {
