@@ -242,7 +242,7 @@ async fn replica_set_rejected_by_quota_records_an_event_on_its_deployment() {
     world
         .until("an event at the Deployment", |world| {
             world.list("events", "default").into_iter().any(|event| {
-                event["reason"] == "FailedSync"
+                event["reason"] == "ReplicaSetCreateError"
                     && event["involvedObject"]["kind"] == "Deployment"
                     && event["message"].as_str().is_some_and(|text| text.contains("exceeded quota: q"))
             })
