@@ -137,7 +137,7 @@ impl Context {
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
             volumes: Arc::new(volumes),
-            images: Images::new(data_folder.pulled_images(), data_folder.own_images()),
+            images: Images::new(data_folder.pulled_images(), data_folder.own_images(), data_folder.private_pulls()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),
             authorities: watch::Sender::new(data_folder.authorities()),
             data_folder,

@@ -8,7 +8,7 @@ mod pulled_images;
 mod unknown_pods;
 
 pub(crate) use own_images::OwnImages;
-pub(crate) use pulled_images::PulledImages;
+pub(crate) use pulled_images::{PrivatePull, PulledImages};
 pub(crate) use unknown_pods::{STOP, UnknownPods};
 
 use std::fs;
@@ -157,6 +157,17 @@ impl DataFolder {
     /// The saved record of pulled images; empty without one.
     pub fn pulled_images(&self) -> PulledImages {
         let bytes = fs::read(self.dir.join("images.json")).ok();
+        bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    /// Saves the running pulls with credentials.
+    pub fn save_private_pulls(&self, pulls: &[PrivatePull]) -> Result<(), Error> {
+        self.write_json(&self.dir.join("pulls.json"), pulls)
+    }
+
+    /// The pulls with credentials that were running when the last agent ended.
+    pub fn private_pulls(&self) -> Vec<PrivatePull> {
+        let bytes = fs::read(self.dir.join("pulls.json")).ok();
         bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 

@@ -24,6 +24,14 @@ struct PulledBy {
     logins: BTreeSet<String>,
 }
 
+/// A pull with credentials whose image is not recorded yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PrivatePull {
+    pub reference: String,
+    /// The id of the image that had this name before.
+    pub before: Option<String>,
+}
+
 impl PulledImages {
     /// Whether a pod needs a login for an image that is on this node.
     pub fn is_private(&self, id: &str) -> bool {

@@ -71,6 +71,9 @@ struct Puller<'a> {
 impl Puller<'_> {
     async fn provide(&self, policy: Option<&str>, used: &[String]) -> Result<Provided, ImageError> {
         let reference = self.reference;
+        Box::pin(self.record_interrupted())
+            .await
+            .map_err(|error| ImageError { reason: ERR_IMAGE_PULL, message: error.to_string() })?;
         let present = match self.context.runtime.image_present(reference).await {
             Ok(present) => present,
             // The tag may name a usable image by now. If not, the pull fails with the same error.
@@ -114,7 +117,40 @@ impl Puller<'_> {
             Some(logins) => logins,
             None => self.logins().await,
         };
-        self.pull(&logins, present.as_ref()).await
+        let provided = self.pull(&logins, present.as_ref()).await;
+        if !logins.is_empty() {
+            self.save_private_pulls().await;
+        }
+        provided
+    }
+
+    /// Keeps the images private that the last agent may have pulled with credentials just as it ended.
+    async fn record_interrupted(&self) -> runtime::Result<()> {
+        let mut interrupted = self.context.images.interrupted.lock().await;
+        if interrupted.is_empty() {
+            return Ok(());
+        }
+        for pull in interrupted.iter() {
+            match self.context.runtime.image_present(&pull.reference).await {
+                Ok(Some(image)) if pull.before.as_ref() != Some(&image.id) => {
+                    self.record(&image, Some(String::new())).await;
+                }
+                Ok(_) | Err(runtime::Error::ImageIncomplete { .. } | runtime::Error::Invalid { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        interrupted.clear();
+        self.save_private_pulls().await;
+        Ok(())
+    }
+
+    async fn save_private_pulls(&self) {
+        // An older list must not replace a newer one.
+        let _saving = self.context.images.saved.lock().await;
+        let (folder, pulls) = (self.context.data_folder.clone(), self.context.images.private_pulls.list());
+        if let Err(reason) = base::blocking(move || folder.save_private_pulls(&pulls)).await {
+            tracing::warn!(reason, "failed to save the list of running image pulls");
+        }
     }
 
     /// In this order: a pull is under way until its image is recorded.
@@ -166,6 +202,9 @@ impl Puller<'_> {
             if logins.is_empty() { vec![None] } else { logins.iter().map(Some).collect() };
         let known = before.map(|image| image.id.as_str());
         let _under_way = (!logins.is_empty()).then(|| self.context.images.private_pulls.begin(reference, known));
+        if !logins.is_empty() {
+            self.save_private_pulls().await;
+        }
         let mut last = String::new();
         for login in attempts {
             let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {

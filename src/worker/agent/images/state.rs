@@ -1,7 +1,7 @@
 //! What the pulls of a node share.
 
 use super::under_way::PrivatePulls;
-use crate::data_folder::{OwnImages, PulledImages};
+use crate::data_folder::{OwnImages, PrivatePull, PulledImages};
 use crate::limits::PULLS_PARALLEL;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::Semaphore;
@@ -18,19 +18,22 @@ pub(crate) struct Images {
     pub(super) own_saved: tokio::sync::Mutex<OwnImages>,
     /// The pulls with a login that are under way.
     pub(super) private_pulls: PrivatePulls,
+    /// Those that the end of the last agent interrupted, until their images are recorded.
+    pub(super) interrupted: tokio::sync::Mutex<Vec<PrivatePull>>,
     /// Permits for pulling.
     pub(super) permits: Semaphore,
 }
 
 impl Images {
     /// Starts from the record in the data folder.
-    pub fn new(saved: PulledImages, own: OwnImages) -> Self {
+    pub fn new(saved: PulledImages, own: OwnImages, interrupted: Vec<PrivatePull>) -> Self {
         Self {
             own: Mutex::new(own.clone()),
             own_saved: tokio::sync::Mutex::new(own),
             pulled: Mutex::new(saved.clone()),
             saved: tokio::sync::Mutex::new(saved),
             private_pulls: PrivatePulls::default(),
+            interrupted: tokio::sync::Mutex::new(interrupted),
             permits: Semaphore::new(PULLS_PARALLEL),
         }
     }

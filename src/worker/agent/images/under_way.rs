@@ -2,32 +2,30 @@
 //! without the login must not start from it then, whether it names the image by tag, digest or id.
 
 use super::digest::repository;
+use crate::data_folder::PrivatePull;
 use runtime::Image;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// At most one for each permit to pull.
 #[derive(Default)]
-pub(crate) struct PrivatePulls(Mutex<Vec<Pull>>);
-
-#[derive(Clone, PartialEq, Eq)]
-struct Pull {
-    reference: String,
-    /// The id of the image that had this name before.
-    before: Option<String>,
-}
+pub(crate) struct PrivatePulls(Mutex<Vec<PrivatePull>>);
 
 /// The pull counts until this is dropped.
 pub(super) struct UnderWay<'a> {
     all: &'a PrivatePulls,
-    pull: Pull,
+    pull: PrivatePull,
 }
 
 impl PrivatePulls {
     /// Notes a pull.
     pub(super) fn begin(&self, reference: &str, before: Option<&str>) -> UnderWay<'_> {
-        let pull = Pull { reference: reference.to_owned(), before: before.map(str::to_owned) };
+        let pull = PrivatePull { reference: reference.to_owned(), before: before.map(str::to_owned) };
         self.lock().push(pull.clone());
         UnderWay { all: self, pull }
+    }
+
+    pub(super) fn list(&self) -> Vec<PrivatePull> {
+        self.lock().clone()
     }
 
     /// Whether one of them may have brought the image that `reference` has resolved to.
@@ -44,7 +42,7 @@ impl PrivatePulls {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Pull>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<PrivatePull>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

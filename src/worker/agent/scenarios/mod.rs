@@ -9,6 +9,7 @@ mod extended_resources;
 mod failover;
 mod fake_cluster;
 mod health;
+mod images;
 mod lifecycle;
 mod masters;
 mod nfs;
