@@ -149,16 +149,24 @@ mod tests {
         Attempts::of_key(queues, Key::new("configmaps", "d", "a"), Instant::now() + Duration::from_secs(30))
     }
 
-    /// Increments a revision by compare-and-swap; returns the number of attempts.
+    /// A transaction that takes `latency` to commit, and fails if another one has committed meanwhile.
+    async fn compare_and_swap(revision: &Cell<u64>, latency: Duration) -> bool {
+        let read = revision.get();
+        sleep(latency).await;
+        let is_unchanged = revision.get() == read;
+        if is_unchanged {
+            revision.set(read + 1);
+        }
+        is_unchanged
+    }
+
+    /// Increments a revision; returns the number of attempts.
     async fn write(queues: &Queues, revision: &Cell<u64>, latency: Duration) -> usize {
         let (mut attempts, mut count) = (attempts(queues), 0);
         loop {
             assert!(attempts.begin().await, "the writer starved");
             count += 1;
-            let read = revision.get();
-            sleep(latency).await;
-            if revision.get() == read {
-                revision.set(read + 1);
+            if compare_and_swap(revision, latency).await {
                 return count;
             }
         }
