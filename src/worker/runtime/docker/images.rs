@@ -166,7 +166,12 @@ impl Docker {
             entries: vec![Entry::File { path: "sandbox".to_owned(), mode: 0o755, bytes: program }],
             ..Default::default()
         };
-        self.load_image(tar(&archive)?).await?;
+        // With the containerd store, a load fails if another agent on this engine loads the same image at that moment.
+        if let Err(error) = self.load_image(tar(&archive)?).await
+            && self.image(&reference).await?.is_none()
+        {
+            return Err(error);
+        }
         info!(%reference, "loaded sandbox image");
         Ok(reference)
     }
