@@ -21,8 +21,9 @@ FLAGS=(
   -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
 )
 [ "$(uname -m)" != aarch64 ] || FLAGS+=(-march=armv8-a+crc+aes+crypto)
-# Other flags make another library.
-FOLDER=${BARQUE_ROCKSDB:-$HOME/.cache/barque/rocksdb}/$VERSION-$(cksum <<<"${FLAGS[*]}" | cut -d' ' -f1)
+CRC32C=$HERE/rocksdb_crc32c.cc
+# Other flags or another checksum routine make another library.
+FOLDER=${BARQUE_ROCKSDB:-$HOME/.cache/barque/rocksdb}/$VERSION-$(cat - "$CRC32C" <<<"${FLAGS[*]}" | cksum | cut -d' ' -f1)
 
 # Where Cargo keeps the sources of the locked version; it fetches them when they are not there.
 sources() {
@@ -59,14 +60,14 @@ build() {
   trap "rm -rf '$draft'" EXIT
   say "building RocksDB $VERSION in $PARTS parts, once for this version: about ten minutes on two cores"
   # Neighbours in the list belong together; each part gets about as many bytes as the others.
-  grep -v '^util/build_version.cc$' "$sources/rocksdb_lib_sources.txt" | (cd "$sources/rocksdb" && xargs stat -c '%s %n') |
+  grep -vxE 'util/(build_version|crc32c).cc' "$sources/rocksdb_lib_sources.txt" | (cd "$sources/rocksdb" && xargs stat -c '%s %n') |
     awk -v parts="$PARTS" -v draft="$draft" -v root="$sources/rocksdb/" '
       { size[NR] = $1; name[NR] = $2; total += $1 }
       END { for (i = 1; i <= NR; i++) {
         part = 1 + int(parts * seen / total); seen += size[i]
         printf "#include \"%s%s\"\n", root, name[i] > (draft "/" part ".cc")
       } }'
-  printf '#include "%s/build_version.cc"\n' "$sources" >>"$draft/$PARTS.cc"
+  printf '#include "%s"\n' "$sources/build_version.cc" "$CRC32C" >>"$draft/$PARTS.cc"
   export -f compile say
   export PARTS
   seq "$PARTS" | FLAGS_TEXT="${FLAGS[*]}" xargs -P "$(nproc)" -I PART bash -c \
