@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::counts::{Counts, Topologies};
-use crate::filters::{Reason, fits, fits_when_empty};
+use crate::filters::{Reason, fits, fits_when_empty, passes};
 use crate::pod::{PodInfo, TemplateId};
 use crate::preemption::{self, Nomination, Prospect};
 use crate::ranking::Ranking;
@@ -319,8 +319,8 @@ pub(crate) fn score_all(
     scorer: &Scorer<'_>,
     counts: &Counts,
 ) -> Vec<Scored> {
-    let feasible = snapshot.nodes.iter().enumerate().filter_map(|(index, node)| {
-        fits(pod, node).ok()?;
+    let feasible = snapshot.nodes.iter().enumerate().filter(|(_, node)| passes(pod, node));
+    let feasible = feasible.filter_map(|(index, node)| {
         Some(scorer.score_with_claims(index, &demand.check(node, &snapshot.storage).ok()?))
     });
     scores::normalize(feasible, counts)

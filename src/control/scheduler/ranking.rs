@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use objects::selector::Labels;
 
 use crate::counts::{Counts, Topologies};
-use crate::filters::fits;
+use crate::filters::passes;
 use crate::pod::PodInfo;
 use crate::scores::{self, Candidate, Rank, Scorer};
 use crate::snapshot::Snapshot;
@@ -39,7 +39,7 @@ struct Cell {
 #[derive(Debug)]
 pub(crate) struct Ranking {
     pub counts: Counts,
-    /// Nodes that pass [`fits`], by their raw scores for node affinity and taints followed by their [`Counts::sign`].
+    /// Each node that [`passes`], by its raw scores for node affinity and taints followed by its [`Counts::sign`].
     cells: BTreeMap<Vec<i64>, Cell>,
     /// The number of nodes in each cell. Spread scores depend on the number of feasible nodes.
     sizes: Vec<usize>,
@@ -72,7 +72,7 @@ impl Ranking {
         };
         let mut key = Vec::new();
         for (index, node) in snapshot.nodes.iter().enumerate() {
-            if fits(pod, node).is_ok() {
+            if passes(pod, node) {
                 ranking.insert(scorer.score(index), &mut key);
             }
         }
@@ -102,7 +102,7 @@ impl Ranking {
             if let Some(id) = self.cell_ids[change.node].take() {
                 self.sizes[id as usize] -= 1;
             }
-            if fits(pod, &snapshot.nodes[change.node]).is_ok() {
+            if passes(pod, &snapshot.nodes[change.node]) {
                 self.insert(scorer.score(change.node), &mut key);
             }
         }

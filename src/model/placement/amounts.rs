@@ -88,7 +88,7 @@ impl Amounts {
     pub fn insufficient(&self, used: &Self, offered: &Self) -> Vec<InsufficientResource> {
         let mut missing = Vec::new();
         let mut ask = |resource: &str, requested: i64, used: i64, capacity: i64| {
-            if requested > 0 && requested > capacity.saturating_sub(used) {
+            if !has_capacity(requested, used, capacity) {
                 missing.push(InsufficientResource { resource: resource.to_owned(), requested, used, capacity });
             }
         };
@@ -97,10 +97,27 @@ impl Amounts {
         ask("memory", self.memory, used.memory, offered.memory);
         ask("ephemeral-storage", self.ephemeral_storage, used.ephemeral_storage, offered.ephemeral_storage);
         for (name, amount) in &self.other {
-            let of = |amounts: &Self| amounts.other.get(name).copied().unwrap_or(0);
-            ask(name, *amount, of(used), of(offered));
+            ask(name, *amount, used.extended(name), offered.extended(name));
         }
         missing
+    }
+
+    /// Whether none is [`insufficient`](Self::insufficient).
+    #[inline]
+    pub fn fits(&self, used: &Self, offered: &Self) -> bool {
+        has_capacity(self.pods, used.pods, offered.pods)
+            && has_capacity(self.cpu_milli, used.cpu_milli, offered.cpu_milli)
+            && has_capacity(self.memory, used.memory, offered.memory)
+            && has_capacity(self.ephemeral_storage, used.ephemeral_storage, offered.ephemeral_storage)
+            && (self.other.is_empty() || self.extended_fit(used, offered))
+    }
+
+    fn extended_fit(&self, used: &Self, offered: &Self) -> bool {
+        self.other.iter().all(|(name, amount)| has_capacity(*amount, used.extended(name), offered.extended(name)))
+    }
+
+    fn extended(&self, name: &str) -> i64 {
+        self.other.get(name).copied().unwrap_or(0)
     }
 
     /// Adds the resources of `other` that have a field of their own.
@@ -120,7 +137,7 @@ impl Accumulator for Amounts {
     fn add_to_present(&mut self, other: &Self) {
         self.add_standard(other);
         for (name, amount) in &mut self.other {
-            *amount = amount.saturating_add(other.other.get(name).copied().unwrap_or(0));
+            *amount = amount.saturating_add(other.extended(name));
         }
     }
 
@@ -145,6 +162,11 @@ impl Accumulator for Amounts {
             }
         }
     }
+}
+
+#[inline]
+fn has_capacity(requested: i64, used: i64, capacity: i64) -> bool {
+    requested <= 0 || requested <= capacity.saturating_sub(used)
 }
 
 /// What does not parse counts as zero.
@@ -244,10 +266,14 @@ mod tests {
             (amounts(500, 500, 1, 0), &[] as &[&str]),
             (amounts(501, 1, 1, 0), &["cpu"]),
             (amounts(1, 501, 1, 0), &["memory"]),
+            (amounts(1, 1, 2, 0), &["pods"]),
+            (amounts(1, 1, 1, 1), &["example.com/gpu"]),
+            (Amounts { ephemeral_storage: 1, ..Amounts::default() }, &["ephemeral-storage"]),
             (amounts(501, 501, 2, 1), &["pods", "cpu", "memory", "example.com/gpu"]),
         ] {
             let found: Vec<String> = wanted.insufficient(&used, &offered).into_iter().map(|one| one.resource).collect();
             assert_eq!(found, expected, "{wanted:?}");
+            assert_eq!(wanted.fits(&used, &offered), expected.is_empty(), "{wanted:?}");
         }
         // A resource that is not requested is never insufficient.
         assert!(Amounts::default().insufficient(&offered, &used).is_empty());

@@ -1,8 +1,8 @@
 //! Filters: the rules that exclude nodes for a pod, in the order and words of upstream.
 //!
-//! A filter that only needs the node is part of [`fits`]; those that count pods across nodes are in `counts/`, and
-//! volumes in `volumes.rs`. The rules for resources, ports and node affinity are in the crate `placement`, because the
-//! agent checks some of them again.
+//! A filter that only needs the node is part of [`fits`] and [`passes`]; those that count pods across nodes are in
+//! `counts/`, and volumes in `volumes.rs`. The rules for resources, ports and node affinity are in the crate `placement`,
+//! because the agent checks some of them again.
 
 mod node_affinity;
 mod node_name;
@@ -32,6 +32,16 @@ pub(crate) fn fits(pod: &PodInfo, node: &NodeInfo) -> Result<(), Vec<Reason>> {
     verdict(node_resources::check(pod, node))
 }
 
+/// [`fits`] without the reasons, for loops over all nodes.
+#[inline]
+pub(crate) fn passes(pod: &PodInfo, node: &NodeInfo) -> bool {
+    pod.template.requests.fits(&node.requested, &node.allocatable)
+        && (node.is_open || node_unschedulable::check(pod, node).is_empty() && tolerates_taints(pod, node))
+        && (pod.node_name.is_empty() || node_name::check(pod, node).is_empty())
+        && matches_node_affinity(pod, node)
+        && (pod.template.host_ports.is_empty() || node_ports::check(pod, node).is_empty())
+}
+
 /// The results of all the filters of [`fits`], for a pod without a node name. Empty exactly if the pod fits.
 pub(crate) fn obstacles(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let mut obstacles = Vec::new();
@@ -53,7 +63,7 @@ pub(crate) fn obstacles(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
 /// Whether `node` passes the filters that do not depend on its pods.
 pub(crate) fn fits_when_empty(pod: &PodInfo, node: &NodeInfo) -> bool {
     check_without_pods(pod, node).is_ok()
-        && pod.template.requests.insufficient(&placement::Amounts::default(), &node.allocatable).is_empty()
+        && pod.template.requests.fits(&placement::Amounts::default(), &node.allocatable)
 }
 
 fn check_without_pods(pod: &PodInfo, node: &NodeInfo) -> Result<(), Vec<Reason>> {

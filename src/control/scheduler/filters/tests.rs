@@ -8,6 +8,7 @@ use crate::fixtures::{asking, node, pod};
 fn check(pod: &PodInfo, node: &NodeInfo, expected: &[&str]) {
     let found = fits(pod, node).err().unwrap_or_default();
     assert_eq!(found, expected, "{:?} on {:?}", pod.template.id, node.node.spec);
+    assert_eq!(super::passes(pod, node), found.is_empty(), "{found:?}");
 }
 
 #[test]
