@@ -54,6 +54,8 @@ pub(crate) struct Ranking {
     position: u64,
     /// The number of changes applied, which bounds the outdated entries.
     applied: usize,
+    /// Buffer for the key of a cell.
+    key: Vec<i64>,
 }
 
 impl Ranking {
@@ -69,11 +71,11 @@ impl Ranking {
             selectors_version: snapshot.spread_selectors.version,
             position: snapshot.log_position(),
             applied: 0,
+            key: Vec::new(),
         };
-        let mut key = Vec::new();
         for (index, node) in snapshot.nodes.iter().enumerate() {
             if passes(pod, node) {
-                ranking.insert(scorer.score(index), &mut key);
+                ranking.insert(scorer.score(index));
             }
         }
         ranking
@@ -93,7 +95,6 @@ impl Ranking {
         if number > nodes / 2 + CHANGES_MIN || self.applied > 2 * (nodes + CHANGES_MIN) {
             return None;
         }
-        let mut key = Vec::new();
         for change in changes {
             if !self.counts.apply(change, &snapshot.namespaces) {
                 return None;
@@ -103,7 +104,7 @@ impl Ranking {
                 self.sizes[id as usize] -= 1;
             }
             if passes(pod, &snapshot.nodes[change.node]) {
-                self.insert(scorer.score(change.node), &mut key);
+                self.insert(scorer.score(change.node));
             }
         }
         self.position = snapshot.log_position();
@@ -126,8 +127,8 @@ impl Ranking {
         scores::best(&scores::normalize(candidates, &self.counts))
     }
 
-    /// `key` is a buffer that is reused between calls.
-    fn insert(&mut self, candidate: Candidate, key: &mut Vec<i64>) {
+    fn insert(&mut self, candidate: Candidate) {
+        let key = &mut self.key;
         key.clear();
         key.extend([candidate.node_affinity, candidate.taints]);
         self.counts.sign(candidate.node, key);

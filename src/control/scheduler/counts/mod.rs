@@ -28,6 +28,8 @@ const SAME_NODE_WEIGHT: i64 = 4;
 pub(crate) struct Counts {
     template: Arc<Template>,
     counters: Vec<Counter>,
+    /// The distinct topologies of the counters, except those with one domain for each node.
+    partitions: Vec<Arc<Topology>>,
 }
 
 /// The counts of one rule.
@@ -37,6 +39,8 @@ struct Counter {
     topology: Arc<Topology>,
     by_domain: Vec<i64>,
     total: i64,
+    /// Whether it has ever counted a pod.
+    has_counted: bool,
     /// Whether the rule selects the template's own pods.
     selects_own: bool,
     /// For each node, whether its pods count; `None` if those of all nodes do.
@@ -78,6 +82,7 @@ impl Counts {
                 skew: matches!(rule, Rule::Spread(_)).then(|| Skew::new(&topology, included.as_deref())),
                 by_domain: vec![0; topology.size()],
                 total: 0,
+                has_counted: false,
                 selects_own: rule.selects(own, own, &snapshot.namespaces),
                 included,
                 topology,
@@ -93,7 +98,14 @@ impl Counts {
             }
             counter
         });
-        Self { template: Arc::clone(&pod.template), counters: counters.collect() }
+        let counters: Vec<Counter> = counters.collect();
+        let mut partitions: Vec<Arc<Topology>> = Vec::new();
+        for Counter { topology, .. } in &counters {
+            if topology.size() < snapshot.nodes.len() && !partitions.iter().any(|known| Arc::ptr_eq(known, topology)) {
+                partitions.push(Arc::clone(topology));
+            }
+        }
+        Self { template: Arc::clone(&pod.template), counters, partitions }
     }
 
     /// Follows a change. Returns `false` if it needs a rule that is not counted, so that the counts are no longer valid.
@@ -203,14 +215,26 @@ impl Counts {
     }
 
     /// Appends the signature of a node. Nodes with equal signatures have equal counts, and a signature changes only with
-    /// the node's own pods: it has the number of each shared domain, and the count of each domain of that node alone.
+    /// the node's own pods: it has the number of each shared domain, and then each count other than zero in a domain of that
+    /// node alone. So more rules do not make it longer for most nodes.
+    #[inline]
     pub fn sign(&self, node: usize, signature: &mut Vec<i64>) {
-        signature.extend(self.counters.iter().map(|counter| match counter.topology.domain_of(node) {
-            // Counts can be negative, but are far from these values.
-            None => i64::MIN,
-            Some(domain) if counter.topology.is_shared(domain) => i64::MAX - domain as i64,
-            Some(domain) => counter.by_domain[domain],
-        }));
+        for topology in &self.partitions {
+            signature.push(match topology.domain_of(node) {
+                Some(domain) if topology.is_shared(domain) => domain as i64,
+                Some(_) => -1,
+                None => -2,
+            });
+        }
+        for (index, counter) in self.counters.iter().enumerate() {
+            if counter.has_counted
+                && let Some(domain) = counter.topology.domain_of(node)
+                && counter.by_domain[domain] != 0
+                && !counter.topology.is_shared(domain)
+            {
+                signature.extend([index as i64, counter.by_domain[domain]]);
+            }
+        }
     }
 
     /// Whether no pod satisfies the required affinity yet. Then the first pod of a group may go anywhere.
@@ -250,6 +274,7 @@ impl Counter {
         }
         *count += delta;
         self.total += delta;
+        self.has_counted = true;
     }
 }
 
