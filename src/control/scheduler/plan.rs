@@ -250,16 +250,23 @@ impl Planner {
 
     fn select_ranked(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Result<usize, Failure> {
         let scorer = Scorer::new(pod, snapshot, &self.positions);
-        let updated = self.cache.remove(&pod.template.id).and_then(|mut cached| {
-            let changes = cached.ranking.update(pod, snapshot, &scorer)?;
-            self.evaluations += changes;
-            cached.failure.take_if(|_| changes > 0);
-            Some(cached)
+        let mut rank_all = || {
+            let ranking = Ranking::new(pod, snapshot, &scorer, &mut self.topologies);
+            Cached { ranking, failure: None, used: 0 }
+        };
+        let mut changes = None;
+        let entry = self.cache.entry(Arc::clone(&pod.template.id)).and_modify(|cached| {
+            changes = cached.ranking.update(pod, snapshot, &scorer);
+            match changes {
+                Some(0) => {}
+                Some(_) => cached.failure = None,
+                None => *cached = rank_all(),
+            }
         });
-        let mut cached = updated.unwrap_or_else(|| {
-            self.evaluations += snapshot.nodes.len();
-            Cached { ranking: Ranking::new(pod, snapshot, &scorer, &mut self.topologies), failure: None, used: 0 }
-        });
+        let cached = entry.or_insert_with(rank_all);
+        self.evaluations += changes.unwrap_or(snapshot.nodes.len());
+        self.lookups += 1;
+        cached.used = self.lookups;
         let result = cached.ranking.best().ok_or_else(|| {
             let failure = cached.failure.get_or_insert_with(|| {
                 self.evaluations += snapshot.nodes.len();
@@ -267,18 +274,11 @@ impl Planner {
             });
             failure.clone()
         });
-        self.keep(&pod.template.id, cached);
-        result
-    }
-
-    /// Adds to the cache, in place of the least recently used entry if it is full.
-    fn keep(&mut self, id: &TemplateId, cached: Cached) {
-        if self.cache.len() >= RANKINGS_MAX {
+        if self.cache.len() > RANKINGS_MAX {
             let oldest = self.cache.values().map(|known| known.used).min();
             self.cache.retain(|_, known| Some(known.used) != oldest);
         }
-        self.lookups += 1;
-        self.cache.insert(Arc::clone(id), Cached { used: self.lookups, ..cached });
+        result
     }
 
     /// Claims differ from pod to pod, so each such pod looks at every node.

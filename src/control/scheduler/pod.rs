@@ -152,9 +152,11 @@ impl Templates {
         let owner_id = owner.map(|owner| (&owner.uid, &owner.name));
         let identity = (&metadata.namespace, &metadata.labels, owner_id, preemption, &images);
         let rules = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
-        let text = serde_json::to_string(&(identity, rules)).unwrap_or_else(|_| format!("{identity:?}{rules:?}"));
         let weights = weights(pod, spec, &requests);
-        let id = format!("{text}{requests:?}{weights:?}{host_ports:?}");
+        let Amounts { cpu_milli, memory, ephemeral_storage, pods, other } = &requests;
+        let ports: Vec<String> = host_ports.iter().map(|port| format!("{port:?}")).collect();
+        let parts = (identity, rules, (cpu_milli, memory, ephemeral_storage, pods, other), weights, &ports);
+        let id = serde_json::to_string(&parts).unwrap_or_else(|_| format!("{parts:?}"));
         if let Some(known) = self.by_id.get(id.as_str()) {
             return Arc::clone(known);
         }

@@ -41,8 +41,8 @@ struct Counter {
     total: i64,
     /// Whether it has ever counted a pod.
     has_counted: bool,
-    /// Whether the rule selects the template's own pods.
-    selects_own: bool,
+    /// The [`Rule::weight`] of the template's own pods. For a filter it is 1 if the rule selects them, and otherwise 0.
+    own_weight: i64,
     /// For each node, whether its pods count; `None` if those of all nodes do.
     included: Option<Vec<bool>>,
     /// Only for [`Rule::Spread`].
@@ -83,7 +83,7 @@ impl Counts {
                 by_domain: vec![0; topology.size()],
                 total: 0,
                 has_counted: false,
-                selects_own: rule.selects(own, own, &snapshot.namespaces),
+                own_weight: rule.weight(own, own, &snapshot.namespaces),
                 included,
                 topology,
                 rule,
@@ -110,9 +110,10 @@ impl Counts {
 
     /// Follows a change. Returns `false` if it needs a rule that is not counted, so that the counts are no longer valid.
     pub fn apply(&mut self, change: &PodChange, namespaces: &Namespaces) -> bool {
-        let own = &*self.template;
+        let (own, is_own) = (&*self.template, Arc::ptr_eq(&self.template, &change.template));
         for counter in &mut self.counters {
-            let weight = counter.rule.weight(own, &change.template, namespaces);
+            let weight =
+                if is_own { counter.own_weight } else { counter.rule.weight(own, &change.template, namespaces) };
             if weight != 0 {
                 counter.add(change.node, change.deleting, weight * i64::from(change.delta));
             }
@@ -161,10 +162,9 @@ impl Counts {
                 (Rule::Spread(index), Some(count)) => {
                     let constraint = &self.template.terms.spread[*index];
                     let least = counter.skew.as_ref().map_or(0, |skew| skew.least(constraint.domains_min));
-                    (count + i64::from(counter.selects_own) - least > constraint.skew_max)
-                        .then_some(TopologyRule::Spread)
+                    (count + counter.own_weight - least > constraint.skew_max).then_some(TopologyRule::Spread)
                 }
-                (Rule::Affinity(_), Some(0)) if counter.selects_own && self.has_no_companion() => None,
+                (Rule::Affinity(_), Some(0)) if counter.own_weight > 0 && self.has_no_companion() => None,
                 (Rule::Affinity(_), None | Some(0)) => Some(TopologyRule::Affinity),
                 (Rule::AntiAffinity(_), Some(1..)) => Some(TopologyRule::AntiAffinity),
                 (Rule::Repelled(_), Some(1..)) => Some(TopologyRule::Repelled),
