@@ -108,6 +108,11 @@ impl Counts {
         Self { template: Arc::clone(&pod.template), counters, partitions }
     }
 
+    /// Whether there are no rules.
+    pub fn is_empty(&self) -> bool {
+        self.counters.is_empty()
+    }
+
     /// Follows a change. Returns `false` if it needs a rule that is not counted, so that the counts are no longer valid.
     pub fn apply(&mut self, change: &PodChange, namespaces: &Namespaces) -> bool {
         let (own, is_own) = (&*self.template, Arc::ptr_eq(&self.template, &change.template));

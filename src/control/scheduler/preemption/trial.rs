@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::counts::{Counts, Topologies};
-use crate::filters::{Reason, fits};
+use crate::filters::{Reason, fits, passes};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::snapshot::{PodChange, Snapshot};
@@ -70,6 +70,10 @@ impl<'a> Trial<'a> {
     /// The reasons of the first one that excludes the node.
     pub fn check(&self) -> Result<(), Vec<Reason>> {
         fits(self.pod, &self.node)?;
+        self.check_claims_and_counts()
+    }
+
+    fn check_claims_and_counts(&self) -> Result<(), Vec<Reason>> {
         if !self.exclusive.iter().all(|user| self.absent.iter().any(|other| Arc::ptr_eq(other, user))) {
             return Err(vec!["a claim with access mode ReadWriteOncePod was in use".to_owned()]);
         }
@@ -83,7 +87,7 @@ impl<'a> Trial<'a> {
         self.absent.retain(|known| !Arc::ptr_eq(known, other));
         self.node.add(Arc::clone(other));
         self.count(other, 1);
-        let stays = self.check().is_ok();
+        let stays = passes(self.pod, &self.node) && self.check_claims_and_counts().is_ok();
         if !stays {
             self.count(other, -1);
             self.node.pods.pop();
@@ -99,6 +103,9 @@ impl<'a> Trial<'a> {
     }
 
     fn count(&mut self, other: &PodInfo, delta: i32) {
+        if self.counts.is_empty() {
+            return;
+        }
         let change =
             PodChange { node: self.index, template: Arc::clone(&other.template), deleting: other.deleting, delta };
         // The counts were made with this pod, so they have every rule that it needs.
