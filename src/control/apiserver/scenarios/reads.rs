@@ -143,3 +143,41 @@ async fn invalid_timeout_is_refused_on_every_kind_of_path() {
         assert_eq!(world.get(&format!("{path}?timeout=32s")).await.code, world.get(path).await.code, "{path}");
     }
 }
+
+#[tokio::test]
+async fn chunks_of_a_list_fill_whole_http2_frames() {
+    let (world, path) = (World::new().await, "/api/v1/namespaces/d/configmaps");
+    let sizes = [30_000, 30_000, 30_000, 200_000, 10, 70_000, 70_000];
+    for (number, size) in sizes.into_iter().enumerate() {
+        let body = json!({"metadata": {"name": format!("n{number}")}, "data": {"a": "x".repeat(size)}});
+        world.post(path, &body).await.expect(201);
+    }
+    let mut body = world.open(admin(), "GET", path, &[], b"").await.into_body();
+    let (mut received, mut chunks) = (Vec::<u8>::new(), 0);
+    while let Some(frame) = body.frame().await {
+        assert_eq!(received.len() % (16 * 1024), 0, "after {chunks} chunks");
+        received.extend_from_slice(&frame.unwrap().into_data().unwrap());
+        chunks += 1;
+    }
+    assert_eq!(chunks, 4);
+    let list: Value = serde_json::from_slice(&received).unwrap();
+    let items = list["items"].as_array().unwrap();
+    assert_eq!(items.iter().map(|item| item["data"]["a"].as_str().unwrap().len()).collect::<Vec<_>>(), sizes);
+}
+
+#[tokio::test]
+async fn metadata_lists_and_watches_have_the_metadata_of_the_object() {
+    let world = World::new().await;
+    for (plural, mut body) in [("configmaps", config_map("a")), ("pods", pod("a")), ("secrets", json!({}))] {
+        let path = format!("/api/v1/namespaces/d/{plural}");
+        body["metadata"] = json!({"name": "a", "annotations": {"a": "\"},\"spec\":{[", "b": "\\"}});
+        let made = world.post(&path, &body).await.expect(201);
+        let wanted =
+            json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": made["metadata"]});
+        let accept = [("accept", "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io")];
+        assert_eq!(world.send(admin(), "GET", &path, &accept, b"").await.expect(200)["items"], json!([wanted]));
+        let accept = [("accept", "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io")];
+        let mut lines = Lines::of(world.open(admin(), "GET", &format!("{path}?watch=1"), &accept, b"").await);
+        assert_eq!(lines.next().await.unwrap()["object"], wanted);
+    }
+}
