@@ -20,6 +20,8 @@ use crate::{Error, Kind};
 
 /// Initial size of the buffer in which an object is serialized: enough for most pods.
 const BUFFER_BYTES: usize = 4096;
+/// Enough space for the member `resourceVersion`.
+const REVISION_BYTES: usize = 48;
 
 /// The metadata and selectable fields by which objects are selected, without parsing them. Computed once, when an
 /// object is written.
@@ -281,7 +283,7 @@ impl Object {
 
     /// Appends the object as JSON with `metadata.resourceVersion`.
     pub fn write_json(&self, revision: u64, out: &mut BytesMut) {
-        out.reserve(self.bytes.len() + 48);
+        out.reserve(self.bytes.len() + REVISION_BYTES);
         out.put_slice(&self.bytes[..self.splice as usize]);
         self.write_from_revision(revision, out);
     }

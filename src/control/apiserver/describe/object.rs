@@ -25,8 +25,7 @@ pub fn shown(kind: &Kind, stored: &Stored) -> Result<Value, Status> {
 /// 500 when the stored bytes are damaged.
 pub fn write_item(kind: &Kind, stored: &Stored, out: &mut BytesMut) -> Result<(), Status> {
     match (kind.is_served_as_stored(), kind.custom.is_some()) {
-        (true, true) => stored.write_json(out).map_err(Status::internal)?,
-        (true, false) => stored.content().map_err(Status::internal)?.write_list_item(stored.revision.0, out),
+        (true, _) => stored.content().map_err(Status::internal)?.write_list_item(stored.revision.0, out),
         (false, true) => out.put_slice(shown(kind, stored)?.to_string().as_bytes()),
         (false, false) => out.put_slice(without_type(shown(kind, stored)?).to_string().as_bytes()),
     }

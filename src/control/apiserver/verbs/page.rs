@@ -20,8 +20,10 @@ use crate::describe::table::{self, Include};
 use crate::http::negotiate::Form;
 use crate::http::reply::{self, Response};
 
-/// Least bytes of a chunk; the object that reaches them is its last.
-const CHUNK_BYTES: usize = 64 * 1024;
+/// The default size limit of an HTTP/2 frame. Each frame takes a system call, so full chunks are multiples of it.
+const FRAME_BYTES: usize = 16 * 1024;
+/// Size at which a chunk is full; the object that reaches it is the last.
+const CHUNK_BYTES: usize = 4 * FRAME_BYTES;
 
 /// A page of a collection at one revision, in one form.
 pub struct Page {
@@ -46,6 +48,8 @@ struct Position {
     from: Option<Key>,
     /// Objects before it on this page.
     before: usize,
+    /// Unsent bytes before it: the head of the list, or the remainder of the previous chunk.
+    unsent: Bytes,
 }
 
 impl Page {
@@ -68,10 +72,9 @@ impl Page {
             let (page, from) = (Arc::clone(&page), from.clone());
             permit.pacer.spawn_blocking(move || page.check_sealed(from, limit)).await??;
         }
-        let mut out = page.head(metadata);
-        let (first, next) = page.chunk(&permit.pacer, Position { from, before: 0 }, limit).await?;
-        out.extend_from_slice(&first);
-        let Some(mut position) = next else { return Ok(reply::json(200, out.freeze())) };
+        let start = Position { from, before: 0, unsent: page.head(metadata).into() };
+        let (first, next) = page.chunk(&permit.pacer, start, limit).await?;
+        let Some(mut position) = next else { return Ok(reply::json(200, first)) };
 
         // One chunk waits while the next is rendered.
         let (chunks, read) = mpsc::channel(1);
@@ -98,7 +101,7 @@ impl Page {
                 }
             }
         });
-        Ok(reply::json_in_chunks(out.freeze(), read))
+        Ok(reply::json_in_chunks(first, read))
     }
 
     /// Checks that all objects of the page can be decrypted.
@@ -108,9 +111,9 @@ impl Page {
     }
 
     /// The list up to its first object.
-    fn head(&self, metadata: &Value) -> BytesMut {
+    fn head(&self, metadata: &Value) -> String {
         let kind = &self.kind;
-        let head = match self.form {
+        match self.form {
             Form::Object => format!(
                 "{{\"kind\":\"{}\",\"apiVersion\":\"{}\",\"metadata\":{metadata},\"items\":[",
                 kind.list_kind,
@@ -125,10 +128,7 @@ impl Page {
                     "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/{version}\",\"metadata\":{metadata},\"columnDefinitions\":{columns},\"rows\":["
                 )
             }
-        };
-        let mut out = BytesMut::with_capacity(head.len() + CHUNK_BYTES);
-        out.put_slice(head.as_bytes());
-        out
+        }
     }
 
     /// The chunk at a position, and the position of the next one; the last chunk closes the list.
@@ -147,7 +147,9 @@ impl Page {
     }
 
     fn render(&self, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
-        let mut out = BytesMut::new();
+        // With space for the last object, unless it is unusually large.
+        let mut out = BytesMut::with_capacity(CHUNK_BYTES + FRAME_BYTES);
+        out.put_slice(&position.unsent);
         let objects: Box<dyn Iterator<Item = &Arc<Stored>> + '_> = match &self.converted {
             Some(converted) => Box::new(converted.iter().skip(position.before)),
             None => self.selection.candidates(&self.state, position.from),
@@ -157,8 +159,12 @@ impl Page {
             if before == limit {
                 break;
             }
-            if out.len() >= CHUNK_BYTES || examined == SCAN_MAX {
-                return Ok((out.freeze(), Some(Position { from: Some(stored.key.clone()), before })));
+            let is_full = out.len() >= CHUNK_BYTES;
+            if is_full || examined == SCAN_MAX {
+                let end = if is_full { out.len() - out.len() % FRAME_BYTES } else { out.len() };
+                let mut chunk = out.freeze();
+                let unsent = chunk.split_off(end);
+                return Ok((chunk, Some(Position { from: Some(stored.key.clone()), before, unsent })));
             }
             if self.converted.is_none() && !self.selection.matches(stored) {
                 continue;

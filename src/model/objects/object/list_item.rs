@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::Object;
+use super::{Object, REVISION_BYTES};
 
 const API_VERSION: &[u8] = b"\"apiVersion\":";
 const KIND: &[u8] = b"\"kind\":";
@@ -18,6 +18,7 @@ impl Object {
         };
         // Usually they are the first and the last, so that what is between them, such as `data`, need not be scanned.
         let (mut members, mut unwanted) = strip_trailing_kind(members).map_or((members, 2), |rest| (rest, 1));
+        out.reserve(self.bytes.len() + REVISION_BYTES);
         out.put_u8(b'{');
         while unwanted > 0 && !members.is_empty() {
             let (member, rest) = members.split_at(member_length(members));
