@@ -285,14 +285,14 @@ impl Object {
     pub fn write_json(&self, revision: u64, out: &mut BytesMut) {
         out.reserve(self.bytes.len() + REVISION_BYTES);
         out.put_slice(&self.bytes[..self.splice as usize]);
-        self.write_from_revision(revision, out);
+        self.write_from_revision(revision, self.bytes.len(), out);
     }
 
-    /// Appends the resource version and all that follows it.
-    fn write_from_revision(&self, revision: u64, out: &mut BytesMut) {
+    /// Appends the resource version and the stored bytes that follow it, up to the offset `end`.
+    fn write_from_revision(&self, revision: u64, end: usize, out: &mut BytesMut) {
         // Writing to memory cannot fail.
         let _ = write!(out, "\"resourceVersion\":\"{revision}\",");
-        out.put_slice(&self.bytes[self.splice as usize..]);
+        out.put_slice(&self.bytes[self.splice as usize..end]);
     }
 
     /// The object as JSON with `metadata.resourceVersion`.

@@ -97,6 +97,15 @@ impl Stored {
         Ok(())
     }
 
+    /// Appends the object as a PartialObjectMetadata of this version of `meta.k8s.io`.
+    ///
+    /// # Errors
+    /// As [`Stored::write_json`].
+    pub fn write_partial(&self, version: &str, out: &mut BytesMut) -> Result<(), objects::Error> {
+        self.content()?.write_partial(version, self.revision.0, out);
+        Ok(())
+    }
+
     /// The object as clients see it, as a value.
     ///
     /// # Errors

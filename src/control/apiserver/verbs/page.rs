@@ -180,14 +180,14 @@ impl Page {
     }
 
     fn put(&self, stored: &Stored, out: &mut BytesMut) -> Result<(), Status> {
-        let value = match self.form {
-            Form::Object => return object::write_item(&self.kind, stored, out),
-            Form::Metadata(version) => object::partial(version, &stored.to_value().map_err(Status::internal)?),
+        match self.form {
+            Form::Object => object::write_item(&self.kind, stored, out),
+            Form::Metadata(version) => stored.write_partial(version, out).map_err(Status::internal),
             Form::Table(version) => {
-                table::row(&self.kind, &stored.to_value().map_err(Status::internal)?, self.include, version)
+                let row = table::row(&self.kind, &stored.to_value().map_err(Status::internal)?, self.include, version);
+                out.put_slice(row.to_string().as_bytes());
+                Ok(())
             }
-        };
-        out.put_slice(value.to_string().as_bytes());
-        Ok(())
+        }
     }
 }

@@ -359,17 +359,13 @@ impl Feed {
         if self.over {
             return;
         }
-        let written = if self.form != Form::Object || !self.kind.is_served_as_stored() {
-            stored.to_value().map(|value| self.write_value(out, ty, &value))
-        } else {
-            let start = out.len();
-            out.reserve(stored.object.bytes().len() + LINE_OVERHEAD_BYTES);
-            put_head(out, ty);
-            let written = stored.write_json(out).map(|()| out.put_slice(b"}\n"));
-            if written.is_err() {
-                out.truncate(start);
+        let written = match self.form {
+            Form::Object if self.kind.is_served_as_stored() => {
+                out.reserve(line_bytes(stored));
+                try_put_line(out, ty, |out| stored.write_json(out))
             }
-            written
+            Form::Metadata(version) => try_put_line(out, ty, |out| stored.write_partial(version, out)),
+            Form::Object | Form::Table(_) => stored.to_value().map(|value| self.write_value(out, ty, value)),
         };
         if let Err(error) = written {
             // The client must not miss this change.
@@ -378,16 +374,15 @@ impl Feed {
         }
     }
 
-    fn write_value(&mut self, out: &mut BytesMut, ty: &str, object: &Value) {
+    fn write_value(&mut self, out: &mut BytesMut, ty: &str, mut object: Value) {
         let shown = match self.form {
             Form::Object => {
-                let mut shown = object.clone();
-                self.kind.from_stored(&mut shown);
-                shown.to_string()
+                self.kind.from_stored(&mut object);
+                object.to_string()
             }
-            Form::Metadata(version) => partial(version, object).to_string(),
+            Form::Metadata(version) => partial(version, &object).to_string(),
             Form::Table(version) => {
-                let rows = vec![table::row(&self.kind, object, self.include, version)];
+                let rows = vec![table::row(&self.kind, &object, self.include, version)];
                 let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
                 let with_columns = !std::mem::replace(&mut self.columns_sent, true);
                 table::table(&self.kind, version, metadata, rows, with_columns).to_string()
@@ -408,11 +403,17 @@ impl Feed {
             // A bookmark gets no defaults.
             return put_line(out, "BOOKMARK", object.to_string().as_bytes());
         }
-        self.write_value(out, "BOOKMARK", &object);
+        self.write_value(out, "BOOKMARK", object);
     }
 }
 
+/// Enough space for the line of an object that is sent as it is stored.
+fn line_bytes(stored: &Stored) -> usize {
+    stored.object.bytes().len() + LINE_OVERHEAD_BYTES
+}
+
 fn put_head(out: &mut BytesMut, ty: &str) {
+    out.reserve(LINE_OVERHEAD_BYTES);
     out.put_slice(b"{\"type\":\"");
     out.put_slice(ty.as_bytes());
     out.put_slice(b"\",\"object\":");
@@ -423,6 +424,19 @@ fn put_line(out: &mut BytesMut, ty: &str, object: &[u8]) {
     put_head(out, ty);
     out.put_slice(object);
     out.put_slice(b"}\n");
+}
+
+/// Appends a line whose object `write` appends; nothing if that fails.
+fn try_put_line(
+    out: &mut BytesMut,
+    ty: &str,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), objects::Error>,
+) -> Result<(), objects::Error> {
+    let start = out.len();
+    put_head(out, ty);
+    write(out).inspect_err(|_| out.truncate(start))?;
+    out.put_slice(b"}\n");
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Objects as items of a list of a built-in kind, which have no `apiVersion` and `kind`.
+//! Items of lists and watches that are parts of a stored object, copied without parsing it.
 
 use bytes::{BufMut, BytesMut};
 
@@ -9,7 +9,7 @@ const KIND: &[u8] = b"\"kind\":";
 const METADATA: &[u8] = b"\"metadata\":{";
 
 impl Object {
-    /// As [`Self::write_json`], without `apiVersion` and `kind`.
+    /// As [`Self::write_json`], without `apiVersion` and `kind`: an item of a list of a built-in kind.
     pub fn write_list_item(&self, revision: u64, out: &mut BytesMut) {
         // Keys are sorted, so both are among the members before the metadata. Each of those ends with a comma.
         let head = &self.bytes[..self.splice as usize];
@@ -31,7 +31,22 @@ impl Object {
         }
         out.put_slice(members);
         out.put_slice(METADATA);
-        self.write_from_revision(revision, out);
+        self.write_from_revision(revision, self.bytes.len(), out);
+    }
+
+    /// Appends the object, which must not be sealed, as a PartialObjectMetadata of this version of `meta.k8s.io`.
+    pub fn write_partial(&self, version: &str, revision: u64, out: &mut BytesMut) {
+        const GROUP: &[u8] = b"{\"apiVersion\":\"meta.k8s.io/";
+        const REST_OF_HEAD: &[u8] = b"\",\"kind\":\"PartialObjectMetadata\",\"metadata\":{";
+        let start = self.splice as usize - 1;
+        // Without the comma after the metadata, or the brace that closes the object.
+        let length = member_length(&self.bytes[start..]) - 1;
+        out.reserve(GROUP.len() + version.len() + REST_OF_HEAD.len() + REVISION_BYTES + length);
+        out.put_slice(GROUP);
+        out.put_slice(version.as_bytes());
+        out.put_slice(REST_OF_HEAD);
+        self.write_from_revision(revision, start + length, out);
+        out.put_u8(b'}');
     }
 }
 
