@@ -1,6 +1,6 @@
 //! WATCH: changes as a stream of JSON lines. A watch queues no events: it reads them from the history.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use objects::{Key, Kind, Resource, Status};
 use serde_json::{Value, json};
 use state::{Event, EventKind, Revision, State, Stored};
 use store::{Filter, Property, Store};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::revision::{self, Consistency};
 use super::selection::{SCAN_MAX, Selection};
@@ -68,6 +68,8 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
         _ => state.revision(),
     };
     let now = Instant::now();
+    // Centuries do not fit into an Instant.
+    let until = now.checked_add(life).unwrap_or(now + Duration::from_secs(86_400 * 365));
     let feed = Feed {
         api: Arc::clone(&context.api),
         kind: Arc::clone(&target.kind),
@@ -79,11 +81,11 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
         initial: start.initial.then_some((state, None)),
         end_bookmark: start.end_bookmark,
         bookmarks,
-        check_at: now + options.bookmark_every,
+        timer: Box::pin(sleep_until(until.min(now + options.bookmark_every))),
         check_every: options.bookmark_every,
-        // Centuries do not fit into an Instant.
-        until: now.checked_add(life).unwrap_or(now + Duration::from_secs(86_400 * 365)),
-        stopping: context.api.stopping.clone(),
+        until,
+        // A scope of its own: waiting takes the scope's locks at every event.
+        stopping: context.api.stopping.child().stopping(),
         columns_sent: false,
         over: false,
         _counted: context.api.metrics.longrunning(),
@@ -153,8 +155,9 @@ struct Feed {
     initial: Option<(State, Option<Key>)>,
     end_bookmark: bool,
     bookmarks: bool,
-    /// When to check next that this master still has a quorum.
-    check_at: Instant,
+    /// Expires at the next check that this master still has a quorum, or at `until`. It is kept between events, because
+    /// starting and dropping a timer take a lock of the whole runtime.
+    timer: Pin<Box<Sleep>>,
     check_every: Duration,
     until: Instant,
     stopping: Stopping,
@@ -217,7 +220,7 @@ impl Feed {
                 Wake::Events(events) => self.write_events(&mut out, events).await,
                 Wake::Check => {
                     self.check_quorum(&mut out).await;
-                    self.check_at = Instant::now() + self.check_every;
+                    self.timer.as_mut().reset(self.until.min(Instant::now() + self.check_every));
                 }
                 Wake::End => {
                     if self.bookmarks {
@@ -232,12 +235,11 @@ impl Feed {
     }
 
     async fn wake(&mut self) -> Wake {
-        let (due, timer) =
-            if self.until <= self.check_at { (self.until, Wake::End) } else { (self.check_at, Wake::Check) };
+        let due = if self.until <= self.timer.deadline() { Wake::End } else { Wake::Check };
         tokio::select! {
             biased;
             () = self.stopping.stopped() => Wake::Drain,
-            () = sleep_until(due) => timer,
+            () = self.timer.as_mut() => due,
             events = self.watch.next() => Wake::Events(events),
             () = redefined(&mut self.definition) => Wake::Redefined,
         }
@@ -322,6 +324,10 @@ impl Feed {
                 return;
             }
         };
+        if events.len() > 1 && self.form == Form::Object && self.kind.is_served_as_stored() {
+            let selected = events.iter().filter(|event| self.selection.matches(&event.current));
+            out.reserve(selected.map(|event| line_bytes(&event.current)).sum());
+        }
         if !conversion::is_needed(&self.kind) {
             for event in &events {
                 self.write_event(out, event.kind, &event.current, event.previous.as_ref());
