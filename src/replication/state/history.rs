@@ -131,6 +131,16 @@ impl History {
         retained.into_iter().chain(self.by_resource.get(resource)).flat_map(move |events| events.after(revision))
     }
 
+    /// The event of a revision, if it is of this resource.
+    pub fn get(&self, resource: &Resource, revision: Revision) -> Option<&Arc<Event>> {
+        let events = if revision > self.compacted {
+            self.by_resource.get(resource)
+        } else {
+            self.retained.as_ref()?.events(resource)
+        };
+        events?.get(&revision)
+    }
+
     /// The revision after which [`History::after`] misses no event of a resource.
     pub fn start(&self, resource: &Resource) -> Revision {
         self.retained.as_ref().map_or(self.compacted, |retained| retained.start(resource))

@@ -154,6 +154,8 @@ mod tests {
         assert_eq!(revisions(&state, "configmaps", first), None);
         assert_eq!(revisions(&state, "pods", first).unwrap(), [2, 3, 4, 85, 86]);
         assert_eq!(revisions(&state, "secrets", first), Some(Vec::new()));
+        let found = (1..=86).filter(|at| state.event(&"pods".into(), Revision(*at)).is_some());
+        assert_eq!(found.collect::<Vec<u64>>(), [1, 2, 3, 4, 85, 86]);
         let then = state.at(&"pods".into(), first).unwrap();
         assert_eq!(then.get(&Key::new("pods", "d", "o")).unwrap().revision, first);
 

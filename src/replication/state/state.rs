@@ -248,6 +248,11 @@ impl State {
         (self.history.len(), self.history.weight())
     }
 
+    /// The change of a resource at a revision; `None` when there was none, or it is compacted.
+    pub fn event(&self, resource: &Resource, revision: Revision) -> Option<&Arc<Event>> {
+        self.history.get(resource, revision).inspect(|_| self.visits.count())
+    }
+
     /// Changes of a resource after a revision, oldest first; `None` when some of them are compacted.
     pub fn events_after(&self, resource: &Resource, revision: Revision) -> Option<impl Iterator<Item = &Arc<Event>>> {
         (revision >= self.history_start(resource))

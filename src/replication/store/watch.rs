@@ -59,8 +59,10 @@ impl Watch {
             Unread::Revisions(revisions) => {
                 let state = self.replica.shared();
                 for revision in revisions.into_iter().filter(|revision| *revision > self.at) {
-                    let event = self.events_after(&state, before(revision))?.next();
-                    let event = event.filter(|event| event.revision() == revision && self.filter.concerns(event));
+                    if revision <= state.history_start(&self.resource) {
+                        return Err(self.compacted(&state, before(revision)));
+                    }
+                    let event = state.event(&self.resource, revision).filter(|event| self.filter.concerns(event));
                     events.extend(event.cloned());
                     position = position.max(revision);
                 }
@@ -74,7 +76,8 @@ impl Watch {
     fn search(&mut self, after: Revision) -> Result<Vec<Arc<Event>>, Error> {
         let state = self.replica.shared();
         let (mut events, mut position) = (Vec::new(), after.max(state.revision()));
-        for (examined, event) in (1..).zip(self.events_after(&state, after)?) {
+        let unread = state.events_after(&self.resource, after).ok_or_else(|| self.compacted(&state, after))?;
+        for (examined, event) in (1..).zip(unread) {
             if self.filter.concerns(event) {
                 events.push(Arc::clone(event));
             }
@@ -88,16 +91,10 @@ impl Watch {
         Ok(events)
     }
 
-    fn events_after<'a>(
-        &'a self,
-        state: &'a State,
-        after: Revision,
-    ) -> Result<impl Iterator<Item = &'a Arc<Event>>, Error> {
-        state.events_after(&self.resource, after).ok_or_else(|| {
-            // Later calls fail too, and do not skip the lost events.
-            self.inbox.add_all_after(after);
-            Error::Compacted { asked: after, compacted: state.history_start(&self.resource) }
-        })
+    /// The error for lost events after a revision. They stay unread, so that later calls fail too and do not skip them.
+    fn compacted(&self, state: &State, after: Revision) -> Error {
+        self.inbox.add_all_after(after);
+        Error::Compacted { asked: after, compacted: state.history_start(&self.resource) }
     }
 
     /// The next events, at least one; waits for them. Safe to drop and call again.
