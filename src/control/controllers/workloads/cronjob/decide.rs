@@ -343,7 +343,18 @@ mod tests {
         assert_eq!(found.status["lastSuccessfulTime"], "2026-12-17T10:31:00Z");
         let mut leaving = cron(json!({}), active(&["C1"]));
         leaving["metadata"]["deletionTimestamp"] = json!("2026-12-17T10:31:00Z");
-        assert_eq!(shown(&plan(&leaving, &jobs("C1 C2 C3 C4"), moment("12:00:00"))), "+ - a: SawCompletedJob");
+        let found = plan(&leaving, &jobs("C1 C2 C3 C4"), moment("12:00:00"));
+        assert_eq!(shown(&found), "+ -C1 a: SawCompletedJob,SuccessfulDelete");
+    }
+
+    #[test]
+    fn an_existing_job_for_the_due_time_is_kept_and_listed_as_active() {
+        let due = moment("11:00:00");
+        let name = job_name("c", due);
+        for (listed, events) in [(vec![name.as_str()], ""), (vec![], "UnexpectedJob")] {
+            let found = plan(&cron(json!({"concurrencyPolicy": "Replace"}), active(&listed)), &jobs(&name), due);
+            assert_eq!(shown(&found), format!("+ - a:{name} {events}"));
+        }
     }
 
     #[test]
