@@ -55,11 +55,11 @@ pub(super) fn plan(cron: &Value, jobs: &[JobInfo], now: Timestamp) -> Plan {
     let status = if cron["status"].is_object() { cron["status"].clone() } else { json!({}) };
     let mut plan = Plan { status, ..Plan::default() };
     plan.update_active(jobs);
+    plan.truncate_history(&cron["spec"], jobs);
     if cron["metadata"]["deletionTimestamp"].is_string() {
         return plan;
     }
-    plan.truncate_history(&cron["spec"], jobs);
-    if let Err(event) = plan.schedule(cron, now) {
+    if let Err(event) = plan.schedule(cron, jobs, now) {
         plan.events.push(event);
     }
     plan
@@ -175,7 +175,7 @@ impl Plan {
     }
 
     /// Decides whether a Job is due, and when the next sync is.
-    fn schedule(&mut self, cron: &Value, now: Timestamp) -> Result<(), EventText> {
+    fn schedule(&mut self, cron: &Value, jobs: &[JobInfo], now: Timestamp) -> Result<(), EventText> {
         let spec = &cron["spec"];
         let zone = zone(cron).map_err(|why| {
             let name = spec["timeZone"].as_str().unwrap_or("");
@@ -208,6 +208,11 @@ impl Plan {
             self.record(true, "MissSchedule", format!("Missed scheduled time to start a job: {shown}"));
             return Ok(());
         }
+        let name = job_name(cron["metadata"]["name"].as_str().unwrap_or(""), due);
+        let existing = jobs.iter().find(|job| job.name == name);
+        if existing.is_some_and(|job| self.is_active(job)) {
+            return Ok(());
+        }
         if spec["concurrencyPolicy"] == "Forbid" && self.active().next().is_some() {
             let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
             self.record(false, "JobAlreadyActive", why.into());
@@ -219,7 +224,15 @@ impl Plan {
                 self.remove(job["name"].as_str().unwrap_or(""));
             }
         }
-        self.create = Some(due);
+        match existing {
+            None => self.create = Some(due),
+            // Its deletion frees the name, and causes another sync.
+            Some(_) if self.delete.contains(&name) => {}
+            Some(job) => {
+                let namespace = cron["metadata"]["namespace"].as_str().unwrap_or("");
+                add_active(&mut self.status, namespace, &name, &job.uid, due);
+            }
+        }
         Ok(())
     }
 }

@@ -60,8 +60,11 @@ impl CronJobs {
                     decide::add_active(&mut status, &key.namespace, &name, &uid, at);
                     events.push(EventText::new(false, "SuccessfulCreate", format!("Created job {name}")));
                 }
-                // The Job exists already.
-                Ok(None) => status["lastScheduleTime"] = json!(time::format(at)),
+                Ok(None) => {
+                    let name = decide::job_name(&key.name, at);
+                    let message = format!("Error creating job: {name} exists and does not belong to this CronJob");
+                    events.push(EventText::new(true, "FailedCreate", message));
+                }
                 Err(error @ Error::Invalid(_)) => {
                     events.push(EventText::new(true, "FailedCreate", format!("Error creating job: {error}")));
                     refused = Some(error.recorded());
