@@ -279,6 +279,32 @@ async fn an_external_metric_scales_to_zero_and_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn manual_scale_within_the_tolerance_is_not_reverted_by_a_cached_proposal() {
+    let (world, outside, web) = start(4).await;
+    register(&world, "v1beta1.external.metrics.k8s.io");
+    outside.set_queue("31");
+    let key = autoscaler(&world, "web", json!({"metrics": [external("queue")]}));
+    says(&world, &key, "ScalingActive", "ValidMetricFound", "").await;
+    world.edit(&web, |value| value["spec"]["replicas"] = json!(3));
+    tokio::time::sleep(LONG).await;
+    assert_eq!(replicas(&world, &web), 3);
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_autoscaler_spec_applies_at_once_after_a_scale_down() {
+    let (world, outside, web) = start(4).await;
+    register(&world, "v1beta1.external.metrics.k8s.io");
+    outside.set_queue("10");
+    let key = autoscaler(&world, "web", json!({"minReplicas": 3, "metrics": [external("queue")]}));
+    world.rolled_out(&web, 3).await;
+    world.edit(&key, |value| value["spec"]["minReplicas"] = json!(1));
+    world.until("it is observed", |world| world.value(&key).unwrap()["status"]["observedGeneration"] == 2).await;
+    assert_eq!(replicas(&world, &web), 1);
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn installed_metrics_server_is_used_and_a_hanging_adapter_delays_no_other_autoscaler() {
     let (world, outside, web) = start(1).await;
     register(&world, "v1beta1.external.metrics.k8s.io");
