@@ -20,6 +20,8 @@ pub(super) struct History {
     recommendations: Vec<(Instant, i64)>,
     /// Replicas added or, if negative, removed.
     changes: Vec<(Instant, i64)>,
+    /// The time of the last change, if that removed replicas under the present spec.
+    shrunk: Option<Instant>,
     began: Instant,
     /// The direction in which the previous leader had used up the policies, and how long before `began`.
     exhausted: Option<(Direction, Duration)>,
@@ -28,7 +30,7 @@ pub(super) struct History {
 impl History {
     /// Begins with the present size as a recommendation, so that nothing changes for one window.
     pub fn new(current: i64, exhausted: Option<(Direction, Duration)>, now: Instant) -> Self {
-        Self { recommendations: vec![(now, current)], changes: Vec::new(), began: now, exhausted }
+        Self { recommendations: vec![(now, current)], changes: Vec::new(), shrunk: None, began: now, exhausted }
     }
 
     /// Records a recommendation.
@@ -44,11 +46,17 @@ impl History {
         let longest = periods.max().unwrap_or_default();
         self.changes.retain(|(at, _)| now.duration_since(*at) < longest);
         self.changes.push((now, change));
+        self.shrunk = (change < 0).then_some(now);
+    }
+
+    /// Records a change of the spec. As upstream, it applies at once, even right after a scale-down.
+    pub fn record_new_spec(&mut self) {
+        self.shrunk = None;
     }
 
     /// Whether pods were removed so recently that the samples of the others may not show their added load yet.
     pub fn has_just_shrunk(&self, now: Instant) -> bool {
-        self.changes.last().is_some_and(|(at, change)| *change < 0 && now.duration_since(*at) < ROUND)
+        self.shrunk.is_some_and(|at| now.duration_since(at) < ROUND)
     }
 
     /// Records a recommendation, and returns how far all of those in the window agree with it.

@@ -82,6 +82,8 @@ struct Memory {
     /// By the position of their metric: the outcomes that came from a server, and when it was asked. The proposals are
     /// kept rather than the values, which would be applied again to the pods that they have added.
     fetched: HashMap<usize, (Instant, Outcome)>,
+    /// The target's replicas after the last evaluation. If somebody else changes them, `fetched` is out of date.
+    replicas: i64,
     status_written: Option<Instant>,
     warned: Option<(Instant, Vec<EventText>)>,
 }
@@ -161,6 +163,9 @@ impl Autoscalers {
         self.rivals.set(key, subject.reference, selector.clone().ok());
         if memory.history.as_ref().is_some_and(|(uid, _)| uid != target.uid()) {
             (memory.history, memory.rollouts, memory.fetched) = Default::default();
+        }
+        if std::mem::replace(&mut memory.replicas, current) != current {
+            memory.fetched.clear();
         }
         let (_, history) = memory.history.get_or_insert_with(|| {
             let exhausted = decide::exhausted(&subject.status, base::clock::now());
@@ -271,6 +276,7 @@ impl Autoscalers {
             && (is_aggregated || !written.as_ref().is_err_and(Error::is_conflict))
         {
             history.record_change(&subject.spec, to - from, Instant::now());
+            memory.replicas = to;
         }
         if is_aggregated || written.is_ok() {
             self.context.record(NAME, subject.stored, event);
@@ -312,6 +318,9 @@ impl Memory {
             *self = Self::default();
         } else if version.1 != self.version.1 {
             self.fetched.clear();
+            if let Some((_, history)) = &mut self.history {
+                history.record_new_spec();
+            }
         }
         self.version = version;
     }
