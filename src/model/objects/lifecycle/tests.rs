@@ -395,10 +395,41 @@ fn job_status_cannot_undo_progress() {
 }
 
 #[test]
-fn renumbered_service_port_keeps_its_node_port() {
-    let service = |port: Value| json!({"metadata": {"name": "a"}, "spec": {"type": "NodePort", "ports": [port]}});
-    let old = service(json!({"name": "web", "port": 80, "nodePort": 30080}));
-    let mut new = service(json!({"name": "web", "port": 81}));
-    prepare_update(crate::kind::by_kind("v1", "Service").unwrap(), &old, &mut new, None).unwrap();
-    assert_eq!(new["spec"]["ports"][0]["nodePort"], 30080);
+fn service_update_keeps_node_ports_by_name_and_drops_them_only_with_the_type() {
+    // A type, and ports as NAME:PORT:NODE_PORT. `Manual` is a LoadBalancer that allocates no node ports.
+    let service = |text: &str| {
+        let (kind, ports) = text.split_once(' ').unwrap();
+        let port = |text: &str| {
+            let parts: Vec<&str> = text.split(':').collect();
+            let [port, node_port] = [parts[1], parts[2]].map(|number| number.parse::<i64>().unwrap());
+            let protocol = if parts[0] == "udp" { "UDP" } else { "TCP" };
+            json!({"name": parts[0], "port": port, "nodePort": node_port, "protocol": protocol})
+        };
+        let mut spec = json!({"type": kind, "ports": Vec::from_iter(ports.split(' ').map(port))});
+        if kind == "Manual" {
+            spec["type"] = json!("LoadBalancer");
+            spec["allocateLoadBalancerNodePorts"] = json!(false);
+        }
+        json!({"metadata": {"name": "a"}, "spec": spec})
+    };
+    let two = "NodePort a:80:1 b:81:2";
+    for (before, after, expected) in [
+        (two, "NodePort a:90:0", vec![1]),
+        (two, "NodePort renamed:80:0", vec![1]),
+        (two, "NodePort a:81:0 b:80:0", vec![1, 2]),
+        (two, "NodePort a:80:0 b:81:1", vec![0, 1]),
+        (two, "NodePort c:80:0 a:82:0", vec![0, 1]),
+        (two, "ClusterIP a:90:1", vec![0]),
+        (two, "ClusterIP a:80:1 b:81:3", vec![1, 3]),
+        ("NodePort a:53:1 udp:53:1", "NodePort a:54:0 udp:54:0", vec![1, 1]),
+        ("LoadBalancer a:80:1", "Manual a:80:1", vec![1]),
+        ("LoadBalancer a:80:1", "Manual a:80:0", vec![0]),
+        ("Manual a:80:1", "ClusterIP a:80:1", vec![0]),
+    ] {
+        let mut new = service(after);
+        prepare_update(crate::kind::by_kind("v1", "Service").unwrap(), &service(before), &mut new, None).unwrap();
+        let ports = new["spec"]["ports"].as_array().unwrap();
+        let found: Vec<i64> = ports.iter().map(|port| port["nodePort"].as_i64().unwrap_or(0)).collect();
+        assert_eq!(found, expected, "{before} becomes {after}");
+    }
 }
