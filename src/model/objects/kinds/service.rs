@@ -152,21 +152,13 @@ fn prepare_update(old: &Value, new: &mut Value) {
         }
     }
     mirror_addresses(spec);
-    let identity = |port: &Value| (port["port"].as_i64(), text(port, "protocol").to_owned());
-    let olds = values::list(&before["ports"]).iter().rev();
-    let allocated: HashMap<_, i64> = olds.map(|old| (identity(old), values::number(&old["nodePort"]))).collect();
-    for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-        let given = port["nodePort"].as_i64().unwrap_or(0);
-        let held = allocated.get(&identity(port)).copied().unwrap_or(0);
-        let Some(port) = port.as_object_mut() else { continue };
-        if has_node_ports(before) && has_node_ports(&after) && given == 0 && held != 0 {
-            port.insert("nodePort".into(), json!(held));
-        } else if has_node_ports(before) && !has_node_ports(&after) && given == held {
-            port.remove("nodePort");
+    let allows_node_ports = |spec: &Value| matches!(text(spec, "type"), "NodePort" | "LoadBalancer");
+    if let Some(Value::Array(ports)) = spec.get_mut("ports") {
+        if has_node_ports(before) && has_node_ports(&after) {
+            keep_node_ports(values::list(&before["ports"]), ports);
+        } else if allows_node_ports(before) && !allows_node_ports(&after) {
+            drop_node_ports(values::list(&before["ports"]), ports);
         }
-    }
-    if has_node_ports(before) && has_node_ports(&after) {
-        keep_node_ports_by_name(&before["ports"], spec.get_mut("ports"));
     }
     let health = "healthCheckNodePort";
     if has_health_port(before) && has_health_port(&after) && after[health].as_i64().unwrap_or(0) == 0 {
@@ -190,15 +182,40 @@ fn prepare_update(old: &Value, new: &mut Value) {
     }
 }
 
-/// Gives a port whose number or protocol has changed the node port that it had under its name, unless another has that now.
-fn keep_node_ports_by_name(before: &Value, ports: Option<&mut Value>) {
-    let Some(Value::Array(ports)) = ports else { return };
-    let olds = values::by_name(before);
-    let mut used: HashSet<i64> = ports.iter().map(|port| values::number(&port["nodePort"])).collect();
-    for port in ports.iter_mut().filter(|port| port.is_object() && values::number(&port["nodePort"]) == 0) {
-        let held = olds.get(text(port, "name")).map_or(0, |old| values::number(&old["nodePort"]));
-        if held != 0 && used.insert(held) {
-            port["nodePort"] = json!(held);
+/// The node port of a Service's port; 0 if it has none.
+fn node_port(port: &Value) -> i64 {
+    values::number(&port["nodePort"])
+}
+
+/// Gives each port without a node port the one that it had, unless another port has that now. Ports are matched by name, as
+/// upstream, and renamed ones by number and protocol.
+fn keep_node_ports(olds: &[Value], ports: &mut [Value]) {
+    let protocol = |port: &Value| text(port, "protocol").to_owned();
+    let mut used: HashSet<(i64, String)> = ports.iter().map(|port| (node_port(port), protocol(port))).collect();
+    for is_by_name in [true, false] {
+        let identity = |port: &Value| {
+            if is_by_name {
+                (0, text(port, "name").to_owned())
+            } else {
+                (values::number(&port["port"]), protocol(port))
+            }
+        };
+        let allocated: HashMap<(i64, String), i64> = olds.iter().map(|old| (identity(old), node_port(old))).collect();
+        for port in ports.iter_mut().filter(|port| port.is_object() && node_port(port) == 0) {
+            let held = allocated.get(&identity(port)).copied().unwrap_or(0);
+            if held != 0 && used.insert((held, protocol(port))) {
+                port["nodePort"] = json!(held);
+            }
+        }
+    }
+}
+
+/// Removes all node ports, unless the client has added one, which validation then refuses.
+fn drop_node_ports(olds: &[Value], ports: &mut [Value]) {
+    let held: HashSet<i64> = olds.iter().map(node_port).collect();
+    if ports.iter().map(node_port).all(|number| number == 0 || held.contains(&number)) {
+        for port in ports.iter_mut().filter_map(Value::as_object_mut) {
+            port.remove("nodePort");
         }
     }
 }
