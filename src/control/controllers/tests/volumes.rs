@@ -101,6 +101,34 @@ async fn pending_claim_gets_the_default_class_and_a_lost_volume_is_reported() {
     world.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn claim_that_is_restored_before_its_volume_is_bound_once_the_volume_exists() {
+    let (world, mut restored) = (World::start(&["n1"]).await, claim("data", Some("by-hand")));
+    restored["metadata"]["annotations"] = json!({"pv.kubernetes.io/bind-completed": "yes"});
+    restored["spec"]["volumeName"] = json!("v");
+    let restored = world.create(restored);
+    world.until("lost", |world| phase(&world.value(&restored)) == "Lost").await;
+    world.create(volume("v", "by-hand", "Retain"));
+    world.until("bound", |world| phase(&world.value(&restored)) == "Bound").await;
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn bound_volume_that_is_replaced_without_its_claim_ref_returns_to_its_claim() {
+    let world = World::start(&["n1"]).await;
+    let volume = world.create(volume("v", "by-hand", "Retain"));
+    let owner = world.create(claim("data", Some("by-hand")));
+    world.until("bound", |world| phase(&world.value(&owner)) == "Bound").await;
+    world.until("a namespace for events", |world| world.value(&Key::new("namespaces", "", "default")).is_some()).await;
+    let waiting = world.create(claim("another", Some("by-hand")));
+    let is_refusal = |event: &Value| event["involvedObject"]["name"] == "another";
+    world.until("the other claim waits", |world| world.list("events", "default").iter().any(is_refusal)).await;
+    world.edit(&volume, |value| value["spec"]["claimRef"] = Value::Null);
+    world.until("bound again", |world| world.value(&volume).unwrap()["spec"]["claimRef"]["name"] == "data").await;
+    assert_eq!(phase(&world.value(&waiting)), "Pending");
+    world.stop().await;
+}
+
 #[tokio::test]
 async fn attributes_class_is_protected_from_its_level_on_and_deleted_after_its_last_user() {
     use objects::records::level;

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn bound_claim_grows_with_its_volume_and_stays_lost_once_the_volume_is_gone() {
+    fn bound_claim_grows_with_its_volume_and_is_lost_until_the_volume_returns() {
         let named = json!({"storageClassName": "", "volumeName": "v"});
         let own = json!({"namespace": "d", "name": "c", "uid": "u"});
         let other = json!({"namespace": "d", "name": "c", "uid": "later"});
@@ -389,8 +389,10 @@ mod tests {
         assert_eq!(step(named.clone(), smaller, &[grown]), Step::Growing);
         assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[]), Step::Lose);
         assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[volume("x", json!(null))]), Step::Bind("v".into()));
-        assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[volume("", other)]), Step::Lose);
-        assert_eq!(step(named, json!({"phase": "Lost"}), &[volume("", own)]), Step::Nothing);
+        assert_eq!(step(named.clone(), json!({"phase": "Bound"}), &[volume("", other.clone())]), Step::Lose);
+        let lost = |volumes: &[Value]| step(named.clone(), json!({"phase": "Lost"}), volumes);
+        assert_eq!([lost(&[]), lost(&[volume("", other)])], [Step::Nothing, Step::Nothing]);
+        assert_eq!(lost(&[volume("", own)]), Step::Bind("v".into()));
     }
 
     #[test]
