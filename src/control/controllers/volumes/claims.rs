@@ -181,9 +181,19 @@ fn read_volumes(
     }
     let mut volumes = indexes.find(state, &Relation::ReservedFor(key.clone()));
     if placement::claims::class_of(claim).and_then(|name| classes.get(name)).is_none_or(|class| !class.waits_for_pod) {
-        volumes.extend(indexes.find(state, &Relation::Free));
+        let mut free = indexes.find(state, &Relation::Free);
+        // A bound volume that has lost its claimRef still has the data of its claim.
+        free.retain(|volume| !indexes.any(state, &Relation::BoundTo(volume.key.name.to_string())));
+        volumes.extend(free);
     }
     volumes.into_iter().filter_map(read).collect()
+}
+
+/// Whether a deleted claim named a volume that has no claimRef, which other claims may now take.
+fn leaves_free_volume(state: &State, claim: &Stored) -> bool {
+    let Ok(claim) = claim.typed::<PersistentVolumeClaim>() else { return false };
+    let volume = named_volume(&claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name)));
+    volume.is_some_and(|volume| volume.typed::<PersistentVolume>().is_ok_and(|volume| reserved_for(&volume).is_none()))
 }
 
 /// Whether a pod that has a node uses the claim, also one that has ended: its volumes may still be mounted.
@@ -196,12 +206,10 @@ fn is_in_use(state: &State, indexes: &Indexes, claim: &Key) -> bool {
 fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<PersistentVolume>>, classes: &Classes) -> Step {
     let tell = |reason: &str, message: String| Step::Tell(EventText::new(true, reason, message));
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
-    if phase == "Lost" {
-        return Step::Nothing;
-    }
     if let Some(name) = named_volume(claim) {
         let annotations = claim.metadata.annotations.as_ref();
-        let was_bound = phase == "Bound" || annotations.is_some_and(|all| all.contains_key(BIND_COMPLETED));
+        let was_bound =
+            matches!(phase, "Bound" | "Lost") || annotations.is_some_and(|all| all.contains_key(BIND_COMPLETED));
         return match volumes.get(name).map(|volume| (placement::claims::named_volume_fits(claim, volume), volume)) {
             Some((_, volume)) if was_bound && placement::claims::is_reserved_for(volume, claim) => match phase {
                 "Bound" => growth(claim, volume),
@@ -209,6 +217,7 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
             },
             // The volume has lost its claimRef, as in a restore. It need not match the claim if it was reserved for it.
             Some((_, volume)) if was_bound && reserved_for(volume).is_none() => Step::Bind(name.to_owned()),
+            _ if phase == "Lost" => Step::Nothing,
             None | Some((Err(_), _)) if was_bound => Step::Lose,
             Some((Ok(()), _)) => Step::Bind(name.to_owned()),
             Some((Err(reason), _)) => tell("VolumeMismatch", reason),
@@ -285,15 +294,18 @@ impl Controller for Claims {
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
         let unbound = || keys_of(self.indexes.find(state, &Relation::Unbound));
         match event.key().resource.as_str() {
+            CLAIMS if event.kind == EventKind::Deleted && leaves_free_volume(state, &event.current) => unbound(),
             CLAIMS => vec![event.key().clone()],
             CLASSES => unbound(),
             VOLUMES => {
+                let mut keys = keys_of(self.indexes.find(state, &Relation::BoundTo(event.key().name.to_string())));
                 match event.current.typed::<PersistentVolume>().ok().and_then(|volume| reserved_for(&volume)) {
-                    Some(claim) => vec![claim],
+                    Some(claim) if !keys.contains(&claim) => keys.push(claim),
                     // A free volume is for whoever waits.
-                    None if event.kind != EventKind::Deleted => unbound(),
-                    None => Vec::new(),
+                    None if event.kind != EventKind::Deleted => keys.extend(unbound()),
+                    _ => {}
                 }
+                keys
             }
             // A claim that is being deleted waits for the end of its pods.
             _ if event.kind == EventKind::Deleted => versions(event)
