@@ -2,7 +2,7 @@
 
 use identity::names;
 use network_model::pod_encryption;
-use objects::records::removed_masters;
+use objects::records::{level, removed_masters};
 
 use super::*;
 
@@ -121,6 +121,17 @@ async fn node_is_denied_the_status_pods_and_secrets_of_other_nodes() {
     for (method, path, code) in rows {
         let answer = world.send(node("n1"), method, &path, &[], b"").await;
         assert_eq!(answer.code, code, "{method} {path}: {}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn heartbeat_announces_the_refusal_of_missing_runtime_handlers_from_level_3() {
+    let world = World::new().await;
+    for (number, expected) in [(2, Value::Null), (3, json!(true))] {
+        let record = level::record(number, "u", base::clock::now()).unwrap();
+        world.direct.write(vec![Change::Put { key: level::record_key(), object: Arc::new(record) }]);
+        let answer = world.send(node("n1"), "POST", "/barque/v1/heartbeat", &[], br#"{"node":"n1","uid":"u"}"#).await;
+        assert_eq!(answer.expect(200)["enforcesRuntimeHandlers"], expected, "level {number}");
     }
 }
 
