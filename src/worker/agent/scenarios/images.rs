@@ -1,6 +1,38 @@
 //! Who may use the images of a node.
 
 use super::*;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use runtime::sim::PullReply;
+use tokio::sync::mpsc;
+
+const PRIVATE: &str = "was pulled with credentials";
+
+fn has_event(cluster: &Cluster, words: &str) -> bool {
+    cluster.all("/events/").iter().any(|it| it["message"].to_string().contains(words))
+}
+
+/// Asserts that there is an event with these words before any container runs.
+async fn assert_refused(cluster: &Cluster, sim: &Sim, words: &str) {
+    eventually("a refusal or a start", async || has_event(cluster, words) || !running(sim).await.is_empty()).await;
+    let started = running(sim).await;
+    assert!(started.is_empty(), "{started:?}");
+}
+
+async fn next_pull(pulls: &mut mpsc::Receiver<PullReply>) -> PullReply {
+    tokio::time::timeout(Duration::from_secs(60), pulls.recv()).await.expect("a pull").unwrap()
+}
+
+/// Adds a pod that pulls `web:1` with credentials.
+fn put_pod_with_credentials(cluster: &Cluster) {
+    let logins = STANDARD.encode(json!({"docker.io": {"username": "u", "password": "p"}}).to_string());
+    let secret = json!({"metadata": {"name": "login"}, "data": {".dockercfg": logins}});
+    cluster.put("/api/v1/namespaces/ns/secrets/login", secret);
+    let mut spec = server();
+    spec["imagePullSecrets"] = json!([{"name": "login"}]);
+    spec["containers"][0]["imagePullPolicy"] = json!("Always");
+    cluster.put(POD, pod(spec));
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn image_of_an_interrupted_pull_with_credentials_stays_private() {
@@ -15,10 +47,76 @@ async fn image_of_an_interrupted_pull_with_credentials_stays_private() {
     cluster.put(POD, pod(spec));
 
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
-    eventually("the refusal", async || {
-        cluster.all("/events/").iter().any(|it| it["message"].to_string().contains("was pulled with credentials"))
+    assert_refused(&cluster, &sim, PRIVATE).await;
+    assert_eq!(std::fs::read_to_string(pulls).unwrap(), "[]");
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tag_that_moves_to_a_private_image_before_the_start_is_refused() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    std::fs::write(dir.path().join("pulls.json"), json!([{"reference": "other:1"}]).to_string()).unwrap();
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    let mut spec = server();
+    spec["containers"][0]["imagePullPolicy"] = json!("Never");
+    spec["containers"][0]["envFrom"] = json!([{"configMapRef": {"name": "late"}}]);
+    cluster.put(POD, pod(spec));
+    eventually("the start waits for its ConfigMap", async || {
+        let pod = cluster.get(POD).unwrap();
+        pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "CreateContainerConfigError"
     })
     .await;
-    assert_eq!(std::fs::read_to_string(pulls).unwrap(), "[]");
+    sim.tag("other:1", "web:1");
+    assert_refused(&cluster, &sim, PRIVATE).await;
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pull_with_credentials_is_on_disk_from_before_its_start_until_its_end() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let saved = || serde_json::from_slice::<Value>(&std::fs::read(dir.path().join("pulls.json")).unwrap()).unwrap();
+    let before = sim.image_present("web:1").await.unwrap().unwrap().id;
+    let mut pulls = sim.intercept_pulls();
+    put_pod_with_credentials(&cluster);
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    let reply = next_pull(&mut pulls).await;
+    assert_eq!(saved(), json!([{"reference": "web:1", "before": before}]));
+    reply.send(Ok(())).unwrap();
+    ready(&cluster).await;
+    assert_eq!(saved(), json!([]));
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pull_with_credentials_is_refused_if_it_cannot_be_saved() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    std::fs::create_dir(dir.path().join("pulls.json")).unwrap();
+    put_pod_with_credentials(&cluster);
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    assert_refused(&cluster, &sim, "failed to save the list of running image pulls").await;
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn image_of_a_failed_pull_with_credentials_stays_private() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let mut pulls = sim.intercept_pulls();
+    put_pod_with_credentials(&cluster);
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    let reply = next_pull(&mut pulls).await;
+    sim.tag("other:1", "web:1");
+    reply.send(Err(runtime::Error::ImagePull { reference: "web:1".into(), reason: "no progress".into() })).unwrap();
+    eventually("the failure", async || has_event(&cluster, "no progress")).await;
+
+    let mut stranger = pod(server());
+    stranger["metadata"] = json!({"name": "q", "namespace": "ns", "uid": "q"});
+    stranger["spec"]["containers"][0]["imagePullPolicy"] = json!("Never");
+    cluster.put("/api/v1/namespaces/ns/pods/q", stranger);
+    assert_refused(&cluster, &sim, PRIVATE).await;
+    drop(pulls);
     agent.stop().await;
 }

@@ -13,7 +13,8 @@
 //! - With a folder, everything is kept on disk: a restarted agent finds its containers as far on as if they had
 //!   run meanwhile. Without one, they end with the [`Sim`].
 //! - Tests interfere by [`Sim::end`] (a container dies by itself), [`Sim::set_reachable`] (the engine goes away),
-//!   [`Sim::set_busy`] (it is overloaded) and [`Sim::serve`] (what listens at a port).
+//!   [`Sim::set_busy`] (it is overloaded), [`Sim::serve`] (what listens at a port), [`Sim::tag`] (a tag moves) and
+//!   [`Sim::intercept_pulls`] (a pull waits or fails).
 
 mod disk;
 mod exits;
@@ -37,7 +38,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// Addresses of one simulated node: enough for any number of pods that a node may have.
@@ -92,10 +93,17 @@ struct Shared {
 /// Takes the connections to one port.
 type Server = mpsc::Sender<Connection>;
 
+/// Ends an intercepted pull, with an error or normally.
+pub type PullReply = oneshot::Sender<Result<()>>;
+
 #[derive(Debug)]
 struct Inner {
     /// Ports that [`Sim::serve`] has taken.
     served: BTreeMap<u16, Server>,
+    /// The image ids of the references that [`Sim::tag`] has moved.
+    tags: BTreeMap<String, String>,
+    /// Set by [`Sim::intercept_pulls`].
+    pulls: Option<mpsc::Sender<PullReply>>,
     records: BTreeMap<String, Record>,
     disk: Option<Disk>,
     reachable: bool,
@@ -140,6 +148,8 @@ impl Sim {
             first_address,
             state: Mutex::new(Inner {
                 served: BTreeMap::new(),
+                tags: BTreeMap::new(),
+                pulls: None,
                 records,
                 disk,
                 reachable: true,
@@ -158,6 +168,18 @@ impl Sim {
     pub fn serve(&self, port: u16) -> mpsc::Receiver<Connection> {
         let (sender, receiver) = mpsc::channel(SIM_CONNECTIONS_WAITING);
         self.shared.inner().served.insert(port, sender);
+        receiver
+    }
+
+    /// Makes `reference` resolve to the image named `source`.
+    pub fn tag(&self, source: &str, reference: &str) {
+        self.shared.inner().tags.insert(reference.to_owned(), image_id(source));
+    }
+
+    /// Makes each pull wait for a reply, until the receiver is dropped.
+    pub fn intercept_pulls(&self) -> mpsc::Receiver<PullReply> {
+        let (sender, receiver) = mpsc::channel(1);
+        self.shared.inner().pulls = Some(sender);
         receiver
     }
 
@@ -336,6 +358,13 @@ impl Runtime for Sim {
 
     fn pull_image(&self, spec: PullSpec, progress: Option<Progress>) -> Answer<'_, Image> {
         Box::pin(async move {
+            let interceptor = self.shared.inner().pulls.clone();
+            if let Some(interceptor) = interceptor {
+                let (reply, outcome) = oneshot::channel();
+                if interceptor.send(reply).await.is_ok() {
+                    outcome.await.unwrap_or(Ok(()))?;
+                }
+            }
             let reference = spec.reference;
             match self.image_present(&reference).await? {
                 Some(image) => {
@@ -353,9 +382,9 @@ impl Runtime for Sim {
 
     fn image_present<'a>(&'a self, reference: &'a str) -> Answer<'a, Option<Image>> {
         Box::pin(async move {
-            let _reachable = self.shared.reach()?;
+            let moved = self.shared.reach()?.tags.get(reference).cloned();
             image::split_reference(reference)?;
-            let id = image_id(reference);
+            let id = moved.unwrap_or_else(|| image_id(reference));
             let user = reference.contains("nonroot").then_some(ImageUser::Uid(65532));
             let image = Image { digests: vec![format!("{reference}@{id}")], id, user, ..Default::default() };
             Ok((!pods::is_missing(reference)).then_some(image))
