@@ -26,10 +26,10 @@ pub(crate) struct ImageError {
 pub(crate) type Needless = Shared<BoxFuture<'static, ()>>;
 
 /// How the wait for an image ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Provided {
-    /// The image is on this node, and the pod may use it.
-    Present,
+    /// The image with this id is on this node, and the pod may use it.
+    Present(String),
     /// The pod does not need it any longer, and its pull was cancelled.
     Cancelled,
 }
@@ -103,7 +103,7 @@ impl Puller<'_> {
             if allowed {
                 let message = format!("Container image \"{reference}\" already present on machine");
                 self.record_event(false, "Pulled", message);
-                return Ok(Provided::Present);
+                return Ok(Provided::Present(image.id.clone()));
             }
             if never {
                 let message = format!(
@@ -222,7 +222,7 @@ impl Puller<'_> {
                     let size = image.size_bytes;
                     let message = format!("Successfully pulled image \"{reference}\". Image size: {size} bytes.");
                     self.record_event(false, "Pulled", message);
-                    return Ok(Provided::Present);
+                    return Ok(Provided::Present(image.id));
                 }
                 Err(runtime::Error::ImagePull { reason, .. }) => last = reason,
                 Err(error) => last = error.to_string(),

@@ -90,7 +90,8 @@ pub(crate) fn admitted() -> PodRecord {
 pub(crate) fn with_images(images: &[(&str, u32)]) -> PodRecord {
     let mut record = admitted();
     for (name, attempt) in images {
-        record.container_mut(name).image = Some(ImageState::Ready(*attempt, String::new()));
+        record.container_mut(name).image =
+            Some(ImageState::Ready { attempt: *attempt, image: String::new(), id: String::new() });
     }
     record
 }

@@ -21,8 +21,8 @@ const START: &str = "start ";
 /// The state of the image for the next start of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ImageState {
-    /// This image is present and the pod may use it, for the start with this attempt number.
-    Ready(u32, String),
+    /// `image` has resolved to `id`, which the pod may use for the start with this attempt number.
+    Ready { attempt: u32, image: String, id: String },
     /// It could not be pulled.
     Failed(RetryState),
 }

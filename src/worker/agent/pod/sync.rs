@@ -25,8 +25,8 @@ pub(crate) enum Action {
     /// Pull a container's image, if its policy or its absence requires it.
     PullImage { container: String, attempt: u32 },
     /// Create and start a container, and run its postStart hook. `target` is the id of the container whose process
-    /// namespace it joins.
-    Start { container: String, attempt: u32, sandbox_id: String, target: Option<String> },
+    /// namespace it joins, and `image_id` the image that the pod was allowed to use.
+    Start { container: String, attempt: u32, sandbox_id: String, target: Option<String>, image_id: String },
     /// Give a running container the resources that are allocated to it.
     Resize { container: String, id: String },
     /// Stop a container, and kill it after the grace period.
@@ -326,10 +326,12 @@ impl<'a> Planner<'a> {
         }
         match record.and_then(|it| it.image.as_ref()) {
             // The pod may have been given another image meanwhile.
-            Some(ImageState::Ready(ready, image)) if *ready == attempt && *image == view::image(pod, container) => {
+            Some(ImageState::Ready { attempt: ready, image, id })
+                if *ready == attempt && *image == view::image(pod, container) =>
+            {
                 let (container, sandbox_id) = (container.to_owned(), sandbox_id.to_owned());
                 if !self.held {
-                    self.act(Action::Start { container, attempt, sandbox_id, target });
+                    self.act(Action::Start { container, attempt, sandbox_id, target, image_id: id.clone() });
                 }
             }
             Some(ImageState::Failed(retry)) if !retry.is_due(now) => return self.wake_at(retry.retry_at),

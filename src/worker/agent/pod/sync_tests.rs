@@ -21,7 +21,7 @@ pub(super) fn short(plan: &Plan) -> Vec<String> {
         Action::CreateSandbox { attempt } => format!("sandbox:{attempt}"),
         Action::RemoveSandbox { id } => format!("remove-sandbox:{id}"),
         Action::PullImage { container, attempt } => format!("pull:{container}:{attempt}"),
-        Action::Start { container, attempt, sandbox_id, target: None } => {
+        Action::Start { container, attempt, sandbox_id, target: None, .. } => {
             format!("start:{container}:{attempt}@{sandbox_id}")
         }
         Action::Start { container, attempt, target: Some(id), .. } => {
@@ -81,9 +81,10 @@ fn pod_start_order_is_admission_volumes_sandbox_image_pull_container() {
     record.in_progress.clear();
     let there = observed(up(), vec![]);
     assert_eq!(step(&record, &there), ["pull:a:0"]);
-    record.container_mut("a").image = Some(ImageState::Ready(0, String::new()));
+    record.container_mut("a").image = Some(ImageState::Ready { attempt: 0, image: String::new(), id: String::new() });
     assert_eq!(step(&record, &there), ["start:a:0@s0"]);
-    record.container_mut("a").image = Some(ImageState::Ready(0, "another".to_owned()));
+    record.container_mut("a").image =
+        Some(ImageState::Ready { attempt: 0, image: "another".to_owned(), id: String::new() });
     assert_eq!(step(&record, &there), ["pull:a:0"], "the pod was given another image");
     assert!(step(&record, &observed(up(), vec![container("a", 0, 0, running(1))])).is_empty());
 }

@@ -35,6 +35,11 @@ pub(crate) enum Outcome {
         container: String,
         attempt: u32,
         image: String,
+        id: String,
+    },
+    /// The container's image name resolves to another image than was checked, so the check is repeated.
+    TagMoved {
+        container: String,
     },
     ImageFailed {
         container: String,
@@ -112,8 +117,8 @@ impl Executor {
                 completed(self.context.runtime.remove_sandbox(&id).await)
             }
             Action::PullImage { container, attempt } => self.with_pod(|pod| self.pull(pod, container, attempt)).await,
-            Action::Start { container, attempt, sandbox_id, target } => {
-                self.with_pod(|pod| self.start(pod, container, attempt, &sandbox_id, target)).await
+            Action::Start { container, attempt, sandbox_id, target, image_id } => {
+                self.with_pod(|pod| self.start(pod, container, attempt, &sandbox_id, target, &image_id)).await
             }
             Action::Resize { container, id } => self.with_pod(|pod| self.resize(pod, container, id)).await,
             Action::Stop(stop) => {
@@ -241,7 +246,7 @@ impl Executor {
         let image = container.image.clone().unwrap_or_default();
         match images::provide(&self.context, pod, &container, &used, self.image_needless.clone()).await {
             Ok(images::Provided::Cancelled) => Outcome::Completed,
-            Ok(images::Provided::Present) => Outcome::ImageReady { container: name, attempt, image },
+            Ok(images::Provided::Present(id)) => Outcome::ImageReady { container: name, attempt, image, id },
             Err(images::ImageError { reason, message }) => Outcome::ImageFailed { container: name, reason, message },
         }
     }
@@ -253,6 +258,7 @@ impl Executor {
         attempt: u32,
         sandbox_id: &str,
         target: Option<String>,
+        image_id: &str,
     ) -> Outcome {
         let Some(container) = view::container(pod, &name) else { return Outcome::Completed };
         if !self.context.options.hollow
@@ -273,7 +279,8 @@ impl Executor {
         }
         let reference = container.image.as_deref().unwrap_or_default();
         let image = match self.context.runtime.image_present(reference).await {
-            Ok(Some(image)) => image,
+            Ok(Some(image)) if image.id == image_id => image,
+            Ok(Some(_)) => return Outcome::TagMoved { container: name.clone() },
             Ok(None) => {
                 let message = format!("image \"{reference}\" is not present");
                 return Outcome::ImageFailed { container: name.clone(), reason: "ErrImagePull", message };

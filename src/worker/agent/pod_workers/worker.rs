@@ -521,9 +521,10 @@ impl Worker {
                 record.sandbox_retry =
                     Some(RetryState::after(previous, "FailedCreatePodSandBox", message, now, RETRY_SECONDS));
             }
-            Outcome::ImageReady { container, attempt, image } => {
-                record.container_mut(&container).image = Some(ImageState::Ready(attempt, image));
+            Outcome::ImageReady { container, attempt, image, id } => {
+                record.container_mut(&container).image = Some(ImageState::Ready { attempt, image, id });
             }
+            Outcome::TagMoved { container } => record.container_mut(&container).image = None,
             Outcome::ImageFailed { container, reason, message } => {
                 let container = record.container_mut(&container);
                 let previous = match &container.image {
