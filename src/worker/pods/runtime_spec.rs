@@ -146,6 +146,7 @@ pub fn container_spec(
         attempt: launch.attempt,
         sandbox_id: launch.sandbox_id.to_owned(),
         image: container.image.clone().unwrap_or_default(),
+        image_id: Some(launch.image.id.clone()),
         image_ref: launch.image_ref,
         command: expanded(&container.command),
         args: expanded(&container.args),

@@ -325,8 +325,11 @@ pub struct ContainerSpec {
     pub attempt: u32,
     /// The running sandbox whose network and IPC it joins.
     pub sandbox_id: String,
-    /// The image; it must be present.
+    /// The name of the image, which must be present.
     pub image: String,
+    /// The id of the image to use, whatever `image` resolves to by now.
+    #[serde(default)]
+    pub image_id: Option<String>,
     /// The name under which the image is reported, such as `name@sha256:...`; only stored.
     #[serde(default)]
     pub image_ref: String,

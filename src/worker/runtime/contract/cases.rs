@@ -154,6 +154,17 @@ pub async fn missing_image_has_a_distinct_error(fixture: &Fixture) {
     assert!(image.id.starts_with("sha256:"), "{image:?}");
 }
 
+pub async fn container_is_created_from_the_image_id_and_reports_the_name(fixture: &Fixture) {
+    let image = fixture.runtime.image_present(&fixture.image).await.unwrap().unwrap();
+    let name = format!("{}-moved", fixture.image);
+    let sandbox = fixture.sandbox("web").await;
+    let mut spec = fixture.spec(&sandbox, SERVER);
+    (spec.image, spec.image_id) = (name.clone(), Some(image.id.clone()));
+    let id = fixture.runtime.create_container(spec).await.unwrap();
+    let container = fixture.find(&id).await.unwrap();
+    assert_eq!((container.image, container.image_id), (name, image.id));
+}
+
 pub async fn stop_signals_first_and_kills_after_the_grace_period(fixture: &Fixture) {
     let polite = fixture.run(SERVER).await;
     fixture.printed(&polite, "ready").await;

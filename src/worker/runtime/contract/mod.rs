@@ -40,6 +40,7 @@ contract!(
     container_joins_the_pid_namespace_of_another,
     limits_of_a_running_container_can_be_changed,
     missing_image_has_a_distinct_error,
+    container_is_created_from_the_image_id_and_reports_the_name,
     stop_signals_first_and_kills_after_the_grace_period,
     kill_delivers_a_valid_signal_only_to_a_running_container,
     start_failure_is_reported,
