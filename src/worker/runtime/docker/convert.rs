@@ -93,7 +93,7 @@ pub(super) fn container_body(scope: &Scope, spec: &ContainerSpec) -> Result<(Str
     own.insert(labels::IMAGE_REF.to_owned(), spec.image_ref.clone());
     let security = &spec.security;
     let body = ContainerCreateBody {
-        image: Some(spec.image.clone()),
+        image: Some(spec.image_id.as_ref().unwrap_or(&spec.image).clone()),
         entrypoint: some(spec.command.clone()),
         cmd: some(spec.args.clone()),
         env: some(spec.env.iter().map(|var| format!("{}={}", var.name, var.value)).collect()),

@@ -126,7 +126,7 @@ impl ContainerRecord {
             sandbox_id: self.spec.sandbox_id.clone(),
             state: self.state(now),
             image: self.spec.image.clone(),
-            image_id: image_id(&self.spec.image),
+            image_id: self.spec.image_id.clone().unwrap_or_else(|| image_id(&self.spec.image)),
             image_ref: self.spec.image_ref.clone(),
             spec_hash: self.spec.spec_hash.clone(),
             resources: self.spec.resources.clone(),
