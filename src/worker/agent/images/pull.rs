@@ -119,7 +119,7 @@ impl Puller<'_> {
         };
         let provided = self.pull(&logins, present.as_ref()).await;
         if !logins.is_empty() {
-            self.save_private_pulls().await;
+            self.forget_ended_pulls().await;
         }
         provided
     }
@@ -140,17 +140,22 @@ impl Puller<'_> {
             }
         }
         interrupted.clear();
-        self.save_private_pulls().await;
+        self.forget_ended_pulls().await;
         Ok(())
     }
 
-    async fn save_private_pulls(&self) {
+    /// Removes the pulls that have ended from the saved list. One that stays there does not make an image public.
+    async fn forget_ended_pulls(&self) {
+        if let Err(reason) = self.save_private_pulls().await {
+            tracing::warn!(reason, "failed to save the list of running image pulls");
+        }
+    }
+
+    async fn save_private_pulls(&self) -> Result<(), String> {
         // An older list must not replace a newer one.
         let _saving = self.context.images.saved.lock().await;
         let (folder, pulls) = (self.context.data_folder.clone(), self.context.images.private_pulls.list());
-        if let Err(reason) = base::blocking(move || folder.save_private_pulls(&pulls)).await {
-            tracing::warn!(reason, "failed to save the list of running image pulls");
-        }
+        base::blocking(move || folder.save_private_pulls(&pulls)).await
     }
 
     /// In this order: a pull is under way until its image is recorded.
@@ -203,16 +208,15 @@ impl Puller<'_> {
         let known = before.map(|image| image.id.as_str());
         let _under_way = (!logins.is_empty()).then(|| self.context.images.private_pulls.begin(reference, known));
         if !logins.is_empty() {
-            self.save_private_pulls().await;
+            self.save_private_pulls().await.map_err(|reason| ImageError {
+                reason: ERR_IMAGE_PULL,
+                message: format!("failed to save the list of running image pulls: {reason}; check the node's disk"),
+            })?;
         }
         let mut last = String::new();
         for login in attempts {
             let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {
-                // It may have come just now, and would be for all without a record.
-                let found = self.context.runtime.image_present(reference).await.ok().flatten();
-                if let Some(image) = found.filter(|image| before.is_none_or(|before| before.id != image.id)) {
-                    self.record_cancelled(&image, login).await;
-                }
+                self.record_unfinished(logins, known).await;
                 return Ok(Provided::Cancelled);
             };
             match outcome {
@@ -228,13 +232,21 @@ impl Puller<'_> {
                 Err(error) => last = error.to_string(),
             }
         }
+        self.record_unfinished(logins, known).await;
         Err(ImageError { reason: ERR_IMAGE_PULL, message: explain(&last, logins, reference) })
     }
 
-    /// Keeps an image private that a pull may have brought. The login counts for nothing: another pod may have pulled it.
-    async fn record_cancelled(&self, image: &Image, login: Option<&Login>) {
-        if login.is_some() {
-            self.record(image, Some(String::new())).await;
+    /// Keeps an image private that a cancelled or failed pull has left. No login is recorded: another pod may have pulled it.
+    async fn record_unfinished(&self, logins: &[Login], before: Option<&str>) {
+        if logins.is_empty() {
+            return;
+        }
+        match self.context.runtime.image_present(self.reference).await {
+            Ok(Some(image)) if before != Some(image.id.as_str()) => self.record(&image, Some(String::new())).await,
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!(image = self.reference, %error, "failed to check whether a pull left a private image");
+            }
         }
     }
 
