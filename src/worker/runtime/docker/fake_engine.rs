@@ -6,7 +6,8 @@ use crate::{ContainerSpec, PodRef, Scope};
 use bytes::Bytes;
 use http::header::{CONNECTION, UPGRADE};
 use http::{Request, Response, StatusCode};
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
@@ -27,6 +28,10 @@ pub struct Facts {
     pub state_at_attach: Value,
     /// Its events: the action, and the signal of a `kill`.
     pub events: Vec<(&'static str, &'static str)>,
+    /// Whether it has the image that a client asks for.
+    pub has_image: bool,
+    /// Whether it has that image after a load. Every load fails, as the second of two concurrent ones does.
+    pub has_image_after_load: bool,
 }
 
 pub struct FakeEngine {
@@ -46,9 +51,13 @@ impl FakeEngine {
         let labels = json!(container_body(&scope, &spec).unwrap().1.labels);
         let facts = Arc::new(Mutex::new(facts));
         let shared = facts.clone();
-        let service = hyper::service::service_fn(move |request: Request<_>| {
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let response = answer(request.uri().path(), &labels, &mut shared.lock().unwrap());
-            async { Ok::<_, Infallible>(response) }
+            async move {
+                // An unread body would close the connection while the client still writes.
+                let _ = request.into_body().collect().await;
+                Ok::<_, Infallible>(response)
+            }
         });
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -69,7 +78,7 @@ fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>
         format!("{}\n", json!({"Action": action, "Actor": {"ID": ID, "Attributes": attributes}}))
     };
     let body = match path.trim_start_matches("/v1.41").replace(ID, "ID").as_str() {
-        "/version" => json!({"ApiVersion": "1.41"}).to_string(),
+        "/version" => json!({"ApiVersion": "1.41", "Arch": "amd64"}).to_string(),
         "/info" => json!(facts.info.as_object().cloned().unwrap_or_default()).to_string(),
         "/events" => facts.events.iter().map(event).collect(),
         "/containers/json" => json!([{"Id": ID, "State": facts.state["Status"], "Labels": labels}]).to_string(),
@@ -78,6 +87,17 @@ fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>
             facts.state = facts.state_at_attach.clone();
             let upgrade = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);
             return upgrade.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp").body(Full::default()).unwrap();
+        }
+        "/images/load" => {
+            facts.has_image = facts.has_image_after_load;
+            format!("{}\n", json!({"errorDetail": {"message": "AlreadyExists"}}))
+        }
+        image if image.starts_with("/images/") => {
+            if !facts.has_image {
+                let body = json!({"message": "No such image: any"}).to_string();
+                return Response::builder().status(StatusCode::NOT_FOUND).body(Full::new(body.into())).unwrap();
+            }
+            json!({"Id": "sha256:1"}).to_string()
         }
         other => panic!("{other} was not expected"),
     };

@@ -238,6 +238,16 @@ fn pull_report(report: CreateImageInfo) -> PullProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::docker::fake_engine::{Facts, FakeEngine};
+
+    #[tokio::test]
+    async fn failed_load_of_the_sandbox_image_is_accepted_only_if_a_concurrent_load_succeeded() {
+        let engine = FakeEngine::start(Facts::default());
+        let error = engine.docker.sandbox_image().await.unwrap_err();
+        assert!(error.to_string().contains("AlreadyExists"), "{error}");
+        engine.facts.lock().unwrap().has_image_after_load = true;
+        assert!(engine.docker.sandbox_image().await.unwrap().starts_with(SANDBOX_IMAGE));
+    }
 
     #[test]
     fn image_names_match_after_normalizing_the_default_registry_and_tag() {
