@@ -136,11 +136,7 @@ impl Replacement {
     async fn delete_tokens(&self, fenced: &FencedStore) -> Result<(), Status> {
         loop {
             let state = self.fresh().await?;
-            let mut writes = Writes::new(&state);
-            join_tokens(&state).take(TOKENS_AT_ONCE).for_each(|stored| writes.delete(stored));
-            if writes.changes.len() < TOKENS_AT_ONCE {
-                return Ok(());
-            }
+            let Some(writes) = token_batch(&state) else { return Ok(()) };
             match fenced.transact(writes.preconditions, writes.changes).await {
                 Ok(_) | Err(store::Error::Refused(Refusal::Changed { .. } | Refusal::NotFound(_))) => {}
                 Err(error) => return Err(Status::unavailable(format!("failed to delete the join tokens: {error}"))),
@@ -264,6 +260,13 @@ fn join_tokens(state: &State) -> impl Iterator<Item = &Arc<Stored>> {
     state.list(&"secrets".into()).filter(move |stored| is_token(&stored.key))
 }
 
+/// A full batch of deletions of join tokens; `None` if the rest fits into the transaction that ends the replacement.
+fn token_batch(state: &State) -> Option<Writes<'_>> {
+    let mut writes = Writes::new(state);
+    join_tokens(state).take(TOKENS_AT_ONCE).for_each(|stored| writes.delete(stored));
+    (writes.changes.len() == TOKENS_AT_ONCE).then_some(writes)
+}
+
 /// Refuses while a master was removed since the present replacement began: it has the new keys as well.
 fn check_removals(state: &State) -> Result<(), Status> {
     let begun = state.get(&record_key()).map(|record| record.revision);
@@ -282,5 +285,34 @@ fn refused(error: consensus::Error) -> Status {
             Status::new(409, "Conflict", format!("the keys cannot be replaced now: {reason}"))
         }
         error => Status::unavailable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use store::testing::DirectProposer;
+
+    #[tokio::test]
+    async fn join_tokens_are_deleted_in_batches_sized_by_bytes() {
+        for (width, expected) in [(4_usize, 0), (240, 2)] {
+            let (store, direct) = DirectProposer::start();
+            let put = |number: usize| {
+                let name = token::secret_name(&format!("{number:0width$}"));
+                let metadata = json!({"name": name, "namespace": token::NAMESPACE, "uid": number.to_string()});
+                let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata});
+                let object = Object::new(kind::by_kind("v1", "Secret").unwrap(), &secret).unwrap();
+                Change::Put { key: Key::new("secrets", token::NAMESPACE, &name), object: Arc::new(object) }
+            };
+            direct.write((0..1_200).map(put).collect());
+            let mut batches = 0;
+            while let Some(writes) = token_batch(&store.current()) {
+                let bytes = state::command::encoded_size(&(&writes.preconditions, &writes.changes));
+                assert!(bytes.abs_diff(store::BATCH_BYTES) < 1_024, "{bytes} bytes with ids of {width}");
+                direct.write(writes.changes);
+                batches += 1;
+            }
+            assert_eq!(batches, expected, "ids of {width}");
+        }
     }
 }
