@@ -26,8 +26,6 @@ const ATTEMPTS: u32 = 5;
 /// How many agents are asked at once, and how long one may take.
 const AGENTS_AT_ONCE: usize = 64;
 const AGENT_DEADLINE: Duration = Duration::from_secs(3);
-/// How many join tokens are deleted in one transaction. A deletion has only the name of its Secret, at most 253 bytes.
-const TOKENS_AT_ONCE: usize = 1_000;
 
 /// What a replacement works with.
 pub struct Replacement {
@@ -186,7 +184,9 @@ impl Replacement {
             let made = data_keys.make(newest + 1, now).map_err(Status::internal)?;
             writes.put(sealing::record_key(newest + 1), made);
         } else {
-            join_tokens(state).for_each(|stored| writes.delete(stored));
+            for stored in join_tokens(state) {
+                writes.delete(stored);
+            }
         }
         let key = Key::new("secrets", token::NAMESPACE, SECRET_NAME);
         let stored = state.get(&key).ok_or_else(|| Status::unavailable("the cluster has no token signing keys yet"))?;
@@ -239,10 +239,14 @@ impl<'a> Writes<'a> {
         Self { state, preconditions: Vec::new(), changes: Vec::new() }
     }
 
-    fn delete(&mut self, stored: &Stored) {
-        let (key, revision) = (stored.key.clone(), stored.revision);
-        self.preconditions.push(Precondition::Unchanged { key: key.clone(), revision });
-        self.changes.push(Change::Delete { key });
+    /// Returns the bytes that the deletion takes in the log.
+    fn delete(&mut self, stored: &Stored) -> usize {
+        let unchanged = Precondition::Unchanged { key: stored.key.clone(), revision: stored.revision };
+        let change = Change::Delete { key: stored.key.clone() };
+        let bytes = state::command::encoded_size(&(&unchanged, &change));
+        self.preconditions.push(unchanged);
+        self.changes.push(change);
+        bytes
     }
 
     fn put(&mut self, key: Key, object: Object) {
@@ -263,8 +267,14 @@ fn join_tokens(state: &State) -> impl Iterator<Item = &Arc<Stored>> {
 /// A full batch of deletions of join tokens; `None` if the rest fits into the transaction that ends the replacement.
 fn token_batch(state: &State) -> Option<Writes<'_>> {
     let mut writes = Writes::new(state);
-    join_tokens(state).take(TOKENS_AT_ONCE).for_each(|stored| writes.delete(stored));
-    (writes.changes.len() == TOKENS_AT_ONCE).then_some(writes)
+    let mut bytes = 0;
+    for stored in join_tokens(state) {
+        bytes += writes.delete(stored);
+        if bytes >= store::BATCH_BYTES {
+            return Some(writes);
+        }
+    }
+    None
 }
 
 /// Refuses while a master was removed since the present replacement began: it has the new keys as well.
