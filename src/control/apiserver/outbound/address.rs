@@ -4,12 +4,17 @@
 //! through a master, addresses that only masters can reach.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use base::resolve::{HostResolver, Resolved};
+use tokio::time::Instant;
 
 use super::fault::Fault;
 
 const NOT_ALLOWED: &str = "address not allowed";
+/// The least time between two warnings: a webhook may be called for every write.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Metadata services of clouds beside the link-local addresses: AWS, Alibaba, Azure, Oracle.
 const METADATA: [IpAddr; 4] = [
@@ -22,43 +27,67 @@ const METADATA: [IpAddr; 4] = [
 /// Whether addresses are dialed while the name of a master has never resolved, so that any of them could be its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfUnresolved {
-    /// For webhooks and aggregated API servers, which an administrator has registered and which must outlast a dead master.
-    Dial,
-    /// For requests that users send through `/proxy`.
+    /// Dial, and log a warning. For servers whose certificate is verified: no other server gets more than a TLS handshake,
+    /// and webhooks must outlast a dead master.
+    Warn,
+    /// For servers that are not authenticated: targets of `/proxy`, and APIServices with `insecureSkipTLSVerify`.
     Refuse,
 }
 
-/// Refuses an address from an object that may not be dialed; `masters` are the URLs of their APIs.
-///
-/// # Errors
-/// [`Fault`] for such an address.
-pub async fn check(
-    address: IpAddr,
-    masters: &[String],
-    resolver: &HostResolver,
-    if_unresolved: IfUnresolved,
-) -> Result<(), Fault> {
-    let address = plain(address);
-    if is_reserved(address) {
-        return Err(Fault::new(NOT_ALLOWED));
-    }
-    let hosts: Vec<String> = masters.iter().filter_map(|url| host(url)).collect();
-    let mut masters = resolver.resolve(&hosts).await;
-    if if_unresolved == IfUnresolved::Dial {
-        masters.unresolved.clear();
-    }
-    check_masters(address, &masters, is_of_this_machine)
+/// Checks addresses from objects before they are dialed.
+#[derive(Default)]
+pub struct Checker {
+    resolver: HostResolver,
+    last_warning: Mutex<Option<Instant>>,
 }
 
-fn check_masters(address: IpAddr, masters: &Resolved, is_own: fn(IpAddr) -> bool) -> Result<(), Fault> {
+impl Checker {
+    /// Refuses an address that may not be dialed; `masters` are the URLs of their APIs.
+    ///
+    /// # Errors
+    /// [`Fault`] for such an address.
+    pub async fn check(&self, address: IpAddr, masters: &[String], if_unresolved: IfUnresolved) -> Result<(), Fault> {
+        let address = plain(address);
+        if is_reserved(address) {
+            return Err(Fault::new(NOT_ALLOWED));
+        }
+        let hosts: Vec<String> = masters.iter().filter_map(|url| host(url)).collect();
+        let masters = self.resolver.resolve(&hosts).await;
+        if let Some(reason) = check_masters(address, &masters, if_unresolved, is_of_this_machine)?
+            && self.may_warn(Instant::now())
+        {
+            tracing::warn!(reason, "dialing an endpoint that is checked only by its certificate");
+        }
+        Ok(())
+    }
+
+    fn may_warn(&self, now: Instant) -> bool {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = last.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        if is_due {
+            *last = Some(now);
+        }
+        is_due
+    }
+}
+
+/// Refuses the address of a master. Returns a warning for one that is allowed although it may be a master's.
+fn check_masters(
+    address: IpAddr,
+    masters: &Resolved,
+    if_unresolved: IfUnresolved,
+    is_own: fn(IpAddr) -> bool,
+) -> Result<Option<String>, Fault> {
     if masters.addresses.iter().any(|one| plain(*one) == address) || (masters.names_this_machine && is_own(address)) {
         return Err(Fault::new(NOT_ALLOWED));
     }
-    match masters.unresolved.first() {
-        None => Ok(()),
-        Some(name) => Err(Fault::new(format!(
-            "failed to check that {address} is not a master's: {name:?} does not resolve; fix its DNS record, or remove that master"
-        ))),
+    let Some(name) = masters.unresolved.first() else { return Ok(None) };
+    let reason = format!(
+        "failed to check that {address} is not a master's: {name:?} does not resolve; fix its DNS record, or remove that master"
+    );
+    match if_unresolved {
+        IfUnresolved::Warn => Ok(Some(reason)),
+        IfUnresolved::Refuse => Err(Fault::new(reason)),
     }
 }
 
@@ -102,23 +131,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn master_with_a_host_name_is_recognized_or_else_nothing_is_dialed() {
+    fn master_with_a_host_name_is_recognized() {
         let address = IpAddr::from([192, 0, 2, 1]);
         let named = Resolved { addresses: [address].into(), ..Resolved::default() };
-        assert!(check_masters(address, &named, |_| false).is_err());
-        assert!(check_masters([192, 0, 2, 2].into(), &named, |_| true).is_ok());
         let own = Resolved { names_this_machine: true, ..Resolved::default() };
-        assert!(check_masters(address, &own, |_| true).is_err() && check_masters(address, &own, |_| false).is_ok());
-        let unknown = Resolved { unresolved: vec!["m3".into()], ..Resolved::default() };
-        assert!(check_masters(address, &unknown, |_| false).unwrap_err().to_string().contains("does not resolve"));
+        for policy in [IfUnresolved::Warn, IfUnresolved::Refuse] {
+            assert!(check_masters(address, &named, policy, |_| false).is_err());
+            assert_eq!(check_masters([192, 0, 2, 2].into(), &named, policy, |_| true), Ok(None));
+            assert!(check_masters(address, &own, policy, |_| true).is_err());
+            assert_eq!(check_masters(address, &own, policy, |_| false), Ok(None));
+        }
+    }
+
+    #[test]
+    fn unresolved_master_causes_a_refusal_or_a_warning() {
+        let masters = Resolved { unresolved: vec!["m3".into()], ..Resolved::default() };
+        let check = |policy| check_masters([192, 0, 2, 1].into(), &masters, policy, |_| false);
+        let refusal = check(IfUnresolved::Refuse).unwrap_err().to_string();
+        assert!(refusal.contains("\"m3\" does not resolve"), "{refusal}");
+        assert_eq!(check(IfUnresolved::Warn), Ok(Some(refusal)));
+    }
+
+    #[test]
+    fn warning_is_repeated_once_per_interval() {
+        let (checker, start) = (Checker::default(), Instant::now());
+        let warned = [0_u32, 1, 2, 3].map(|halves| checker.may_warn(start + WARNING_INTERVAL / 2 * halves));
+        assert_eq!(warned, [true, false, true, false]);
     }
 
     #[tokio::test]
     async fn master_and_reserved_addresses_are_not_dialed() {
         let masters = ["https://10.0.0.1:6443", "https://[fd00::1]:6443", "https://localhost:6443"].map(str::to_owned);
-        let resolver = HostResolver::default();
-        let may =
-            async |text: &str| check(text.parse().unwrap(), &masters, &resolver, IfUnresolved::Refuse).await.is_ok();
+        let checker = Checker::default();
+        let may = async |text: &str| checker.check(text.parse().unwrap(), &masters, IfUnresolved::Refuse).await.is_ok();
         for refused in [
             "127.0.0.1",
             "127.8.9.1",

@@ -18,7 +18,6 @@ pub mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::resolve::HostResolver;
 use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, Uri};
@@ -76,7 +75,7 @@ pub async fn call(
 ) -> Result<Response<Bytes>, Fault> {
     let trusted = trusted(ca_bundle).and_then(|trust| tls::external_client(Some(&trust), None).map_err(Fault::new));
     let tls = trusted.map_err(|fault| fault.of(&asked(backend, &request)))?;
-    outbound.call(backend, tls, request, limit, deadline).await
+    outbound.call(backend, tls, IfUnresolved::Warn, request, limit, deadline).await
 }
 
 /// The authorities in a `caBundle`.
@@ -100,14 +99,14 @@ pub struct Outbound {
     pub store: Store,
     /// Knows the masters' addresses and the TLS configuration for agents.
     pub cluster: Arc<dyn Cluster>,
-    /// Resolves the masters' host names.
-    resolver: Arc<HostResolver>,
+    /// Checks the addresses of endpoints outside of pods.
+    checker: Arc<address::Checker>,
 }
 
 impl Outbound {
     /// For the master with this store.
     pub fn new(store: Store, cluster: Arc<dyn Cluster>) -> Self {
-        Self { store, cluster, resolver: Arc::default() }
+        Self { store, cluster, checker: Arc::default() }
     }
 
     /// As [`call`], with any TLS configuration.
@@ -118,6 +117,7 @@ impl Outbound {
         &self,
         backend: &Backend,
         tls: Arc<ClientConfig>,
+        if_unresolved: IfUnresolved,
         mut request: Request<Bytes>,
         limit: usize,
         deadline: Instant,
@@ -128,7 +128,7 @@ impl Outbound {
         let answer = Box::pin(async {
             let host = HeaderValue::from_str(&backend.host()).map_err(Fault::new)?;
             request.headers_mut().insert(HOST, host);
-            let stream = self.connect(backend, tls, deadline).await?;
+            let stream = self.connect(backend, tls, if_unresolved, deadline).await?;
             let (parts, body) = exchange(stream, request.map(Full::new)).await?.into_parts();
             let body = Limited::new(body, limit).collect().await.map_err(|error| {
                 let too_long = error.is::<http_body_util::LengthLimitError>();
@@ -148,6 +148,7 @@ impl Outbound {
         &self,
         backend: &Backend,
         tls: Arc<ClientConfig>,
+        if_unresolved: IfUnresolved,
         deadline: Instant,
     ) -> Result<Bytestream, Fault> {
         match backend {
@@ -162,8 +163,7 @@ impl Outbound {
             }
             Backend::Service { namespace, name, port } => {
                 let endpoints = endpoints::of(&self.store.current(), namespace, name, &Port::Number(*port))?;
-                self.connect_any(&endpoints, Some((&service_host(namespace, name), tls)), IfUnresolved::Dial, deadline)
-                    .await
+                self.connect_any(&endpoints, Some((&service_host(namespace, name), tls)), if_unresolved, deadline).await
             }
         }
     }
@@ -207,7 +207,7 @@ impl Outbound {
                 agent::dial(&*self.cluster, state, &pod, *port).await.map_err(Fault::new)
             }
             Endpoint::Address(address) => {
-                address::check(address.ip(), &self.cluster.masters(), &self.resolver, if_unresolved).await?;
+                self.checker.check(address.ip(), &self.cluster.masters(), if_unresolved).await?;
                 stream::tcp(&address.to_string()).await
             }
         }

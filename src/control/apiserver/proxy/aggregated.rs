@@ -33,7 +33,7 @@ pub async fn answer(
     }
     let config = server.tls(context.api.cluster.front_proxy()).map_err(Fault::into_status)?;
     let deadline = Instant::now() + CONNECT_DEADLINE;
-    let connection = context.api.outbound.connect(&server.backend, config, deadline).await;
+    let connection = context.api.outbound.connect(&server.backend, config, server.if_unresolved(), deadline).await;
     let connection = connection.map_err(Fault::into_status)?;
     let mut headers = forwarded_headers(&context.headers);
     headers.extend(front_proxy::headers(&context.caller)?);

@@ -223,7 +223,7 @@ pub async fn send(
         extra: Default::default(),
     };
     request.headers_mut().extend(front_proxy::headers(&caller).map_err(Fault::new)?);
-    outbound.call(&server.backend, tls, request, BYTES_MAX, Instant::now() + DEADLINE).await
+    outbound.call(&server.backend, tls, server.if_unresolved(), request, BYTES_MAX, Instant::now() + DEADLINE).await
 }
 
 /// Adds the OpenAPI documents of other servers to the index; clients fetch them through this API.

@@ -11,7 +11,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 use state::State;
 
-use crate::outbound::{Backend, Fault, trusted};
+use crate::outbound::{Backend, Fault, IfUnresolved, trusted};
 
 /// The port of HTTPS, where an APIService names none.
 const PORT: u16 = 443;
@@ -75,6 +75,11 @@ impl Server {
         tls::external_client(trust.as_ref(), Some(own)).map_err(Fault::new)
     }
 
+    /// Whether it is dialed at an address that may be a master's: only if its certificate is verified.
+    pub fn if_unresolved(&self) -> IfUnresolved {
+        if self.insecure { IfUnresolved::Refuse } else { IfUnresolved::Warn }
+    }
+
     /// The path of its group and version.
     pub fn path(&self) -> String {
         format!("/apis/{}/{}", self.group, self.version)
@@ -94,4 +99,17 @@ pub fn all(state: &State) -> Vec<Arc<Server>> {
     servers
         .sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| (&a.group, &a.version).cmp(&(&b.group, &b.version))));
     servers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unverified_server_is_not_dialed_at_an_address_that_may_be_a_masters() {
+        for (insecure, expected) in [(true, IfUnresolved::Refuse), (false, IfUnresolved::Warn)] {
+            let value = serde_json::json!({"spec": {"service": {"name": "s"}, "insecureSkipTLSVerify": insecure}});
+            assert_eq!(Server::read(&value).unwrap().if_unresolved(), expected);
+        }
+    }
 }
