@@ -18,6 +18,10 @@ done
 # a fifth of the rest on further threads. Servers such as Prometheus inherit this too.
 export GOGC=800 GOMAXPROCS=1
 
+# Test programs use glibc's allocator, which caches 7 freed blocks of each size: too few for JSON values. A cache of thousands
+# would favor the short inputs of the tests for quadratic time. The thresholds are the highest that glibc chooses by itself.
+export GLIBC_TUNABLES=glibc.malloc.tcache_count=256:glibc.malloc.mmap_threshold=$((32 << 20)):glibc.malloc.trim_threshold=$((64 << 20))
+
 HOME=$(mktemp -d -t barque-home.XXXXXX)
 trap 'rm -rf "$HOME"' EXIT
 # The file does not exist. Without the variable, commands would fall back to /etc/barque/kubeconfig.
