@@ -22,8 +22,20 @@ export GOGC=800 GOMAXPROCS=1
 # would favor the short inputs of the tests for quadratic time. The thresholds are the highest that glibc chooses by itself.
 export GLIBC_TUNABLES=glibc.malloc.tcache_count=256:glibc.malloc.mmap_threshold=$((32 << 20)):glibc.malloc.trim_threshold=$((64 << 20))
 
-HOME=$(mktemp -d -t barque-home.XXXXXX)
-trap 'rm -rf "$HOME"' EXIT
+scratch=$(mktemp -d -t barque-home.XXXXXX)
+trap 'rm -rf "$scratch"' EXIT
+# Some tests search the PATH as another user.
+install -d -m 755 "$scratch" "$scratch/bin"
+
+# A distribution's Python is built with profile-guided optimization, and takes a fifth less time than pyenv's.
+# Debian's python3-minimal lacks `unittest` and much else.
+if /usr/bin/python3 -c 'import sys, unittest; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+  ln -s /usr/bin/python3 "$scratch/bin/"
+  PATH=$scratch/bin:$PATH
+fi
+
+HOME=$scratch/home
+mkdir -m 700 "$HOME"
 # The file does not exist. Without the variable, commands would fall back to /etc/barque/kubeconfig.
 export HOME KUBECONFIG=$HOME/kubeconfig
 "$@"
