@@ -64,7 +64,8 @@ trait Api {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("object.json");
         std::fs::write(&path, object.to_string()).expect("a file");
-        self.kubectl(&format!("apply -f {}", path.display()));
+        // By default kubectl parses the OpenAPI document again for each object that exists, as those of the shared site do.
+        self.kubectl(&format!("apply --openapi-patch=false -f {}", path.display()));
     }
 
     /// An object or a list of them.
