@@ -10,6 +10,8 @@ fn main() {
     let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     compile_library(&out.join("seeded_random.so"));
     generate_tests(&out.join("plans.rs"));
+    // Each run is a process, and a position-independent program relocates its pointers at every start.
+    println!("cargo::rustc-link-arg-bins=-no-pie");
 }
 
 fn compile_library(library: &Path) {
