@@ -31,10 +31,10 @@ serve() { # PROGRAMS SUITE
       --horizontal-pod-autoscaler-sync-period 5s "${NEWER_DEFAULTS[@]}"
     await kubectl get serviceaccount default
   else
-    start_api_server "$1" $ADDRESS
+    start_api_server "$1" $ADDRESS "${NEWER_DEFAULTS[@]}" --feature-gates MaxUnavailableStatefulSet=true
     await kubectl get --raw /readyz
     start_scheduler "$1" "${UNTHROTTLED[@]}"
-    start_controllers "$1" "${UNTHROTTLED[@]}" --node-monitor-grace-period 10h --node-startup-grace-period 10h
+    start_controllers "$1" "${UNTHROTTLED[@]}" --node-monitor-grace-period 10h --node-startup-grace-period 10h "${NEWER_DEFAULTS[@]}"
     await kubectl get serviceaccount default
   fi
 }

@@ -40,16 +40,18 @@ def record(case: Case) -> Json:
 
 
 def step_differences(case: Case, step: Step, outcome: Json, returned: Json, stored: Json) -> list[str]:
-    def of_objects(name: str, expected: Json, actual: Json) -> list[str]:
+    def of_objects(name: str, expected: Json, actual: Json, diverging: list[str]) -> list[str]:
         if expected == actual:
             return []
-        return list(differences(without_tolerated(case.kind, expected), without_tolerated(case.kind, actual), name))
+        expected, actual = (without_tolerated(case.kind, value, diverging) for value in (expected, actual))
+        return [] if expected == actual else list(differences(expected, actual, name))
 
-    outcome = expected_outcome(case.kind, outcome)
+    changed = [] if "dryRun" in step.request.query else step.diverging
     found = []
-    if not is_tolerated_outcome(step.request, outcome, step.outcome):
-        found = list(differences(outcome, step.outcome, "response")) or of_objects("returned", returned, step.returned)
-    return found or of_objects("stored", stored, step.stored)
+    if not is_tolerated_outcome(case.kind, step.request, case.current, outcome, step.outcome):
+        found = list(differences(expected_outcome(case.kind, outcome), step.outcome, "response"))
+        found = found or of_objects("returned", returned, step.returned, step.diverging)
+    return found or of_objects("stored", stored, step.stored, changed)
 
 
 def compare(case: Case, answer: Json) -> str | None:

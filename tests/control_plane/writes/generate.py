@@ -15,6 +15,7 @@ MANAGERS = ["alice", "bob", "carol"]
 OTHER_UID = "00000000-0000-4000-8000-000000000000"
 ODD_GENERATION = 7
 KIB = 1024
+OBJECT_BYTES_MAX = 1536 * KIB
 # Method, content type, and weight while the object exists and while it does not.
 VERBS = {
     "create": ("POST", JSON, 1, 12),
@@ -68,7 +69,7 @@ class Generator:
 
     def request(self) -> Request:
         method, content_type, _, _ = VERBS[self.verb]
-        query = {"dryRun": "All"} if self.chance(0.08) or (self.kind is WIDGET and self.subresource == "scale") else {}
+        query = {"dryRun": "All"} if self.chance(0.08) else {}
         if self.verb == "delete":
             options: Json = {"preconditions": self._preconditions(0.3), "dryRun": list(query.values())}
             # By default a Job waits for the garbage collector.
@@ -143,7 +144,7 @@ class Generator:
             case 5:
                 metadata["ownerReferences"] = [self.owner] * self.rng.choice([1, 1, 2])
             case 6 | 7 if self.kind.bulk and not self.subresource and self.chance(0.4):
-                size = self.rng.choice([1023 * KIB, 1024 * KIB, 1024 * KIB + 1, 1400 * KIB, 1600 * KIB])
+                size = self.rng.choice([1023 * KIB, 1024 * KIB, 1024 * KIB + 1, 1400 * KIB, OBJECT_BYTES_MAX])
                 document[self.kind.bulk] = {**(document.get(self.kind.bulk) or {}), "large": "x" * size}
             case 7 if not self.kind.is_settled and self.chance(0.3):
                 metadata["annotations"] = {"large": "x" * self.rng.choice([255 * KIB, 256 * KIB])}

@@ -9,7 +9,7 @@ from typing import Any
 from api import Json, Response
 
 from .generate import OTHER_UID, merged
-from .kinds import TIME
+from .kinds import NAME, TIME
 
 # Values that each cluster chooses for itself; only their presence is compared.
 GENERATED = {
@@ -22,17 +22,20 @@ GENERATED = {
     "batch.kubernetes.io/controller-uid",
 }
 TIMES = {"creationTimestamp", "deletionTimestamp", "time", "lastTransitionTime", "lastUpdateTime"}
+MASKED = GENERATED | TIMES
 # The hash of a template, in the name of a ReplicaSet or ControllerRevision.
 HASH = re.compile(r"(?<=@name@)-[a-z0-9]+")
 
 
 def comparable(value: Any, key: str = "") -> Any:
     """A tree of dicts without nulls, so that merge patches can express its changes."""
-    if key in GENERATED | TIMES and value not in (None, TIME, OTHER_UID):
+    if key in MASKED and value not in (None, TIME, OTHER_UID):
         return "*"
     match value:
         case None:
             return "(null)"
+        case dict() if key == "fieldsV1":
+            return value
         case dict():
             return {name: comparable(inner, name) for name, inner in value.items()}
         case [_, *_] if key == "managedFields":
@@ -46,7 +49,7 @@ def comparable(value: Any, key: str = "") -> Any:
             return {str(index): comparable(item) for index, item in enumerate(value)}
         case str() if len(value) > 1000:
             return f"({len(value)} bytes, CRC {zlib.crc32(value.encode())})"
-        case str():
+        case str() if NAME in value:
             return HASH.sub("-*", value)
     return value
 
@@ -72,12 +75,12 @@ def renewed(before: Json, after: Json) -> Json:
         ports = {f"nodePort {port.get('name')}": port.get("nodePort") for port in spec.get("ports", [])}
         return {"uid": value["metadata"]["uid"], "clusterIP": spec.get("clusterIP"), **ports}
 
-    if not before or not after:
+    if not before or not after or before == after:
         return {}
     old = allocated(before)
     names = [name for name, value in allocated(after).items() if value and old.get(name) not in (None, value)]
     versionless = [merged(value, {"metadata": {"resourceVersion": None}}) for value in (before, after)]
-    if before != after and versionless[0] == versionless[1]:
+    if versionless[0] == versionless[1]:
         names.append("resourceVersion")
     return {"renewed": names} if names else {}
 

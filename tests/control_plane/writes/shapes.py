@@ -39,6 +39,8 @@ class Sampler:
 
     def draw(self, shape: object) -> Any:
         match shape:
+            case str() | int():
+                return shape
             case OneOf() if shape.invalid is not None and self.chance(0.04):
                 return copy.deepcopy(shape.invalid)
             case OneOf():

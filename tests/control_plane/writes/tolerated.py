@@ -8,20 +8,8 @@ from typing import Any
 
 from api import APPLY_PATCH, STRATEGIC_PATCH, Json
 
-from .generate import ODD_GENERATION, OTHER_UID, Request
-from .kinds import (
-    CLUSTER_ROLE,
-    DAEMON_SET,
-    DEPLOYMENT,
-    NETWORK_POLICY,
-    PAUSED_DEPLOYMENT,
-    POD,
-    REPLICA_SET,
-    SERVICE,
-    STATEFUL_SET,
-    WIDGET,
-    Kind,
-)
+from .generate import OBJECT_BYTES_MAX, ODD_GENERATION, OTHER_UID, Request
+from .kinds import CLUSTER_ROLE, DAEMON_SET, NETWORK_POLICY, POD, SECRET, SERVICE, WIDGET, Kind
 
 MERGE_KEYS = ("containerPort", "port", "name", "type")
 USER_METADATA = (
@@ -44,56 +32,84 @@ WITHOUT_GENERATION = {
     "ServiceAccount",
     "StorageClass",
 }
-OWNED = "metadata/managedFields/*/fieldsV1"
-# These fields exist by default only from a later release than 1.34 on.
-TERMINATING_REPLICAS = ["status/terminatingReplicas", f"{OWNED}/f:status/f:terminatingReplicas"]
-MAX_UNAVAILABLE = [
-    "spec/updateStrategy/rollingUpdate/maxUnavailable",
-    f"{OWNED}/f:spec/f:updateStrategy/f:rollingUpdate/f:maxUnavailable",
-]
+OWNERS = "metadata/managedFields"
 IGNORED_FIELDS = [
-    (DEPLOYMENT, TERMINATING_REPLICAS),
-    (PAUSED_DEPLOYMENT, TERMINATING_REPLICAS),
-    (REPLICA_SET, TERMINATING_REPLICAS),
-    (STATEFUL_SET, MAX_UNAVAILABLE),
     # Barque replaces the pods of a failed node sooner (docs/kubernetes.md, "Node failures").
     (POD, ["spec/tolerations/*/tolerationSeconds"]),
     # Barque lacks `deprecated.daemonset.template.generation`. The suite writes no other annotation of a DaemonSet.
-    (DAEMON_SET, ["metadata/annotations", f"{OWNED}/f:metadata/f:annotations"]),
+    (DAEMON_SET, ["metadata/annotations", f"{OWNERS}/*/fieldsV1/f:metadata/f:annotations"]),
 ]
 
 
-def is_avoided(kind: Kind, request: Request, current: Json) -> bool:
-    """Requests that are not sent, because the two clusters would store different objects from then on."""
+def diverging_fields(kind: Kind, request: Request, current: Json) -> Iterator[str]:
+    """The paths in which the results of a request may differ. It is sent as a dry run or as the last of its case."""
+    if request.method == "DELETE":
+        return
+    if any(diverging_owners(kind, request, current)):
+        yield OWNERS
     # Go tells an empty list of rules from none, and shows it as [] or null; Barque leaves out both.
     if kind is CLUSTER_ROLE and (
         written(request, "rules") == [] or '"remove", "path": "/rules/0"' in json.dumps(request.body)
     ):
-        return True
+        yield from ("rules", OWNERS)
+    if request.method == "POST":
+        return
+    # A dry run of a creation by apply or PUT echoes the request's version in Kubernetes.
+    if not current and "dryRun" in request.query and written(request, "metadata/resourceVersion"):
+        yield "metadata/resourceVersion"
+    # Barque allocates no node port in the write that removes the last finalizer, and so the Service.
+    is_node_port = (written(request, "spec/type") or value_at(current, "spec/type")) == "NodePort"
+    if is_node_port and is_terminating(current):
+        yield "spec/ports/*/nodePort"
+    # Go takes an empty list or map inside an atomic value for a change, although it is not stored.
+    empty = r'"to": \[]|atchLabels"(, "value")?: {("\w": null(, )?)*}'
+    if kind is NETWORK_POLICY and request.content_type != APPLY_PATCH and re.search(empty, json.dumps(request.body)):
+        yield from ("metadata/generation", OWNERS)
+
+
+def diverging_owners(kind: Kind, request: Request, current: Json) -> Iterator[object]:
+    if not current or request.method == "POST":
+        return
+    if request.subresource == "scale":
+        # In Kubernetes a write to the Scale of a custom resource damages the managed fields.
+        yield kind is WIDGET
+        # If an updater keeps the replicas through such a write, Kubernetes duplicates its entry and then loses it.
+        if any(one["operation"] == "Update" and "f:replicas" in owned_in(one, "spec") for one in entries(current)):
+            yield written(request, "spec")["replicas"] == current["spec"]["replicas"]
+        return
+    # 1.34 changes the owners of the metadata that this write ignores. Later releases do not, nor does Barque.
+    yield has_ignored_metadata(kind, request, current)
+    # Kubernetes prunes an applied empty list or map if the applier gives up its content; Barque keeps it. In a built-in
+    # kind both are stored alike.
+    yield applies_emptied(request, current)
+    if request.content_type == APPLY_PATCH:
+        return
+    # In Kubernetes a patch that repeats an owner reference takes it over, although the duplicate is dropped.
+    if request.method == "PATCH" and "ownerReferences" in current["metadata"]:
+        yield written(request, "metadata/ownerReferences/-")
+        yield len(written(request, "metadata/ownerReferences") or []) > 1
+    # Once its entry is erased, what the controller owns again depends on intermediate states and on the clock.
+    if kind.kind == "Deployment" and (given := written(request, OWNERS)) is not None:
+        yield all(one.get("manager") != "kube-controller-manager" for one in given)
+
+
+def is_avoided(kind: Kind, request: Request, current: Json) -> bool:
+    """Requests that are never sent, because even their status codes may differ."""
     if request.method in ("POST", "DELETE"):
         return False
     if request.subresource == "scale":
-        return is_avoided_scale(kind, request, current)
-    rules = avoided_applies if request.content_type == APPLY_PATCH else avoided_updates
-    return any(rules(kind, request, current)) or any(avoided_writes(kind, request, current))
+        return kind is WIDGET and any(avoided_custom_scales(request))
+    if request.content_type == APPLY_PATCH and any(avoided_applies(kind, request, current)):
+        return True
+    return any(avoided_writes(kind, request, current))
 
 
-def is_avoided_scale(kind: Kind, request: Request, current: Json) -> bool:
-    # In Kubernetes an apply to the Scale of a custom resource gets 500, other writes damage the managed fields, and a
-    # patch ignores the uid and needs a version. Barque treats it like the Scale of a built-in kind.
-    if kind is WIDGET:
-        is_odd = written(request, "metadata/uid") == OTHER_UID or written(request, "metadata/resourceVersion") in (
-            "",
-            "0",
-        )
-        return (
-            request.content_type == APPLY_PATCH
-            or "dryRun" not in request.query
-            or (request.method == "PATCH" and is_odd)
-        )
-    # If an updater keeps the replicas through a write of the Scale, Kubernetes duplicates its entry and then loses it.
-    is_owned = any(one["operation"] == "Update" and "f:replicas" in owned_in(one, "spec") for one in entries(current))
-    return is_owned and written(request, "spec")["replicas"] == current["spec"]["replicas"]
+def avoided_custom_scales(request: Request) -> Iterator[object]:
+    # In Kubernetes an apply gets 500, and a patch ignores the uid and needs a version. Barque treats the Scale like
+    # that of a built-in kind.
+    yield request.content_type == APPLY_PATCH
+    if request.method == "PATCH":
+        yield written(request, "metadata/uid") == OTHER_UID or written(request, "metadata/resourceVersion") in ("", "0")
 
 
 def avoided_writes(kind: Kind, request: Request, current: Json) -> Iterator[object]:
@@ -102,65 +118,83 @@ def avoided_writes(kind: Kind, request: Request, current: Json) -> Iterator[obje
         yield kind is SERVICE and request.subresource
         # 1.34 keeps these in an object that an apply or a PUT creates. Later releases drop them, as Barque does.
         yield written(request, "metadata/deletionTimestamp") or written(request, "metadata/deletionGracePeriodSeconds")
-        # A dry run of such a creation echoes the request's version in Kubernetes.
-        yield "dryRun" in request.query and written(request, "metadata/resourceVersion")
-    elif kind is SERVICE and "deletionTimestamp" in current["metadata"]:
-        # Barque allocates no node port in the write that removes the last finalizer.
-        yield (written(request, "spec/type") or current["spec"]["type"]) == "NodePort"
-    elif kind is WIDGET and request.subresource == "status":
-        # 1.34 changes the owners of the metadata that this write ignores. Later releases do not, nor does Barque.
-        for key in USER_METADATA:
-            if request.method == "PUT":
-                yield written(request, f"metadata/{key}") != current["metadata"].get(key)
-            else:
-                yield re.search(f'["/]{key}', json.dumps(request.body))
     elif current.get("immutable"):
         # Go tells an empty map from none, also where JSON omits both, and takes that for a change.
         yield any(key not in current and is_empty_map(written(request, key)) for key in ("data", "binaryData"))
-
-
-def avoided_applies(kind: Kind, request: Request, current: Json) -> Iterator[object]:
-    # Kubernetes answers 500 to a wrong scalar type in a custom resource; Barque leaves it to validation.
-    yield kind is WIDGET and '"c": 7' in json.dumps(request.body)
-    # Kubernetes prunes a list or map to null if the applier gives up its content; Barque leaves it empty.
-    identity = (request.query.get("fieldManager"), "Apply", request.subresource)
-    for own in entries(current):
-        if identity == (own.get("manager"), own["operation"], own.get("subresource")):
-            yield empties_owned(request.body, own.get("fieldsV1", {}))
-            part = request.subresource or "spec"
-            for field, content in owned_in(own, part).items():
-                if kind is WIDGET and content and written(request, f"{part}/{field[2:]}") is None:
-                    others = [owned_in(one, part).get(field) for one in entries(current) if one is not own]
-                    # Another manager keeps the field, but none of its elements.
-                    yield any(
-                        all(inner and "." not in inner for inner in other.values())
-                        for other in others
-                        if other is not None
-                    )
-
-
-def avoided_updates(kind: Kind, request: Request, current: Json) -> Iterator[object]:
-    # Go also takes an empty list or map inside an atomic value for a change.
-    empty = r'"to": \[]|atchLabels"(, "value")?: {("\w": null(, )?)*}'
-    yield kind is NETWORK_POLICY and re.search(empty, json.dumps(request.body))
+    elif kind is WIDGET and is_terminating(current):
+        # Barque lets a terminating object exceed the size limit (docs/kubernetes.md, "Large objects").
+        yield is_oversized(request, current)
+    elif kind is SECRET:
+        # Barque limits the size as JSON, where 1 MiB of data in base64 leaves no room for 256 KiB of annotations.
+        has_data = any(large_bytes(request, current, path) for path in ("data", "stringData"))
+        yield has_data and large_bytes(request, current, "metadata/annotations")
     # Where there is nothing to merge with, Kubernetes drops a map with a directive, and takes the directives and nulls
     # in a new list element for data. Barque carries them out (docs/kubernetes.md, "Patches and managed fields").
     yield request.content_type == STRATEGIC_PATCH and has_unmatched_directive(request.body, current)
-    # In Kubernetes a patch that repeats an owner reference takes it over, although the duplicate is dropped.
-    if request.method == "PATCH" and "ownerReferences" in current.get("metadata", {}):
-        yield (
-            written(request, "metadata/ownerReferences/-")
-            or len(written(request, "metadata/ownerReferences") or []) > 1
-        )
-    # Once its entry is erased, what the controller owns again depends on intermediate states and on the clock.
-    if kind.kind == "Deployment" and current and (given := written(request, "metadata/managedFields")) is not None:
-        yield all(one.get("manager") != "kube-controller-manager" for one in given)
+
+
+def avoided_applies(kind: Kind, request: Request, current: Json) -> Iterator[object]:
+    # Where the owners diverge, so do the conflicts.
+    yield "force" not in request.query and any(diverging_owners(kind, request, current))
+    if kind is not WIDGET:
+        return
+    # Kubernetes answers 500 to a wrong scalar type even in a part that the write ignores; Barque ignores it.
+    yield request.subresource and has_wrong_scalar(request)
+    # Kubernetes prunes a list or map to null if the applier gives up its content, and then refuses the null
+    # (https://github.com/kubernetes-sigs/structured-merge-diff/issues/305). Barque accepts the apply.
+    yield applies_emptied(request, current)
+    own, part = last_applied(request, current), request.subresource or "spec"
+    for field, content in owned_in(own, part).items():
+        if content and written(request, f"{part}/{field[2:]}") is None:
+            for other in (owned_in(one, part).get(field) for one in entries(current) if one is not own):
+                # Likewise if another manager keeps the field, but none of its elements.
+                yield other is not None and all(inner and "." not in inner for inner in other.values())
+
+
+def has_ignored_metadata(kind: Kind, request: Request, current: Json) -> bool:
+    if kind is not WIDGET or request.subresource != "status":
+        return False
+    if request.method == "PUT":
+        return any(written(request, f"metadata/{key}") != current["metadata"].get(key) for key in USER_METADATA)
+    return bool(re.search(f'["/]({"|".join(USER_METADATA)})', json.dumps(request.body)))
+
+
+def has_wrong_scalar(request: Request) -> bool:
+    return any(isinstance(written(request, f"spec/{name}/c"), int) for name in ("map", "atomic"))
+
+
+def is_terminating(current: Json) -> bool:
+    return "deletionTimestamp" in current.get("metadata", {})
+
+
+def is_oversized(request: Request, current: Json) -> bool:
+    return sum(large_bytes(request, current, path) for path in ("spec", "metadata/annotations")) >= OBJECT_BYTES_MAX
+
+
+def large_bytes(request: Request, current: Json, path: str) -> int:
+    """The size of the large string in a map: as it is written, or else as it is stored."""
+    given = written(request, f"{path}/large") or value_at(written(request, path), "large")
+    return len(given or value_at(current, f"{path}/large") or "")
+
+
+def last_applied(request: Request, current: Json) -> Json:
+    identity = [request.query.get("fieldManager"), "Apply", request.subresource]
+    keys = ("manager", "operation", "subresource")
+    return next((one for one in entries(current) if [one.get(key) for key in keys] == identity), {})
+
+
+def applies_emptied(request: Request, current: Json) -> bool:
+    owned = request.content_type == APPLY_PATCH and last_applied(request, current).get("fieldsV1")
+    return bool(owned and empties_owned(request.body, owned))
 
 
 def written(request: Request, path: str) -> Any:
     if isinstance(request.body, list):
         return next((one.get("value") for one in request.body if one["path"] == f"/{path}"), None)
-    value = request.body
+    return value_at(request.body, path)
+
+
+def value_at(value: Any, path: str) -> Any:
     for key in path.split("/"):
         value = value.get(key) if isinstance(value, dict) else None
     return value
@@ -208,11 +242,14 @@ def has_unmatched_directive(patch: Any, target: Any) -> bool:
     return False
 
 
-def is_tolerated_outcome(request: Request, kubernetes: Json, barque: Json) -> bool:
-    """Mistakes of the client that get 400 or 413, where Kubernetes answers 500. Neither stores anything."""
+def is_tolerated_outcome(kind: Kind, request: Request, current: Json, kubernetes: Json, barque: Json) -> bool:
+    """Mistakes of the client that get a 4xx, where Kubernetes answers 500. Neither stores anything."""
     # Only etcd refuses an object that is too large, so a dry run passes in Kubernetes.
-    if barque["code"] == 413 and len(json.dumps(request.body)) > 1536 * 1024:
+    if barque["code"] == 413 and is_oversized(request, current):
         return kubernetes.get("error") == "etcdserver" or "dryRun" in request.query
+    # Barque leaves the scalar types of a custom resource to validation, which follows the check for conflicts.
+    if kind is WIDGET and barque["code"] in (409, 422) and has_wrong_scalar(request):
+        return kubernetes.get("error") == "failed to create typed patch object"
     if barque["code"] != 400:
         return False
     # Kubernetes finds this one only when it stores the object: after validation, and not in a dry run.
@@ -229,25 +266,29 @@ def expected_outcome(kind: Kind, kubernetes: Json) -> Json:
     return kubernetes
 
 
-def without_tolerated(kind: Kind, value: Json) -> Json:
+def without_tolerated(kind: Kind, value: Json, diverging: list[str]) -> Json:
     # Go writes some absent fields of built-in kinds as null; Barque leaves them out. Clients decode both alike.
-    result: Json = json.loads(
-        json.dumps(value), object_hook=lambda one: {k: v for k, v in one.items() if v != "(null)" or kind is WIDGET}
-    )
+    text = json.dumps(value)
+    has_nulls = kind is not WIDGET and "(null)" in text
+    result: Json = json.loads(text, object_hook=without_nulls if has_nulls else None)
     # Whether Kubernetes sets the time of an apply without effect depends on the entries' order, and so on the clock.
     remove(result, ["metadata", "managedFields", "*/Apply/*", "time"])
     # Kubernetes stores the generation that a client sends for a kind that counts none; Barque drops it.
     if kind.kind in WITHOUT_GENERATION and result.get("metadata", {}).get("generation") == ODD_GENERATION:
         del result["metadata"]["generation"]
-    for path in (path for one, paths in IGNORED_FIELDS if one is kind for path in paths):
+    for path in diverging + [path for one, paths in IGNORED_FIELDS if one is kind for path in paths]:
         remove(result, path.split("/"))
     return result
+
+
+def without_nulls(value: Json) -> Json:
+    return {key: inner for key, inner in value.items() if inner != "(null)"}
 
 
 def remove(value: Json, path: list[str]) -> bool:
     """Removes a path, and the maps and entries of managed fields that this empties. Returns whether it existed."""
     found = False
-    for key in [key for key in value if fnmatch.fnmatchcase(key, path[0])]:
+    for key in fnmatch.filter(value, path[0]):
         if len(path) == 1 or remove(value[key], path[1:]):
             found = True
             if len(path) == 1 or not value[key] or (path[1] == "fieldsV1" and "fieldsV1" not in value[key]):
