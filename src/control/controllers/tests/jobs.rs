@@ -197,3 +197,43 @@ async fn finished_job_of_another_controller_is_deleted_after_its_ttl() {
     world.until("the Job is gone", |world| world.value(&key).is_none()).await;
     world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn backoff_doubles_with_each_deleted_pod() {
+    let world = started().await;
+    let key = world.create(job(json!({"backoffLimit": 10})));
+    // The fifth back-off, of 160 s, is over by now. The sixth is not.
+    let since = time::format(base::clock::now() - jiff::SignedDuration::from_secs(161));
+    for failed in 1..=6_i64 {
+        world.until("a pod exists", |world| at_work(world).len() == 1).await;
+        let pod = Key::new("pods", "default", &at_work(&world)[0]);
+        let mut value = world.value(&pod).unwrap();
+        value["status"]["conditions"] = json!([{"type": "Ready", "status": "False", "lastTransitionTime": since}]);
+        let object = Arc::new(Object::new(kind::by_kind("v1", "Pod").unwrap(), &value).unwrap());
+        world.put(vec![Change::Put { key: pod.clone(), object }]);
+        world.delete(&pod, Propagation::Background);
+        world.until("it is counted", |world| world.value(&key).unwrap()["status"]["failed"] == failed).await;
+    }
+    // The paused clock advances only while the controllers are idle.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(at_work(&world), [] as [&str; 0]);
+
+    world.delete(&key, Propagation::Background);
+    world.create(job(json!({})));
+    world.until("a new Job of that name has a pod", |world| at_work(world).len() == 1).await;
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_replaces_a_deleted_pod_without_a_backoff() {
+    let mut world = started().await;
+    world.create(job(json!({})));
+    world.until("a pod exists", |world| at_work(world).len() == 1).await;
+    world.shutdown.trigger();
+    (&mut world.running).await.unwrap();
+    let fenced = FencedStore::new(world.store.clone(), world.direct.lead(1));
+    let mut stepper = crate::Stepper::new(fenced, registry(&world.store), seal());
+    world.delete(&Key::new("pods", "default", &at_work(&world)[0]), Propagation::Background);
+    while stepper.step().await.unwrap() {}
+    assert_eq!(at_work(&world).len(), 1);
+}
