@@ -38,6 +38,8 @@ pub struct Options {
     pub node_grace: Duration,
     /// The clock by which taints and tolerations are timed; tests simulate it.
     pub node_clock: Clock,
+    /// Whether Jobs wait before they replace a failed pod. In a plan they do not.
+    pub job_backoff: bool,
     /// How long a pod outlives the Node object it is bound to (upstream: `podgc/gc_controller.go`, `quarantineTime`).
     pub orphan_grace: Duration,
     /// Terminated pods that are kept; beyond it the oldest are deleted. Upstream's default.
@@ -70,6 +72,7 @@ impl Options {
             signer: None,
             node_grace: Duration::from_secs(4),
             node_clock: Arc::new(base::clock::now),
+            job_backoff: true,
             orphan_grace: Duration::from_secs(40),
             ended_pods_max: 12_500,
             event_ttl: Duration::from_secs(3600),

@@ -49,6 +49,7 @@ impl Stepper {
         let skipped = Arc::clone(&skipped_seconds);
         let options = Options {
             node_grace: Duration::ZERO,
+            job_backoff: false,
             node_clock: Arc::new(move || {
                 base::clock::now() + SignedDuration::from_secs(skipped.load(Ordering::Relaxed))
             }),

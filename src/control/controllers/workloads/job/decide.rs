@@ -10,13 +10,11 @@ use jiff::Timestamp;
 use objects::{conditions, time};
 use serde_json::{Value, json};
 
+use super::backoff::Backoff;
 use super::indexes;
 use super::policies::{self, FailureAction};
 use crate::EventText;
 use crate::pods::{BURST_REPLICAS, Phase};
-
-/// Delay after the first failure, in seconds; doubles with each further one in a row, up to the second value.
-const BACKOFF_SECONDS: (i64, i64) = (10, 600);
 
 /// A pod of the Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +26,7 @@ pub(super) struct JobPod {
     /// Whether it has the tracking finalizer: it is to be counted when it terminates.
     pub tracked: bool,
     pub ready: bool,
-    /// When it terminated, or else was created.
+    /// When it terminated or was deleted, or else was created.
     pub at: Timestamp,
     /// Restarts of all its containers.
     pub restarts: i64,
@@ -96,7 +94,7 @@ impl JobPod {
     /// Seconds until this failed pod is replaced, by the failures of its index.
     fn pause(&self, now: Timestamp) -> i64 {
         let Failures { counted, ignored } = self.failures();
-        pause(counted.saturating_add(ignored), self.at, now)
+        Backoff { failures: counted.saturating_add(ignored), last_failure: Some(self.at) }.seconds_left(now)
     }
 }
 
@@ -240,8 +238,8 @@ fn failed(spec: &Value, status: &Value) -> BTreeSet<i64> {
 }
 
 /// The next step of a Job that is not finished, and whose terminated pods are counted except for
-/// [`pending_replacement`].
-pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], now: Timestamp) -> Plan {
+/// [`pending_replacement`]. Without a `backoff` no pod is delayed, not even by the failures of its index.
+pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], backoff: Option<Backoff>, now: Timestamp) -> Plan {
     let mut status = counted(spec, old, [], now);
     let active: Vec<&JobPod> = pods.iter().filter(|pod| pod.is_active()).collect();
     let terminating = pods.iter().filter(|pod| pod.deleting && !pod.is_terminal()).count();
@@ -269,7 +267,7 @@ pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], now: Timestamp) -
     } else if spec["suspend"] == true {
         plan.suspend(&active, now);
     } else {
-        plan.run(spec, pods, &active, terminating, now);
+        plan.run(spec, pods, &active, terminating, backoff, now);
     }
     plan
 }
@@ -309,7 +307,15 @@ impl Plan {
         }
     }
 
-    fn run(&mut self, spec: &Value, pods: &[JobPod], active: &[&JobPod], terminating: usize, now: Timestamp) {
+    fn run(
+        &mut self,
+        spec: &Value,
+        pods: &[JobPod],
+        active: &[&JobPod],
+        terminating: usize,
+        backoff: Option<Backoff>,
+        now: Timestamp,
+    ) {
         if conditions::is_true(&self.status, "Suspended") {
             set(&mut self.status, "Suspended", false, "JobResumed", "Job resumed", now);
             self.record(false, "Resumed", "Job resumed");
@@ -348,7 +354,7 @@ impl Plan {
             let kept = pending_replacement(spec, &self.status, pods);
             for index in free {
                 let last = kept.get(&index);
-                match last.map_or(0, |last| last.pause(now)) {
+                match last.filter(|_| backoff.is_some()).map_or(0, |last| last.pause(now)) {
                     0 => {
                         let before = last.map(|last| last.failures()).unwrap_or_default();
                         self.create.push(NewPod { index: Some(index), before });
@@ -358,7 +364,7 @@ impl Plan {
             }
             return;
         }
-        match backoff(pods, now) {
+        match backoff.map_or(0, |backoff| backoff.seconds_left(now)) {
             0 if is_indexed(spec) => {
                 self.create = free.map(|index| NewPod { index: Some(index), ..NewPod::default() }).collect();
             }
@@ -438,20 +444,18 @@ fn wanted(spec: &Value, status: &Value, active: usize) -> i64 {
     .max(0)
 }
 
-/// Seconds until the next pod may be created, by the failures since the last success.
-fn backoff(pods: &[JobPod], now: Timestamp) -> i64 {
-    let success = pods.iter().filter(|pod| pod.phase == Phase::Succeeded).map(|pod| pod.at).max();
-    let failures = || pods.iter().filter(|pod| pod.phase == Phase::Failed).map(|pod| pod.at);
-    let since = || failures().filter(|at| success.is_none_or(|success| *at > success));
-    since().max().map_or(0, |last| pause(count(since().count()), last, now))
-}
-
-/// Seconds until the next attempt after this many failures in a row, the last of which was then.
-fn pause(failures: i64, last: Timestamp, now: Timestamp) -> i64 {
-    let doublings = u32::try_from(failures.clamp(1, 17) - 1).unwrap_or(0);
-    let (first, most) = BACKOFF_SECONDS;
-    let delay = first.saturating_mul(1 << doublings).min(most);
-    (delay - (now.as_second() - last.as_second())).clamp(0, delay)
+/// The back-off after these pods are counted. A success resets it, and a failure that a policy ignores prolongs it too.
+pub(super) fn backoff_after<'a>(spec: &Value, before: Backoff, pods: impl IntoIterator<Item = &'a JobPod>) -> Backoff {
+    let mut ends: Vec<(Timestamp, bool)> =
+        pods.into_iter().filter_map(|pod| Some((pod.at, pod.end(spec)? == End::Succeeded))).collect();
+    ends.sort_unstable();
+    ends.into_iter().fold(before, |backoff, (at, has_succeeded)| {
+        if has_succeeded {
+            Backoff::default()
+        } else {
+            Backoff { failures: backoff.failures + 1, last_failure: backoff.last_failure.max(Some(at)) }
+        }
+    })
 }
 
 fn set(status: &mut Value, kind: &str, is: bool, reason: &str, message: &str, now: Timestamp) {

@@ -2,14 +2,15 @@
 //!
 //! Jobs that name another controller (`managedBy`) are ignored, except for their TTL.
 
+mod backoff;
 mod decide;
 mod indexes;
 mod policies;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -30,6 +31,7 @@ use crate::framework::writes::{has_status, map_at};
 use crate::framework::{finalizers, reads};
 use crate::pods::{self, Phase, PodInfo, from_template, pods};
 use crate::{Context, Error};
+use backoff::{Backoff, finish_time};
 use decide::{Failures, JobPod, NewPod, Plan};
 use policies::FailureAction;
 
@@ -50,25 +52,43 @@ const FAILURES: [&str; 2] =
 const JOBS: ControllerRefs =
     ControllerRefs { owners: "jobs.batch", kind: "Job", managed: "pods", can_adopt: is_unfinished };
 
+/// The uid and the back-off of each unfinished Job.
+type Backoffs = HashMap<Key, (Box<str>, Backoff)>;
+
 /// The controller.
 pub(crate) struct Jobs {
     context: Context,
     owners: OwnerIndex,
+    /// In memory, as upstream's are: the state does not show when a pod was deleted.
+    backoffs: Mutex<Backoffs>,
 }
 
 impl Jobs {
     pub fn new(context: Context) -> Self {
-        Self { context, owners: OwnerIndex::new(&JOBS) }
+        Self { context, owners: OwnerIndex::new(&JOBS), backoffs: Mutex::default() }
+    }
+
+    fn backoffs(&self) -> MutexGuard<'_, Backoffs> {
+        self.backoffs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A Job's back-off. A new leader derives it from the counted pods that still exist.
+    fn backoff(&self, job: &Stored, spec: &Value, pods: &[JobPod]) -> Backoff {
+        let known = self.backoffs().get(&job.key).filter(|(uid, _)| *uid == job.meta().uid).map(|entry| entry.1);
+        let counted = pods.iter().filter(|pod| !pod.tracked && !pod.deleting);
+        known.unwrap_or_else(|| decide::backoff_after(spec, Backoff::default(), counted))
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let (store, state, now) = (&self.context.store, self.context.store.current(), base::clock::now());
         let Some(owner) = JOBS.read(&state, key)? else {
+            self.backoffs().remove(key);
             return Ok(Requeue::Never);
         };
         let (stored, job) = (&owner.stored, &*owner.value);
         let spec = &job["spec"];
         if let Some(finished) = decide::finished(&job["status"]) {
+            self.backoffs().remove(key);
             return self.finished(&state, stored, decide::ttl_left(spec, finished, now), now).await;
         }
         if !matches!(spec["managedBy"].as_str(), None | Some(MANAGER)) {
@@ -88,7 +108,8 @@ impl Jobs {
             return Ok(Requeue::Never);
         }
         let infos: Vec<JobPod> = owned.iter().map(|(_, info)| info.clone()).collect();
-        let Plan { status, create, delete, wait, event } = decide::plan(spec, &job["status"], &infos, now);
+        let backoff = self.context.options.job_backoff.then(|| self.backoff(stored, spec, &infos));
+        let Plan { status, create, delete, wait, event } = decide::plan(spec, &job["status"], &infos, backoff, now);
         let is_ending = decide::outcome(&status).is_some();
         let mut draft = Draft::new();
         let changed = !has_status(job, &status) && draft.edit(stored, |value| value["status"] = status)?;
@@ -155,6 +176,9 @@ impl Jobs {
         let counted = decide::counted(spec, status, ended().take(count).map(|(_, info)| info), now);
         draft.edit(stored, |value| value["status"] = counted)?;
         draft.commit(&self.context.store).await?;
+        let before = self.backoff(stored, spec, &infos);
+        let backoff = decide::backoff_after(spec, before, ended().take(count).map(|(_, info)| info));
+        self.backoffs().insert(stored.key.clone(), (stored.meta().uid.clone(), backoff));
         Ok(true)
     }
 
@@ -270,7 +294,7 @@ fn remove_finalizer(pod: &mut Value) {
 /// What a Job reads of a pod besides [`PodInfo`]; kept with each revision of the pod.
 #[derive(Clone, Copy)]
 struct Attempt {
-    /// When the last of its containers terminated.
+    /// When it ended, if it is terminated or deleted.
     finished: Option<Timestamp>,
     restarts: i64,
     before: Failures,
@@ -280,12 +304,11 @@ impl Attempt {
     fn of(pod: &Pod) -> Self {
         let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
         let containers = lists.flatten().flatten();
-        let ended = containers.clone().filter_map(|one| one.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref());
         let annotations = pod.metadata.annotations.as_ref();
         // Anything but a number counts as zero.
         let failures = |name: &str| annotations.and_then(|all| all.get(name)?.parse::<u32>().ok()).map_or(0, i64::from);
         Self {
-            finished: ended.map(|time| time.0).max(),
+            finished: finish_time(pod),
             restarts: containers.map(|one| i64::from(one.restart_count)).sum(),
             before: Failures { counted: failures(FAILURES[0]), ignored: failures(FAILURES[1]) },
         }
@@ -303,7 +326,7 @@ fn read_pod(stored: &Stored, spec: &Value) -> Result<JobPod, Error> {
         FailureAction::Count
     };
     Ok(JobPod {
-        at: finished.unwrap_or(info.created),
+        at: finished.filter(|_| info.phase.is_terminal() || info.terminating).unwrap_or(info.created),
         restarts,
         name: info.name,
         phase: info.phase,

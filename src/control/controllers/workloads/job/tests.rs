@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use objects::time;
 use serde_json::{Value, json};
 
+use super::backoff::{Backoff, finish_time};
 use super::decide::*;
 use super::policies::FailureAction;
 use super::{FAILURES, INDEX, INDEX_VARIABLE, set_index};
@@ -14,6 +15,11 @@ const NOW: i64 = 1_000_000_000;
 
 fn now() -> Timestamp {
     Timestamp::from_second(NOW).unwrap()
+}
+
+/// The next step, with the back-off that these pods have caused.
+fn plan(spec: &Value, status: &Value, pods: &[JobPod], now: Timestamp) -> Plan {
+    super::decide::plan(spec, status, pods, Some(backoff_after(spec, Backoff::default(), pods)), now)
 }
 
 /// A pod for each letter: Running, Pending, Succeeded, Failed, L for one being deleted; terminated ones ended 1000
@@ -350,4 +356,22 @@ fn indexed_pod_gets_its_completion_index() {
     assert_eq!(pod["spec"]["containers"][2]["env"], json!([{"name": INDEX_VARIABLE, "value": "mine"}]));
     let pod = set_index(plain, "j", new, true);
     assert_eq!(pod["metadata"]["annotations"], json!({INDEX: "3", FAILURES[0]: "2"}));
+}
+
+#[test]
+fn pod_ends_with_its_containers_or_its_readiness_or_its_deletion() {
+    let at = |second: i64| time::format(Timestamp::from_second(NOW + second).unwrap());
+    let ended = |second: i64| json!({"terminated": {"exitCode": 1, "finishedAt": at(second)}});
+    for (phase, state, ready, expected) in [
+        ("Failed", ended(3), "False", 3),
+        ("Failed", json!({"waiting": {}}), "False", 1),
+        ("Running", json!({"running": {}}), "False", 2),
+        ("Running", json!({"running": {}}), "True", 4),
+    ] {
+        let pod = json!({"metadata": {"deletionTimestamp": at(34), "deletionGracePeriodSeconds": 30}, "status": {
+            "phase": phase, "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": at(2)}],
+            "initContainerStatuses": [{"state": ended(1)}], "containerStatuses": [{"state": state}]}});
+        let found = finish_time(&views::from_value(pod).unwrap());
+        assert_eq!(found.unwrap().as_second() - NOW, expected);
+    }
 }
