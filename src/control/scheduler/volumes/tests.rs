@@ -275,3 +275,13 @@ fn claim_from_a_snapshot_needs_it_ready_and_must_match_its_mode_and_cover_its_si
         }
     }
 }
+
+#[test]
+fn bound_volume_without_a_claim_ref_is_not_given_to_another_claim() {
+    let claims = [claim("new", "by-hand", "1Gi", ONCE), bound("owner", "v", ONCE)];
+    let mut snapshot = world(vec![roomy("n1", 1)], storage(&claims, &[volume("v", "by-hand", None)]));
+    let refused = plan(snapshot.clone(), &[using("p", &["new"])], &[]);
+    assert!(message(&refused).contains("didn't find available persistent volumes"));
+    snapshot.storage.set_claim(&("d".to_owned(), "owner".to_owned()), None);
+    assert_eq!(plan(snapshot, &[using("p", &["new"])], &[]).bindings.len(), 1);
+}
