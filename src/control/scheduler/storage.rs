@@ -111,9 +111,18 @@ impl Storage {
             self.reserve_volume(&volume, 1);
             self.volumes.insert(name.to_owned(), Arc::new(volume));
         }
-        let bound = self.by_volume.range((name.to_owned(), ClaimKey::default())..);
-        let bound: Vec<_> = bound.take_while(|(volume, _)| volume == name).map(|(_, claim)| claim.clone()).collect();
+        let bound: Vec<ClaimKey> = self.claims_bound_to(name).cloned().collect();
         bound.into_iter().for_each(|claim| self.update_request(claim));
+    }
+
+    fn claims_bound_to<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClaimKey> {
+        let entries = self.by_volume.range((name.to_owned(), ClaimKey::default())..);
+        entries.take_while(move |(volume, _)| volume == name).map(|(_, claim)| claim)
+    }
+
+    /// Whether no other claim holds a volume or is bound to it. One that has lost its `claimRef` still has its claim's data.
+    pub fn is_free_for(&self, volume: &str, claim: &ClaimKey) -> bool {
+        self.held.get(volume).is_none_or(|held| held == claim) && self.claims_bound_to(volume).next().is_none()
     }
 
     /// Adds, replaces or removes the data of a VolumeSnapshotContent; returns what it had before.

@@ -105,12 +105,7 @@ impl<'a> Demand<'a> {
                     // An existing volume has other data than those that are to be copied.
                     let existing = reserved().chain(storage.volumes_for(None)).filter(|_| copied.is_none());
                     let is_free = |volume: &PersistentVolume| {
-                        volume
-                            .metadata
-                            .name
-                            .as_ref()
-                            .and_then(|name| storage.held.get(name))
-                            .is_none_or(|held| *held == key)
+                        storage.is_free_for(volume.metadata.name.as_deref().unwrap_or_default(), &key)
                     };
                     let mut suitable: Vec<_> =
                         existing.filter(|volume| claims::best(claim, [*volume], is_free).is_some()).collect();
