@@ -75,3 +75,26 @@ async fn without_masters_restarts_use_cached_config_maps_and_new_pods_wait() {
         .await;
     assert_eq!(cache.bundle("ns", &references, Freshness::CurrentOrLastKnown).await, Ok(known));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subpath_of_a_writable_volume_is_reported_if_docker_does_not_share_mounts() {
+    let (dir, cluster) = (tempfile::tempdir().unwrap(), Cluster::at(10));
+    let options = SimOptions { engine: "docker", ..SimOptions::default() };
+    let sim = Sim::open(Scope::new("scenario", "n").unwrap(), options).unwrap();
+    let master = Master::start(&cluster).await;
+    set_colour(&cluster, "red");
+    let mut spec = server();
+    spec["volumes"] = json!([{"name": "config", "configMap": {"name": "cm"}}, {"name": "whole", "emptyDir": {}},
+        {"name": "part", "emptyDir": {}}]);
+    // The event names the first unprotected mount.
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "config", "mountPath": "/a", "subPath": "COLOUR"},
+        {"name": "whole", "mountPath": "/b"}, {"name": "part", "mountPath": "/c", "subPath": "data"}]);
+    cluster.put(POD, pod(spec));
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    ready(&cluster).await;
+    let is_wanted = |event: &Value| event["reason"] == "UnprotectedSubPath";
+    let event = until_async("the event", async || cluster.all("/events/").into_iter().find(is_wanted)).await;
+    assert_eq!(event["type"], "Warning");
+    assert!(event["message"].as_str().unwrap().contains("volume \"part\""), "{event}");
+    agent.stop().await;
+}

@@ -47,6 +47,8 @@ const RANGE_PREFIX: u32 = 22;
 /// How a simulated runtime is set up.
 #[derive(Debug, Clone)]
 pub struct SimOptions {
+    /// The engine that it reports to be.
+    pub engine: &'static str,
     /// Where containers are kept; `None` keeps them in memory only.
     pub folder: Option<PathBuf>,
     /// How long starting a container takes.
@@ -63,6 +65,7 @@ pub struct SimOptions {
 impl Default for SimOptions {
     fn default() -> Self {
         SimOptions {
+            engine: "sim",
             folder: None,
             start_delay: Duration::ZERO,
             first_address: None,
@@ -260,7 +263,7 @@ impl Runtime for Sim {
             let _reachable = self.shared.reach()?;
             let first = self.shared.first_address;
             Ok(Info {
-                engine: "sim".to_owned(),
+                engine: self.shared.options.engine.to_owned(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 api_version: String::new(),
                 cpu_millis: self.shared.options.cpu_millis,
