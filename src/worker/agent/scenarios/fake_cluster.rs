@@ -46,6 +46,8 @@ pub(super) struct Cluster {
     pub interval_ms: Mutex<Option<u64>>,
     /// Whether the response to a heartbeat says that runtime handlers are enforced.
     pub enforces_handlers: AtomicBool,
+    /// Prefixes of paths whose requests get the status 500.
+    pub failing_paths: Mutex<Vec<&'static str>>,
     /// Requests for tokens, by path; the n-th is answered with `token-n`.
     pub token_requests: Mutex<Vec<(String, Value)>>,
     /// The specs of token reviews and access reviews. The token `may-X` is that of a user who may get `nodes/X`.
@@ -70,6 +72,7 @@ impl Cluster {
             masters: Mutex::default(),
             interval_ms: Mutex::default(),
             enforces_handlers: AtomicBool::new(false),
+            failing_paths: Mutex::default(),
             token_requests: Mutex::default(),
             reviews: Mutex::default(),
             token_seconds: Mutex::new(3607),
@@ -198,6 +201,9 @@ impl Cluster {
     }
 
     fn answer(&self, method: &str, path: &str, query: &str, body: Value, strategic: bool) -> Response<Body> {
+        if self.failing_paths.lock().unwrap().iter().any(|prefix| path.starts_with(*prefix)) {
+            return reply(500, &json!({"code": 500}));
+        }
         let (object_path, subresource) = match path.strip_suffix("/status") {
             Some(path) => (path, true),
             None => (path, false),

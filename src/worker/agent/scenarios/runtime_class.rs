@@ -60,3 +60,29 @@ async fn new_sandbox_keeps_the_handler_without_a_master() {
     assert!(first.handler.is_requested && second.handler == first.handler, "{second:?}");
     agent.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_sandbox_keeps_the_default_handler_without_its_class_until_enforcement() {
+    for is_enforced in [false, true] {
+        let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+        let master = Master::start(&cluster).await;
+        put_class_and_pod(&cluster, "runsc");
+        let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+        ready(&cluster).await;
+        cluster.enforces_handlers.store(is_enforced, Ordering::Relaxed);
+        heartbeats(&cluster, 10).await;
+        agent.stop().await;
+
+        // A reboot, after which the agent learns neither the class nor the cluster level.
+        let first = stop_sandbox(&sim).await;
+        *cluster.failing_paths.lock().unwrap() = vec!["/apis/node.k8s.io/", "/barque/v1/heartbeat"];
+        let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+        let is_refused = || cluster.all("/events/").iter().any(|it| it["reason"] == "FailedCreatePodSandBox");
+        eventually("a restart or a refusal", async || {
+            is_refused() || running(&sim).await.iter().any(|container| container.sandbox_id != first.id)
+        })
+        .await;
+        assert_eq!(is_refused(), is_enforced);
+        agent.stop().await;
+    }
+}
