@@ -2,7 +2,8 @@
 //!
 //! It is chosen when a sandbox is created, so a running pod is never affected. A node that lacks the handler creates no
 //! sandbox, like a kubelet. Releases up to 0.3.0 ran such pods under the engine's default handler, and that continues until
-//! the masters announce the cluster level that ends it.
+//! the masters announce the cluster level that ends it. The announcement is saved, so that a reboot without masters does
+//! not undo it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,6 +57,7 @@ pub(crate) async fn choose_handler(context: &Context, pod: &Pod) -> Result<Optio
         Err(error) if error.is_not_found() => format!("RuntimeClass {class:?} not found: create it again"),
         // Masters up to release 0.3.0 do not let nodes read classes.
         Err(error) if error.code() == Some(403) => failed(format!("{error}: upgrade all masters")),
+        Err(_) if keeps_default_handler(context, &pod_ref.uid) => return Ok(None),
         Err(error) => return Err(failed(error.to_string())),
     };
     let mut enforced = context.enforces_handlers.subscribe();
@@ -66,6 +68,27 @@ pub(crate) async fn choose_handler(context: &Context, pod: &Pod) -> Result<Optio
     let message = format!("Using the default handler, which is refused after `barque upgrade finish`. {problem}");
     context.record_event(&pod_ref, None, true, "RuntimeHandlerIgnored", message);
     Ok(None)
+}
+
+/// Whether a pod that had no handler of its own may restart like that while its class cannot be read.
+fn keeps_default_handler(context: &Context, uid: &str) -> bool {
+    let snapshot = context.runtime_cache.snapshot();
+    let has_run = snapshot.pods.get(uid).is_some_and(|pod| !pod.1.sandboxes.is_empty());
+    let announced = *context.enforces_handlers.borrow();
+    has_run && announced != Some(true) && !context.data_folder.handlers_enforced()
+}
+
+/// Records whether a master says that handlers are enforced.
+pub(crate) async fn set_enforcement(context: &Context, is_enforced: bool) {
+    let before = *context.enforces_handlers.borrow();
+    // A master that lags behind must not turn it off again.
+    context.enforces_handlers.send_modify(|known| *known = Some(is_enforced).max(*known));
+    if is_enforced && before != Some(true) {
+        let folder = context.data_folder.clone();
+        if let Err(error) = base::blocking(move || folder.save_handlers_enforced()).await {
+            tracing::warn!(%error, "failed to save that runtime handlers are enforced, retrying at the next start");
+        }
+    }
 }
 
 fn earlier_handler(context: &Context, uid: &str) -> Option<String> {

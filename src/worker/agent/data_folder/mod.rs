@@ -29,6 +29,8 @@ use crate::{Error, Options, usage};
 const AUTHORITIES: &str = "authorities.json";
 /// The file with the newest epoch of the cluster.
 const EPOCH: &str = "epoch.json";
+/// The file that exists once the masters have announced that runtime handlers are enforced.
+const HANDLERS_ENFORCED: &str = "handlers-enforced.json";
 
 /// The content of `seen.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +123,16 @@ impl DataFolder {
     /// The newest epoch of the cluster that was saved.
     pub fn epoch(&self) -> Epoch {
         read_epoch(&self.dir)
+    }
+
+    /// Saves that runtime handlers are enforced.
+    pub fn save_handlers_enforced(&self) -> Result<(), Error> {
+        if self.handlers_enforced() { Ok(()) } else { self.write_json(&self.dir.join(HANDLERS_ENFORCED), &true) }
+    }
+
+    /// Whether it was saved that runtime handlers are enforced.
+    pub fn handlers_enforced(&self) -> bool {
+        self.dir.join(HANDLERS_ENFORCED).exists()
     }
 
     /// Saves the authorities that this agent trusts.

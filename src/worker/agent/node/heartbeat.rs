@@ -4,6 +4,7 @@
 use super::authorities;
 use crate::context::{Context, UsageRecipient};
 use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_LATENESS_MAX, HEARTBEAT_SLOWDOWN_MAX};
+use crate::runtime_class::set_enforcement;
 use base::Stopping;
 use client::{Address, Call, Response};
 use http::{Method, StatusCode};
@@ -119,9 +120,7 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_encryption(&answer);
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 context.network.set_policies_served(answer["servesPolicies"] == true);
-                // A master that lags behind must not turn it off again.
-                let enforces = Some(answer["enforcesRuntimeHandlers"] == true);
-                context.enforces_handlers.send_modify(|known| *known = enforces.max(*known));
+                set_enforcement(context, answer["enforcesRuntimeHandlers"] == true).await;
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
                 let recipient = usage_recipient_of(master, &answer);
