@@ -26,6 +26,9 @@ NEXTEST := tests/tools/isolated.sh cargo nextest run --locked --config-file test
 RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/))
 # These need the engine of `make test-docker`.
 RUNNABLE += and not test(/^containers::private_engine::/)
+# It waits for more than a minute, so it runs there too.
+SLOW_UPLOAD := test(/::ingress::upload_tests::/)
+RUNNABLE += and not $(SLOW_UPLOAD)
 ifdef BARQUE_RELEASED
 override BARQUE_RELEASED := $(abspath $(BARQUE_RELEASED))
 export BARQUE_RELEASED
@@ -96,7 +99,7 @@ phase-build:
 
 phase-tests:
 	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
-	@echo 'Skipping the tests that need an engine of their own: make test-docker runs them.'
+	@echo 'Skipping the tests that need an engine of their own, and the slow upload: make test-docker runs them.'
 	$(NEXTEST) --workspace -E '$(RUNNABLE)'; status=$$?; mv target/nextest/default/junit.xml $(BARQUE_BUILD)/; exit $$status
 
 # Some tests: FILTER=name selects by a part of the name, CRATE=objects by crate or by test program (api, cluster, docker).
@@ -164,7 +167,7 @@ ON_PRIVATE_DOCKER := (package(runtime) & test(/^contract::(on_docker|real)::/)) 
 test-docker: tools-build tools-nextest tools-test-docker
 	CI=true $(IN_TREE) sh -c 'make phase-build && cargo fetch --locked || exit; for store in $(or $(STORES),classic containerd); do \
 		tests/tools/private_docker.sh $$store $(NEXTEST) --offline --workspace --test-threads 1 -E "$(ON_PRIVATE_DOCKER)" $(FILTER) || failed=1; \
-		done; exit $${failed:-0}'
+		done; $(if $(FILTER),,$(NEXTEST) --workspace -E "$(SLOW_UPLOAD)" || failed=1;) exit $${failed:-0}'
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque

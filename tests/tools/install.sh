@@ -10,7 +10,7 @@
 #   install.sh bench    etcd and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
-#   install.sh test-docker  Debian testing's Docker, unpacked, and a log collector
+#   install.sh test-docker  Debian testing's Docker, unpacked, a log collector, and Traefik
 #   install.sh test-machines  what builds and runs Debian machines
 set -euo pipefail
 
@@ -360,6 +360,7 @@ private_docker_tools() {
   fetch_clients
   fetch_packages docker download_docker
   fetch_packages syslog-ng download_syslog_ng
+  fetch_traefik
 }
 
 # QEMU, Docker and kubectl are part of the machines' own root.

@@ -7,6 +7,8 @@ mod cluster;
 mod manifests;
 mod report;
 mod settings;
+#[cfg(test)]
+mod upload_tests;
 
 use std::time::Duration;
 
