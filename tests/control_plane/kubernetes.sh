@@ -28,7 +28,7 @@ serve() { # PROGRAMS SUITE
       "${NEWER_DEFAULTS[@]}"
     await kubectl get --raw /readyz
     start_controllers "$1" "${UNTHROTTLED[@]}" --node-monitor-grace-period 10h --node-startup-grace-period 10h \
-      --horizontal-pod-autoscaler-sync-period 5s "${NEWER_DEFAULTS[@]}"
+      --horizontal-pod-autoscaler-sync-period 2s "${NEWER_DEFAULTS[@]}"
     await kubectl get serviceaccount default
   else
     start_api_server "$1" $ADDRESS "${NEWER_DEFAULTS[@]}" --feature-gates MaxUnavailableStatefulSet=true

@@ -8,16 +8,18 @@ from api import Json
 from suite import parse_arguments
 
 from . import tolerated
+from .autoscaler_cases import changing_load, first_decision
 from .cluster import Cluster
+from .cron_cases import cron_job
 from .model import Case
-from .policy_cases import autoscaler, budget, garbage, quota, workload_under_quota
+from .policy_cases import budget, garbage, quota, workload_under_quota
 from .runner import run_cases
 from .summary import Snapshot
 from .workload_cases import daemon_set, deployment, job, replica_set, stateful_set
 
-RECORDED_SEEDS = range(150)
+RECORDED_SEEDS = range(190)
 GENERATORS = [
-    *[deployment, job, budget, autoscaler, quota] * 2,
+    *[deployment, job, budget, first_decision, quota, changing_load, cron_job] * 2,
     replica_set,
     stateful_set,
     daemon_set,

@@ -31,6 +31,10 @@ def is_terminal(pod: Json) -> bool:
     return pod["status"]["phase"] in ("Succeeded", "Failed")
 
 
+def is_active(pod: Json) -> bool:
+    return not is_terminal(pod) and "deletionTimestamp" not in pod["metadata"]
+
+
 def restarts(pod: Json) -> int:
     return sum(one["restartCount"] for one in pod["status"].get("containerStatuses", []))
 
@@ -90,8 +94,8 @@ class Cluster:
         )
 
     def settle(self) -> None:
-        """Lets controllers and kubelets take turns, so that the result does not depend on their speed."""
-        self._take_turns()
+        """Waits for all consequences of a step."""
+        self.take_turns()
         if self.is_kubernetes:
             # Kubernetes retries refused pods with a long back-off, and updates budgets and DaemonSets only for some
             # events. Barque gets no such help.
@@ -106,7 +110,7 @@ class Cluster:
                 if kind in ("DaemonSet", "PodDisruptionBudget") or one["metadata"]["namespace"] in self._had_quota
             ]
             list(self.pool.map(self.touch, stale))
-            self._take_turns()
+            self.take_turns()
 
     def _recount(self, quota: Json) -> None:
         """Kubernetes releases the removed node ports of a Service only after minutes, or when the limits change."""
@@ -114,7 +118,8 @@ class Cluster:
             change = {"spec": {"hard": {"secrets": limit}}}
             self.api.call("PATCH", path("ResourceQuota", quota["namespace"], quota["name"]), change)
 
-    def _take_turns(self) -> None:
+    def take_turns(self) -> None:
+        """Lets controllers and kubelets take turns, so that the result does not depend on their speed."""
         for _ in range(ROUNDS_MAX):
             self._wait_until_idle()
             waiting = [pod for pod in self.pods() if needs_kubelet(pod)]

@@ -10,11 +10,12 @@ import subprocess
 import tempfile
 import threading
 import urllib.parse
+from collections.abc import Callable
 
 from api import Json, until
 
 from .cluster import Cluster, timestamp
-from .model import Autoscaler, Create
+from .model import Create
 
 # Endpoints cannot be loopback addresses, so the suite's network namespace must have this one.
 ADDRESS = "192.0.2.10"
@@ -30,7 +31,8 @@ class MetricsServer:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._documents: dict[str, Json] = {}
-        port = serve(self._documents)
+        self._published: dict[str, tuple[dict[str, Json], Callable[[], bool]]] = {}
+        port = serve(self._document)
         cluster.create(Create("Service", "metrics", {"spec": {"ports": [{"port": 443}]}}))
         endpoints = {
             "metadata": {"labels": {"kubernetes.io/service-name": "metrics"}},
@@ -62,13 +64,30 @@ class MetricsServer:
         api = self._cluster.api
         until("the metrics APIs", lambda: all(api.send("GET", f"/apis/{one}").code == 200 for one in LIST_KINDS))
 
-    def publish(self, namespace: str, autoscaler: Autoscaler, pods: list[Json]) -> None:
-        """Serves the metrics of a namespace, given the metadata of its pods."""
+    def _document(self, path: str) -> Json | None:
+        if published := self._published.get(path.partition("/namespaces/")[2].partition("/")[0]):
+            documents, is_current = published
+            return documents[path] if path in documents and is_current() else None
+        return self._documents.get(path)
+
+    def withdraw(self) -> None:
+        self._published.clear()
+
+    def publish(
+        self,
+        namespace: str,
+        pods: list[Json],
+        usage: list[int | None],
+        total: int,
+        is_current: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Serves the metrics of a namespace for as long as they are current. The pods take the usages in turn."""
+        documents: dict[str, Json] = {}
 
         def add(api_version: str, path: str, items: list[Json]) -> None:
             items = [item | {"timestamp": timestamp()} for item in items]
             document = {"apiVersion": api_version, "kind": LIST_KINDS[api_version], "items": items}
-            self._documents[f"/apis/{api_version}/namespaces/{namespace}/{path}"] = document
+            documents[f"/apis/{api_version}/namespaces/{namespace}/{path}"] = document
 
         def pod_metrics(name: str, value: int) -> Json:
             container = {"name": "main", "usage": {"cpu": f"{value}m", "memory": f"{value}M"}}
@@ -77,21 +96,24 @@ class MetricsServer:
         def metric_value(name: str, value: int) -> Json:
             return {"describedObject": {"name": name}, "value": f"{value}m"}
 
-        samples = [(pod["name"], value) for pod, value in zip(pods, itertools.cycle(autoscaler.usage)) if value]
+        samples = [(pod["metadata"]["name"], value) for pod, value in zip(pods, itertools.cycle(usage)) if value]
         add(RESOURCE, "pods", [pod_metrics(*sample) for sample in samples])
         add(CUSTOM, "pods/*/load", [metric_value(*sample) for sample in samples])
-        add(CUSTOM, "services/web/load", [metric_value("web", autoscaler.total)])
-        add(EXTERNAL, "load", [{"metricName": "load", "value": f"{autoscaler.total}m"}])
+        for name, value in {"load": total, "share": total // max(len(pods), 1)}.items():
+            add(CUSTOM, f"services/web/{name}", [metric_value("web", value)])
+            add(EXTERNAL, name, [{"metricName": name, "value": f"{value}m"}])
+        self._published[namespace] = documents, is_current
 
 
-def serve(documents: dict[str, Json]) -> int:
+def serve(document_at: Callable[[str], Json | None]) -> int:
     """Serves documents by their paths over TLS until the process exits, and returns the port."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
 
         def do_GET(self) -> None:
-            document = documents.get(urllib.parse.unquote(self.path.partition("?")[0]))
+            document = document_at(urllib.parse.unquote(self.path.partition("?")[0]))
             body = json.dumps(document or {}).encode()
             self.send_response_only(200 if document else 404)
             self.send_header("Content-Type", "application/json")

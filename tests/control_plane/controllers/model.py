@@ -6,6 +6,7 @@ from typing import Literal
 from api import Json
 
 GROUP = "differential.example"
+AUTOSCALER = "HorizontalPodAutoscaler"
 # The apiVersion and the plural of each kind whose objects are compared.
 COMPARED = {
     "Pod": ("v1", "pods"),
@@ -20,6 +21,8 @@ COMPARED = {
     "DaemonSet": ("apps/v1", "daemonsets"),
     "ControllerRevision": ("apps/v1", "controllerrevisions"),
     "Job": ("batch/v1", "jobs"),
+    "CronJob": ("batch/v1", "cronjobs"),
+    AUTOSCALER: ("autoscaling/v2", "horizontalpodautoscalers"),
     "PodDisruptionBudget": ("policy/v1", "poddisruptionbudgets"),
     # Custom kinds: with a scale subresource, without one, and cluster-scoped.
     "Broker": (f"{GROUP}/v1", "brokers"),
@@ -31,7 +34,6 @@ KINDS = COMPARED | {
     "Node": ("v1", "nodes"),
     "EndpointSlice": ("discovery.k8s.io/v1", "endpointslices"),
     "PriorityClass": ("scheduling.k8s.io/v1", "priorityclasses"),
-    "HorizontalPodAutoscaler": ("autoscaling/v2", "horizontalpodautoscalers"),
     "APIService": ("apiregistration.k8s.io/v1", "apiservices"),
     "CustomResourceDefinition": ("apiextensions.k8s.io/v1", "customresourcedefinitions"),
     "Undefined": (f"{GROUP}/v1", "undefineds"),
@@ -46,6 +48,8 @@ UNREADY_IMAGE, PENDING_IMAGE = "unready", "pending"
 IMAGES = ["v1", "v2", "v3", UNREADY_IMAGE, PENDING_IMAGE]
 # Longer than any run.
 DAY_SECONDS = 86400
+# The longest period of a scaling policy.
+PERIOD_SECONDS = 1800
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,7 +95,14 @@ class OnPod:
     position: int
 
 
-Action = Create | Patch | Delete | OnPod
+@dataclasses.dataclass(frozen=True)
+class Load:
+    """What the active pods share from now on, in thousandths; None for an outage of the metrics."""
+
+    total: int | None
+
+
+Action = Create | Patch | Delete | OnPod | Load
 
 
 @dataclasses.dataclass(frozen=True)
@@ -105,7 +116,7 @@ class Autoscaler:
 
 @dataclasses.dataclass(frozen=True)
 class Case:
-    """The cluster settles after each step. The autoscaler is created after the last one."""
+    """The cluster settles after each step. `autoscaler` is created after the last one, for its first decision."""
 
     steps: list[list[Action]]
     autoscaler: Autoscaler | None = None

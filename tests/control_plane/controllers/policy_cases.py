@@ -1,4 +1,4 @@
-"""Generates cases of disruption budgets, autoscalers, quotas and garbage collection."""
+"""Generates cases of disruption budgets, quotas and garbage collection."""
 
 import dataclasses
 from random import Random
@@ -9,10 +9,8 @@ from .model import (
     DAY_SECONDS,
     FINALIZER,
     GROUP,
-    KINDS,
     PENDING_IMAGE,
     Action,
-    Autoscaler,
     Case,
     Create,
     Delete,
@@ -76,63 +74,6 @@ def budget(random: Random, _: str) -> Case:
     budgets: list[Action] = [Create("PodDisruptionBudget", name, {"spec": spec()}) for name in ("first", "second")]
     deletion: list[Action] = [Delete(owners["a"], "a", random.choice(PROPAGATIONS))]
     return complete(random, [first, budgets[: random.choice([1, 1, 1, 1, 2])]], choices, random.choice([[], deletion]))
-
-
-def autoscaler(random: Random, _: str) -> Case:
-    kind, size = random.choice(SCALABLE), random.choice([0, 1, 2, 2, 3, 3, 4, 4, 5])
-    steps = [pods_of(random, kind, "web", WEB, size)]
-    usage: list[int | None] = [random.choice([1, 10, 30, 47, 52, 70, 130, 400]) for _ in range(random.randint(1, 2))]
-    average, named = {"type": "AverageValue", "averageValue": "50m"}, {"metric": {"name": "load"}}
-    relative = {"type": "Utilization", "averageUtilization": 50}
-    described = {"describedObject": {"apiVersion": "v1", "kind": "Service", "name": "web"}}
-    total = random.choice([average, {"type": "Value", "value": "100m"}])
-    per_pod = [
-        {"type": "Resource", "resource": {"name": "cpu", "target": random.choice([relative, average])}},
-        {"type": "Resource", "resource": {"name": "memory", "target": relative}},
-        {"type": "ContainerResource", "containerResource": {"name": "cpu", "container": "main", "target": relative}},
-        {"type": "Pods", "pods": {**named, "target": average}},
-    ]
-    others = [
-        {"type": "Object", "object": {**named, **described, "target": total}},
-        {"type": "External", "external": {**named, "target": total}},
-        {"type": "External", "external": {"metric": {"name": "absent"}, "target": total}},
-    ]
-    metrics, situation = (
-        [random.choice(per_pod)],
-        random.choice(["plain", "plain", "shared", "shared", "unready", "unmeasured"]),
-    )
-    if situation == "shared":
-        neighbor = random.choice(["Job", "Job", "Deployment", "StatefulSet", "DaemonSet", "Note"])
-        steps.append(pods_of(random, neighbor, "other", WEB | {"part": "other"}, random.randint(1, 2)))
-    elif situation == "unready" and size > 1:
-        steps.append([on_pod(random, "unready")])
-    elif situation == "unmeasured":
-        # Above the target, because a new leader of Barque does not scale down while samples are missing.
-        usage = [random.choice([60, 130, 400]), None]
-    else:
-        metrics = random.sample(per_pod + others, random.randint(1, 3))
-    if kind == "Broker":
-        steps.append([Patch(kind, "web", {"status": {"size": size}})])
-
-    def rules() -> Json:
-        policies = [
-            {"type": "Pods", "value": random.randint(1, 3), "periodSeconds": 60},
-            {"type": "Percent", "value": random.choice([10, 50, 100]), "periodSeconds": 60},
-        ]
-        return {
-            "stabilizationWindowSeconds": random.choice([0, 0, 0, 0, 0, 600]),
-            "selectPolicy": random.choice(["Max", "Max", "Max", "Min", "Min", "Disabled"]),
-            "policies": random.sample(policies, random.randint(0, 2)) or None,
-        }
-
-    spec = {
-        "scaleTargetRef": {"apiVersion": KINDS[kind][0], "kind": kind, "name": random.choice(["web"] * 20 + ["gone"])},
-        "minReplicas": random.choice([1, 1, 2]),
-        "maxReplicas": random.choice([4, 8, 8]),
-        "metrics": metrics,
-        "behavior": {"scaleUp": rules(), "scaleDown": rules()} if random.random() < 0.8 else None,
-    }
-    return Case(steps, Autoscaler(spec, usage, random.choice([0, 40, 105, 160, 330])))
 
 
 POD_LIMITS = {"pods": "2", "count/pods": "3", "cpu": "350m", "requests.memory": "1G", "limits.cpu": "1"}

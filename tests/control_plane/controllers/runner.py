@@ -4,12 +4,12 @@ import collections
 
 from api import Json, Response
 
-from .cluster import HANGS, Cluster, is_terminal, manifest, pod_path
+from .autoscaling import Autoscaled, settle
+from .cluster import HANGS, Cluster, is_active, manifest, pod_path
 from .metrics import MetricsServer
-from .model import COMPARED, KINDS, Action, Case, Create, Delete, OnPod, Patch, path
+from .model import AUTOSCALER, COMPARED, KINDS, Action, Case, Create, Delete, Load, OnPod, Patch, path
 from .summary import Snapshot, Summarizer, status_summary
 
-AUTOSCALER = "HorizontalPodAutoscaler"
 EXIT_CODES = {"succeed": 0, "fail": 1, "fail-42": 42}
 
 
@@ -18,6 +18,7 @@ class CaseRun:
         self.namespace, self.case = namespace, case
         self.snapshots: list[Snapshot] = []
         self.active_pods: list[Json] = []
+        self.autoscaled: Autoscaled | None = None
         self._cluster, self._api = cluster, cluster.api
         self._summarizer = Summarizer()
         self._uids: dict[tuple[str, str], str] = {}
@@ -30,7 +31,7 @@ class CaseRun:
     def record(self, objects: list[tuple[str, Json]]) -> None:
         snapshot, pods = self._summarizer.snapshot(objects)
         self.snapshots.append(snapshot | {"Step": {"responses": self._responses}})
-        self.active_pods = [pod for pod in pods if not is_terminal(pod) and "deletionTimestamp" not in pod["metadata"]]
+        self.active_pods = [pod for pod in pods if is_active(pod)]
 
     def _act(self, action: Action) -> Response | None:
         match action:
@@ -42,6 +43,10 @@ class CaseRun:
                 return self._api.send("DELETE", path(kind, self.namespace, name), {"propagationPolicy": propagation})
             case OnPod():
                 return self._on_pod(action) if self.active_pods else None
+            case Load(total):
+                self.autoscaled = self.autoscaled or Autoscaled(self._cluster, self.namespace)
+                self.autoscaled.load = total
+                return None
 
     def _create(self, action: Create) -> Response:
         body = manifest(action)
@@ -85,10 +90,12 @@ def run_cases(cluster: Cluster, cases: dict[str, Case]) -> list[list[Snapshot]]:
     metrics = MetricsServer(cluster)
     list(cluster.pool.map(cluster.create, [Create("Namespace", name, {}) for name in cases]))
     cluster.prepare()
+    metrics.wait_until_available()
     runs = [CaseRun(cluster, namespace, case) for namespace, case in cases.items()]
     while unfinished := [run for run in runs if len(run.snapshots) < len(run.case.steps)]:
+        metrics.withdraw()
         list(cluster.pool.map(CaseRun.take_step, unfinished))
-        cluster.settle()
+        settle(cluster, metrics, [run.autoscaled for run in unfinished if run.autoscaled])
         objects = collections.defaultdict(list)
         for kind in COMPARED:
             for one in cluster.pods() if kind == "Pod" else cluster.items(kind):
@@ -97,19 +104,17 @@ def run_cases(cluster: Cluster, cases: dict[str, Case]) -> list[list[Snapshot]]:
                 )
         for run in unfinished:
             run.record(objects[run.namespace])
-    run_autoscalers(cluster, metrics, runs)
+    record_first_decisions(cluster, metrics, runs)
     return [run.snapshots for run in runs]
 
 
-def run_autoscalers(cluster: Cluster, metrics: MetricsServer, runs: list[CaseRun]) -> None:
-    """Records the first decision of each autoscaler. Later ones depend on how much time has passed."""
-    metrics.wait_until_available()
+def record_first_decisions(cluster: Cluster, metrics: MetricsServer, runs: list[CaseRun]) -> None:
     events = cluster.api.watch(path(AUTOSCALER))
     waiting = {}
     for run in runs:
         if autoscaler := run.case.autoscaler:
             waiting[run.namespace] = run
-            metrics.publish(run.namespace, autoscaler, [pod["metadata"] for pod in run.active_pods])
+            metrics.publish(run.namespace, run.active_pods, autoscaler.usage, autoscaler.total)
             cluster.api.call(
                 "POST", path(AUTOSCALER, run.namespace), manifest(Create(AUTOSCALER, "web", {"spec": autoscaler.spec}))
             )

@@ -6,7 +6,8 @@ import re
 from api import Json
 
 from .cluster import restarts
-from .model import DELETION_COST, GROUP, SHARED_NODE, UNREADY_IMAGE
+from .days import PLACEHOLDERS
+from .model import AUTOSCALER, DELETION_COST, GROUP, SHARED_NODE, UNREADY_IMAGE
 
 # The summaries of a case's objects, by kind and name.
 Snapshot = dict[str, Json]
@@ -75,6 +76,13 @@ def object_summary(kind: str, value: Json) -> Json:
             summary[key] = text
     if kind == "Pod":
         summary |= pod_summary(value)
+    elif kind == "CronJob":
+        status = value.get("status", {})
+        active = [f"{one['kind']}/{one['name']}" for one in status.get("active", [])]
+        summary |= status_summary(status) | {"active": active, "lastScheduleTime": status.get("lastScheduleTime")}
+    elif kind == AUTOSCALER:
+        # Asking for an evaluation changes Barque's generation, and may cost Kubernetes the status with that time.
+        summary |= status_summary(value["status"]) | {"observedGeneration": None, "lastScaleTime": None}
     elif kind in WITH_STATUS:
         summary |= status_summary(value.get("status", {}))
         if kind not in ("Job", "ResourceQuota"):
@@ -118,8 +126,8 @@ class Summarizer:
         if prefix and "statefulset.kubernetes.io/pod-name" not in value["metadata"].get("labels", {}):
             name = f"{name[:-5]}*"
         text = UID.sub("UID", json.dumps([f"{kind}/{name}", object_summary(kind, value)]))
-        for template_hash, image in self._images.items():
-            text = text.replace(template_hash, image)
+        for varying, placeholder in (self._images | PLACEHOLDERS).items():
+            text = text.replace(varying, placeholder)
         # How much of a long name is cut off depends on the length of the hash.
         key, summary = json.loads(re.sub("w{200,}", "LONG", text))
         return key, summary
