@@ -150,6 +150,14 @@ fn mount_failure_is_diagnosed_from_the_pod_condition_or_its_event() {
 }
 
 #[test]
+fn job_whose_failed_pod_is_gone_is_waiting_and_not_stuck() {
+    for (failed, expected) in [(0, (Cause::Unknown, Severity::Problem)), (1, (Cause::Starting, Severity::Notice))] {
+        let job = object("batch/v1", "Job", "j", None, json!({"status": {"failed": failed}}));
+        assert_eq!(causes(&report([job], Some("job/j"))), [expected]);
+    }
+}
+
+#[test]
 fn resolved_failures_are_not_reported() {
     let exit = json!({"terminated": {"exitCode": 1, "finishedAt": LONG_AGO}});
     let container =
