@@ -119,6 +119,7 @@ pub(crate) struct WorkloadStatus {
     pub updated_replicas: usize,
     pub desired_number_scheduled: Option<usize>,
     pub number_ready: usize,
+    pub failed: usize,
     pub conditions: Conditions,
 }
 

@@ -142,6 +142,10 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
     if let Some(message) = recorded.or_else(tried) {
         return admission::refusal(view, &owner, message.trim_start_matches("Error creating: "));
     }
+    if is_job && pods.is_empty() && workload.status.failed > 0 {
+        let message = format!("{owner} replaces a failed or deleted pod after a back-off of up to 10 minutes.");
+        return Cause::Starting.notice(message).into();
+    }
     let is_stuck = pods.is_empty() && view.seconds_since(workload.metadata.creation_timestamp) > PATIENCE_SECONDS;
     // Right after scaling up, the status does not count the new pods yet either; so only a Job can be called stuck.
     if is_stuck && is_job {
