@@ -83,7 +83,7 @@ async fn pull_with_credentials_is_on_disk_from_before_its_start_until_its_end() 
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     let reply = next_pull(&mut pulls).await;
     assert_eq!(saved(), json!([{"reference": "web:1", "before": before}]));
-    reply.send(Ok(())).unwrap();
+    reply.send((None, Ok(()))).unwrap();
     ready(&cluster).await;
     assert_eq!(saved(), json!([]));
     agent.stop().await;
@@ -101,22 +101,27 @@ async fn pull_with_credentials_is_refused_if_it_cannot_be_saved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn image_of_a_failed_pull_with_credentials_stays_private() {
-    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
-    let master = Master::start(&cluster).await;
-    let mut pulls = sim.intercept_pulls();
-    put_pod_with_credentials(&cluster);
-    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
-    let reply = next_pull(&mut pulls).await;
-    sim.tag("other:1", "web:1");
-    reply.send(Err(runtime::Error::ImagePull { reference: "web:1".into(), reason: "no progress".into() })).unwrap();
-    eventually("the failure", async || has_event(&cluster, "no progress")).await;
+async fn image_of_a_failed_pull_with_credentials_stays_private_unless_the_pull_received_nothing() {
+    for has_progress in [true, false] {
+        let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+        let master = Master::start(&cluster).await;
+        let mut pulls = sim.intercept_pulls();
+        put_pod_with_credentials(&cluster);
+        let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+        let reply = next_pull(&mut pulls).await;
+        sim.tag("other:1", "web:1");
+        let error = runtime::Error::ImagePull { reference: "web:1".into(), reason: "no progress".into() };
+        reply.send((has_progress.then(runtime::PullProgress::default), Err(error))).unwrap();
+        eventually("the failure", async || has_event(&cluster, "no progress")).await;
 
-    let mut stranger = pod(server());
-    stranger["metadata"] = json!({"name": "q", "namespace": "ns", "uid": "q"});
-    stranger["spec"]["containers"][0]["imagePullPolicy"] = json!("Never");
-    cluster.put("/api/v1/namespaces/ns/pods/q", stranger);
-    assert_refused(&cluster, &sim, PRIVATE).await;
-    drop(pulls);
-    agent.stop().await;
+        let mut stranger = pod(server());
+        stranger["metadata"] = json!({"name": "q", "namespace": "ns", "uid": "q"});
+        stranger["spec"]["containers"][0]["imagePullPolicy"] = json!("Never");
+        cluster.put("/api/v1/namespaces/ns/pods/q", stranger);
+        eventually("a refusal or a start", async || has_event(&cluster, PRIVATE) || !running(&sim).await.is_empty())
+            .await;
+        assert_eq!(has_event(&cluster, PRIVATE), has_progress);
+        drop(pulls);
+        agent.stop().await;
+    }
 }

@@ -96,8 +96,8 @@ struct Shared {
 /// Takes the connections to one port.
 type Server = mpsc::Sender<Connection>;
 
-/// Ends an intercepted pull, with an error or normally.
-pub type PullReply = oneshot::Sender<Result<()>>;
+/// Ends an intercepted pull after an optional progress report, with an error or normally.
+pub type PullReply = oneshot::Sender<(Option<PullProgress>, Result<()>)>;
 
 #[derive(Debug)]
 struct Inner {
@@ -365,7 +365,11 @@ impl Runtime for Sim {
             if let Some(interceptor) = interceptor {
                 let (reply, outcome) = oneshot::channel();
                 if interceptor.send(reply).await.is_ok() {
-                    outcome.await.unwrap_or(Ok(()))?;
+                    let (report, result) = outcome.await.unwrap_or((None, Ok(())));
+                    if let (Some(progress), Some(report)) = (&progress, report) {
+                        progress(report);
+                    }
+                    result?;
                 }
             }
             let reference = spec.reference;
