@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use pods::config::{Freshness, pull_references};
 use pods::view;
 use runtime::{Image, PodRef, Progress, PullSpec};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Why a container has no image yet.
@@ -214,8 +215,9 @@ impl Puller<'_> {
             })?;
         }
         let mut last = String::new();
+        let has_progress = Arc::new(AtomicBool::new(false));
         for login in attempts {
-            let Some(outcome) = self.unless_needless(self.pull_with(login)).await else {
+            let Some(outcome) = self.unless_needless(self.pull_with(login, Arc::clone(&has_progress))).await else {
                 self.record_unfinished(logins, known).await;
                 return Ok(Provided::Cancelled);
             };
@@ -232,7 +234,10 @@ impl Puller<'_> {
                 Err(error) => last = error.to_string(),
             }
         }
-        self.record_unfinished(logins, known).await;
+        // Otherwise a new image came from elsewhere, such as `docker load` while the registry is unreachable.
+        if has_progress.load(Ordering::Relaxed) {
+            self.record_unfinished(logins, known).await;
+        }
         Err(ImageError { reason: ERR_IMAGE_PULL, message: explain(&last, logins, reference) })
     }
 
@@ -257,12 +262,14 @@ impl Puller<'_> {
         }
     }
 
-    async fn pull_with(&self, login: Option<&Login>) -> runtime::Result<Image> {
+    async fn pull_with(&self, login: Option<&Login>, has_progress: Arc<AtomicBool>) -> runtime::Result<Image> {
         let credentials = login.map(|login| login.credentials(self.reference));
         let meter = Arc::new(Mutex::new(PullMeter::default()));
         let counted = meter.clone();
-        let progress: Progress =
-            Box::new(move |report| counted.lock().unwrap_or_else(PoisonError::into_inner).add(report));
+        let progress: Progress = Box::new(move |report| {
+            has_progress.store(true, Ordering::Relaxed);
+            counted.lock().unwrap_or_else(PoisonError::into_inner).add(report);
+        });
         let spec = PullSpec { reference: self.reference.to_owned(), credentials };
         let mut pulling = self.context.runtime.pull_image(spec, Some(progress));
         let mut pause = PULL_PROGRESS_AFTER;
