@@ -136,6 +136,8 @@ fn pods_are_created_until_enough_have_succeeded() {
         // Suspended Jobs.
         (json!({"suspend": true}), json!({}), "", "+0 - Suspended:JobSuspended"),
         (json!({"suspend": true}), json!({"failed": 1}), "RP", "+0 -R0,P1 Suspended:JobSuspended"),
+        // A work queue with a success completes once its other pods are stopped.
+        (json!({"suspend": true, "completions": null}), json!({"succeeded": 1}), "R", "+0 -R0 "),
     ];
     for (more, status, seen, expected) in rows {
         let found = plan(&spec(more.clone()), &status, &pods(seen), now());
