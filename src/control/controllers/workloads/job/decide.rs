@@ -265,7 +265,7 @@ pub(super) fn plan(spec: &Value, old: &Value, pods: &[JobPod], backoff: Option<B
         let left = pods.iter().filter(|pod| pod.tracked && pod.end(spec).is_some()).count();
         plan.end(kind, &active, terminating + left, now);
     } else if spec["suspend"] == true {
-        plan.suspend(&active, now);
+        plan.suspend(spec, &active, now);
     } else {
         plan.run(spec, pods, &active, terminating, backoff, now);
     }
@@ -295,8 +295,12 @@ impl Plan {
         }
     }
 
-    fn suspend(&mut self, active: &[&JobPod], now: Timestamp) {
+    fn suspend(&mut self, spec: &Value, active: &[&JobPod], now: Timestamp) {
         self.delete = active.iter().take(BURST_REPLICAS).map(|pod| pod.name.clone()).collect();
+        // A work queue with a success is complete without these pods, and keeps its start time.
+        if spec["completions"].is_null() && number(&self.status, "succeeded") > 0 {
+            return;
+        }
         if !conditions::is_true(&self.status, "Suspended") {
             set(&mut self.status, "Suspended", true, "JobSuspended", "Job suspended", now);
             self.record(false, "Suspended", "Job suspended");
