@@ -188,8 +188,13 @@ def garbage(random: Random, namespace: str) -> Case:
 
     def choices() -> list[Action]:
         one = random.choice(objects + objects[:2])
+        propagation = random.choice([*PROPAGATIONS, "Foreground"])
+        has_grandparent = any(other.owners for other in objects for owner in one.owners if owner.name == other.name)
+        if propagation == "Foreground" and one.body["metadata"]["finalizers"] and has_grandparent:
+            # Kubernetes would still take it as waiting for dependents after they are gone, and suspect a cycle.
+            propagation = "Background"
         return [
-            *[Delete(one.kind, one.name, random.choice([*PROPAGATIONS, "Foreground"]))] * 4,
+            *[Delete(one.kind, one.name, propagation)] * 4,
             Patch(one.kind, one.name, {"metadata": {random.choice(["finalizers", "ownerReferences"]): None}}),
             one,
         ]
