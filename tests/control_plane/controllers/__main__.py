@@ -60,7 +60,7 @@ def differences(kubernetes: Snapshot, barque: Snapshot) -> Iterator[str]:
 def agrees(seed: int, answer: Json, snapshots: list[Snapshot]) -> bool:
     """Prints the first step of a case after which the states differ."""
     case = generate(seed)
-    recorded = tolerated.with_completed_updates(case, expand(answer["steps"]))
+    recorded = tolerated.with_completed_updates(case, map(tolerated.without_orphaned_jobs, expand(answer["steps"])))
     for step, (expected, found) in enumerate(zip(recorded, snapshots, strict=True), 1):
         if lines := list(differences(expected, found)):
             print(f"seed {seed} differs after step {step}:", *lines, sep="\n  ")

@@ -68,6 +68,15 @@ def with_completed_updates(case: Case, snapshots: Iterator[Snapshot]) -> Iterato
         yield snapshot | {key: summary | {"currentRevision": current, "currentReplicas": pods or None}}
 
 
+def without_orphaned_jobs(snapshot: Snapshot) -> Snapshot:
+    """Kubernetes lists an orphaned Job as active until it is deleted, even after it ends. See docs/kubernetes.md."""
+    key = "CronJob/cron"
+    if key not in snapshot:
+        return snapshot
+    active = [job for job in snapshot[key].get("active", []) if job not in snapshot or "owners" in snapshot[job]]
+    return snapshot | {key: snapshot[key] | {"active": active or None}}
+
+
 def updates_on_delete(case: Case) -> bool:
     first = case.steps[0][0]
     return isinstance(first, Create) and first.body.get("spec", {}).get("updateStrategy") == {"type": "OnDelete"}
