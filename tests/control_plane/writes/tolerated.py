@@ -61,10 +61,14 @@ def diverging_fields(kind: Kind, request: Request, current: Json) -> Iterator[st
     is_node_port = (written(request, "spec/type") or value_at(current, "spec/type")) == "NodePort"
     if is_node_port and is_terminating(current):
         yield "spec/ports/*/nodePort"
-    # Go takes an empty list or map inside an atomic value for a change, although it is not stored.
-    empty = r'"to": \[]|atchLabels"(, "value")?: {("\w": null(, )?)*}'
-    if kind is NETWORK_POLICY and request.content_type != APPLY_PATCH and re.search(empty, json.dumps(request.body)):
-        yield from ("metadata/generation", OWNERS)
+    # Kubernetes takes an empty list or map for a change of a NetworkPolicy's spec, although it is not stored.
+    if kind is NETWORK_POLICY and current:
+        body = json.dumps(request.body)
+        is_in_atomic = re.search(r'"to": \[]|atchLabels"(, "value")?: {("\w": null(, )?)*}', body)
+        if is_in_atomic or [] in (written(request, "spec/ingress"), written(request, "spec/egress")):
+            yield "metadata/generation"
+        if is_in_atomic and request.content_type != APPLY_PATCH:
+            yield OWNERS
 
 
 def diverging_owners(kind: Kind, request: Request, current: Json) -> Iterator[object]:
@@ -255,8 +259,8 @@ def is_tolerated_outcome(kind: Kind, request: Request, current: Json, kubernetes
     # Kubernetes finds this one only when it stores the object: after validation, and not in a dry run.
     if request.method == "POST" and request.body["metadata"].get("resourceVersion", "") not in ("", "0"):
         return kubernetes["code"] in (422, 500) or "dryRun" in request.query
-    # An applied configuration with an unknown field, a wrong type or a duplicate key.
-    return kubernetes.get("error") == "failed to create typed patch object"
+    # An applied configuration with an unknown field, a wrong type or a duplicate key; or with invalid base64.
+    return kubernetes.get("error") in ("failed to create typed patch object", "failed to convert new object")
 
 
 def expected_outcome(kind: Kind, kubernetes: Json) -> Json:
@@ -273,8 +277,10 @@ def without_tolerated(kind: Kind, value: Json, diverging: list[str]) -> Json:
     result: Json = json.loads(text, object_hook=without_nulls if has_nulls else None)
     # Whether Kubernetes sets the time of an apply without effect depends on the entries' order, and so on the clock.
     remove(result, ["metadata", "managedFields", "*/Apply/*", "time"])
-    # Kubernetes stores the generation that a client sends for a kind that counts none; Barque drops it.
-    if kind.kind in WITHOUT_GENERATION and result.get("metadata", {}).get("generation") == ODD_GENERATION:
+    # Kubernetes stores the generation that a client sends for a kind that counts none, and a deletion increments it.
+    # Barque drops it.
+    generation = value_at(result, "metadata/generation")
+    if kind.kind in WITHOUT_GENERATION and generation in (ODD_GENERATION, ODD_GENERATION + 1):
         del result["metadata"]["generation"]
     for path in diverging + [path for one, paths in IGNORED_FIELDS if one is kind for path in paths]:
         remove(result, path.split("/"))
