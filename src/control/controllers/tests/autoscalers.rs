@@ -404,6 +404,28 @@ async fn custom_resources_and_objects_of_aggregated_apis_are_scaled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn average_value_is_divided_by_status_replicas_and_surge_pods_cause_no_scale_up() {
+    for (existing, queue, desired, average) in [(2, "21", 2, "10500m"), (5, "42", 4, "8400m"), (0, "42", 4, "10500m")] {
+        let (world, outside, _) = start(1).await;
+        let resources = [json!({"name": "herds", "kind": "Herd"}), json!({"name": "herds/scale", "namespaced": true})];
+        outside.set("/apis/farm.example/v1", json!({"resources": resources}));
+        let scale = json!({"kind": "Scale", "spec": {"replicas": 4},
+            "status": {"replicas": existing, "selector": "app=herd"}});
+        outside.set("/apis/farm.example/v1/namespaces/default/herds/w/scale", scale);
+        outside.set_queue(queue);
+        register(&world, "v1.farm.example");
+        register(&world, "v1beta1.external.metrics.k8s.io");
+        let target = json!({"apiVersion": "farm.example/v1", "kind": "Herd", "name": "w"});
+        let key = autoscaler(&world, "herd", json!({"scaleTargetRef": target, "metrics": [external("queue")]}));
+        says(&world, &key, "ScalingActive", "ValidMetricFound", "").await;
+        let status = world.value(&key).unwrap()["status"].clone();
+        assert_eq!(status["currentMetrics"][0]["external"]["current"]["averageValue"], average, "{existing} pods");
+        assert_eq!(status["desiredReplicas"], desired, "{existing} pods");
+        world.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn autoscaler_scale_updates_go_through_admission() {
     let (world, _outside, web) = start(1).await;
     let rule = json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["deployments/scale"]});

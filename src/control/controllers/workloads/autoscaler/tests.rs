@@ -384,6 +384,14 @@ fn zero_replicas_disable_an_autoscaler_unless_it_scaled_to_zero_itself() {
 }
 
 #[test]
+fn current_metrics_are_kept_while_the_scale_cannot_be_read() {
+    let old = json!({"currentMetrics": [{"type": "External"}]});
+    let unread = Verdict::default().blocked(ABLE, "FailedGetScale", "not found");
+    assert_eq!(unread.status(&old, 1, ago(0))["currentMetrics"], old["currentMetrics"]);
+    assert_eq!(Verdict::about(0).status(&old, 1, ago(0))["currentMetrics"], json!([]));
+}
+
+#[test]
 fn only_errors_and_replica_changes_are_written_immediately() {
     let spec = spec(json!({"metrics": [cpu()]}));
     let after = |old: &Value, proposed: i64| {
