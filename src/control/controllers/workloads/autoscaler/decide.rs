@@ -30,7 +30,7 @@ pub(super) struct Verdict {
     pub desired: Option<i64>,
     /// Why they differ.
     pub cause: String,
-    /// `status.currentMetrics`.
+    /// `status.currentMetrics`, if the target could be read.
     pub metrics: Vec<Value>,
     /// A later condition replaces an earlier one of its type; types that are absent stay as they are.
     conditions: Vec<Value>,
@@ -102,7 +102,9 @@ impl Verdict {
             }
         }
         status["observedGeneration"] = json!(generation);
-        status["currentMetrics"] = Value::Array(self.metrics);
+        if self.current.is_some() {
+            status["currentMetrics"] = Value::Array(self.metrics);
+        }
         if self.has_scaled {
             status["lastScaleTime"] = json!(time::format(now));
         }

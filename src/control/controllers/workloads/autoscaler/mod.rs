@@ -195,7 +195,8 @@ impl Autoscalers {
         let has_waited = supplies.iter().any(|supply| matches!(supply, Supply::Fetched(_)));
         let selected = if has_waited { self.selected(&key.namespace, &selector) } else { selected };
         let pods = replicas::read(&self.context.store.current(), target.uid(), &selected)?;
-        let workload = Workload { spec, current, pods: &pods, now: base::clock::now() };
+        let workload =
+            Workload { spec, current, existing: target.status_replicas(), pods: &pods, now: base::clock::now() };
         let mut outcomes = Vec::new();
         for (index, (metric, supply)) in spec.metrics.iter().zip(supplies).enumerate() {
             outcomes.push(match supply {

@@ -61,6 +61,8 @@ pub(super) struct Workload<'a> {
     pub spec: &'a Spec,
     /// `spec.replicas` of its Scale.
     pub current: i64,
+    /// `status.replicas` of its Scale.
+    pub existing: i64,
     pub pods: &'a [Replica],
     pub now: Timestamp,
 }
@@ -200,9 +202,12 @@ impl Workload<'_> {
     /// For a value that the pods share.
     fn by_share(&self, total: i64, each: i64) -> Proposal {
         let needed = total as f64 / each as f64;
-        let is_tolerated = self.current > 0 && self.spec.tolerates(needed / self.current as f64);
-        let average = (total as f64 / self.current.max(1) as f64).ceil() as i64;
-        let replicas = if is_tolerated { self.current } else { whole(needed) };
+        // A custom resource may never report its replicas.
+        let pods = if self.existing > 0 { self.existing } else { self.current };
+        let without_surge = pods.min(self.current);
+        let is_tolerated = without_surge > 0 && self.spec.tolerates(needed / without_surge as f64);
+        let average = (total as f64 / pods.max(1) as f64).ceil() as i64;
+        let replicas = if is_tolerated { without_surge } else { whole(needed) };
         Proposal { replicas, shown: json!({"averageValue": text(average)}), is_partial: false }
     }
 

@@ -92,7 +92,7 @@ fn fleet(words: &str) -> (Vec<Replica>, Reading) {
 }
 
 fn propose(spec: &Spec, current: i64, pods: &[Replica], reading: &Reading) -> Result<Proposal, Failure> {
-    Workload { spec, current, pods, now: ago(0) }.propose(&spec.metrics[0], reading)
+    Workload { spec, current, existing: current, pods, now: ago(0) }.propose(&spec.metrics[0], reading)
 }
 
 fn assert_proposals(given: Value, cases: &[(i64, &str, i64)]) {

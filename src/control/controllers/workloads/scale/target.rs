@@ -144,6 +144,11 @@ impl Target {
         self.scale["spec"]["replicas"].as_i64().unwrap_or(0)
     }
 
+    /// The replicas that it has; zero if it does not report them.
+    pub fn status_replicas(&self) -> i64 {
+        self.scale["status"]["replicas"].as_i64().unwrap_or(0)
+    }
+
     /// The selector of its pods.
     ///
     /// # Errors
