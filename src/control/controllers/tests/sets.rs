@@ -251,6 +251,30 @@ async fn a_cron_job_creates_jobs_and_updates_its_status() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn job_of_another_owner_does_not_count_as_a_run_of_a_cron_job() {
+    let world = started(&[]).await;
+    let spec = json!({"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}});
+    let [key, other] = ["tick", "other"].map(|name| {
+        world.create(json!({"apiVersion": "batch/v1", "kind": "CronJob",
+            "metadata": {"name": name, "namespace": "default"},
+            "spec": {"schedule": "@every 1h", "jobTemplate": {"spec": spec}}}))
+    });
+    let due = base::clock::now().as_second() - 60;
+    let uid = world.value(&other).unwrap()["metadata"]["uid"].clone();
+    let owner = json!({"apiVersion": "batch/v1", "kind": "CronJob", "name": "other", "uid": uid, "controller": true});
+    world.create(json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec,
+        "metadata": {"name": format!("tick-{}", due / 60), "namespace": "default", "ownerReferences": [owner]}}));
+    let mut cron = world.value(&key).unwrap();
+    cron["status"] = json!({"lastScheduleTime": time::format(Timestamp::from_second(due - 3600).unwrap())});
+    let kind = kind::by_kind("batch/v1", "CronJob").unwrap();
+    world.put(vec![Change::Put { key: key.clone(), object: Arc::new(Object::new(kind, &cron).unwrap()) }]);
+    let is_refusal = |event: &Value| event["reason"] == "FailedCreate" && event["involvedObject"]["name"] == "tick";
+    world.until("an event says why", |world| world.list("events", "default").iter().any(is_refusal)).await;
+    assert_eq!(world.value(&key).unwrap()["status"], cron["status"]);
+    world.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn stateful_set_reports_a_taken_pod_name_and_creates_the_pod_once_it_is_free() {
     let world = started(&["n1"]).await;
     let key = world.create(set("StatefulSet", "a", json!({"replicas": 2, "podManagementPolicy": "Parallel"})));
