@@ -158,6 +158,19 @@ fn job_whose_failed_pod_is_gone_is_waiting_and_not_stuck() {
 }
 
 #[test]
+fn started_job_that_ignores_failures_is_waiting_and_not_stuck() {
+    for (action, started, expected) in [
+        ("Ignore", Some(LONG_AGO), (Cause::Starting, Severity::Notice)),
+        ("Ignore", None, (Cause::Unknown, Severity::Problem)),
+        ("FailJob", Some(LONG_AGO), (Cause::Unknown, Severity::Problem)),
+    ] {
+        let spec = json!({"podFailurePolicy": {"rules": [{"action": action}]}});
+        let job = object("batch/v1", "Job", "j", None, json!({"spec": spec, "status": {"startTime": started}}));
+        assert_eq!(causes(&report([job], Some("job/j"))), [expected], "{action} {started:?}");
+    }
+}
+
+#[test]
 fn resolved_failures_are_not_reported() {
     let exit = json!({"terminated": {"exitCode": 1, "finishedAt": LONG_AGO}});
     let container =
