@@ -96,7 +96,20 @@ pub(crate) struct WorkloadSpec {
     pub pod_management_policy: String,
     pub active_deadline_seconds: Option<i64>,
     pub parallelism: Option<usize>,
+    pub pod_failure_policy: PodFailurePolicy,
     pub template: Template,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct PodFailurePolicy {
+    pub rules: Vec<PodFailureRule>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct PodFailureRule {
+    pub action: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -120,6 +133,7 @@ pub(crate) struct WorkloadStatus {
     pub desired_number_scheduled: Option<usize>,
     pub number_ready: usize,
     pub failed: usize,
+    pub start_time: Option<Timestamp>,
     pub conditions: Conditions,
 }
 

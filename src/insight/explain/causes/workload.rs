@@ -142,7 +142,7 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
     if let Some(message) = recorded.or_else(tried) {
         return admission::refusal(view, &owner, message.trim_start_matches("Error creating: "));
     }
-    if is_job && pods.is_empty() && workload.status.failed > 0 {
+    if is_job && pods.is_empty() && may_back_off(workload) {
         let message = format!("{owner} replaces a failed or deleted pod after a back-off of up to 10 minutes.");
         return Cause::Starting.notice(message).into();
     }
@@ -155,6 +155,12 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
             .into();
     }
     Cause::Starting.notice(format!("{owner} is creating pods.")).into()
+}
+
+/// Whether a Job may be in a back-off. A failure that its policy ignores causes one too, but is not in its status.
+fn may_back_off(job: &Workload) -> bool {
+    let ignores_failures = job.spec.pod_failure_policy.rules.iter().any(|rule| rule.action == "Ignore");
+    job.status.failed > 0 || (ignores_failures && job.status.start_time.is_some())
 }
 
 /// A dry run of a pod from the workload's template.
