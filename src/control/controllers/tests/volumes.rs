@@ -106,10 +106,12 @@ async fn claim_that_is_restored_before_its_volume_is_bound_once_the_volume_exist
     let (world, mut restored) = (World::start(&["n1"]).await, claim("data", Some("by-hand")));
     restored["metadata"]["annotations"] = json!({"pv.kubernetes.io/bind-completed": "yes"});
     restored["spec"]["volumeName"] = json!("v");
+    let waiting = world.create(claim("another", Some("by-hand")));
     let restored = world.create(restored);
     world.until("lost", |world| phase(&world.value(&restored)) == "Lost").await;
     world.create(volume("v", "by-hand", "Retain"));
     world.until("bound", |world| phase(&world.value(&restored)) == "Bound").await;
+    assert_eq!(phase(&world.value(&waiting)), "Pending");
     world.stop().await;
 }
 

@@ -277,6 +277,17 @@ fn claim_from_a_snapshot_needs_it_ready_and_must_match_its_mode_and_cover_its_si
 }
 
 #[test]
+fn restored_volume_of_a_lost_claim_is_not_given_to_another_claim() {
+    let mut lost = bound("owner", "v", ONCE);
+    lost["status"]["phase"] = json!("Lost");
+    let claims = [claim("new", "by-hand", "1Gi", ONCE), lost];
+    let mut snapshot = world(vec![roomy("n1", 1)], storage(&claims, &[volume("v", "by-hand", None)]));
+    assert!(plan(snapshot.clone(), &[using("p", &["new"])], &[]).bindings.is_empty());
+    snapshot.storage.set_claim(&("d".to_owned(), "owner".to_owned()), None);
+    assert_eq!(plan(snapshot, &[using("p", &["new"])], &[]).bindings.len(), 1);
+}
+
+#[test]
 fn bound_volume_without_a_claim_ref_is_not_given_to_another_claim() {
     let claims = [claim("new", "by-hand", "1Gi", ONCE), bound("owner", "v", ONCE)];
     let mut snapshot = world(vec![roomy("n1", 1)], storage(&claims, &[volume("v", "by-hand", None)]));
