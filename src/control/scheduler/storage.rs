@@ -47,7 +47,7 @@ pub(crate) struct Storage {
     pub held: HashMap<String, ClaimKey>,
     /// Volume names by the claim that they are reserved for; `None` for free volumes.
     by_claim_ref: BTreeSet<(Option<ClaimKey>, String)>,
-    /// Bound claims by the name of their volume.
+    /// Bound and lost claims by the name of their volume.
     by_volume: BTreeSet<(String, ClaimKey)>,
     /// The bytes that volumes, snapshots and nominated pods take, by host.
     reserved: HashMap<String, i128>,
@@ -88,12 +88,12 @@ pub enum VolumeChoice {
 impl Storage {
     /// Adds, replaces or removes a claim.
     pub fn set_claim(&mut self, key: &ClaimKey, claim: Option<PersistentVolumeClaim>) {
-        if let Some(volume) = self.claims.remove(key).as_deref().and_then(claims::bound_volume) {
+        if let Some(volume) = self.claims.remove(key).as_deref().and_then(claims::bound_or_lost_volume) {
             self.by_volume.remove(&(volume.to_owned(), key.clone()));
         }
         if let Some(mut claim) = claim {
             claim.metadata.managed_fields = None;
-            self.by_volume.extend(claims::bound_volume(&claim).map(|volume| (volume.to_owned(), key.clone())));
+            self.by_volume.extend(claims::bound_or_lost_volume(&claim).map(|volume| (volume.to_owned(), key.clone())));
             self.claims.insert(key.clone(), Arc::new(claim));
         }
         self.update_request(key.clone());

@@ -35,9 +35,9 @@ pub(crate) enum Relation {
     UsesClaims,
     /// A pod that uses this claim.
     UsesClaim(Key),
-    /// A claim that is not bound.
+    /// A claim that is not bound yet.
     Unbound,
-    /// A claim that is bound to this volume.
+    /// A claim that is bound to this volume, or has lost it.
     BoundTo(String),
     /// A volume that names no claim.
     Free,
@@ -86,7 +86,7 @@ pub(crate) fn of(stored: &Stored) -> Vec<Relation> {
         RECORDS => stored.decode::<Record>().ok().map(of_floating_address),
         CLAIMS => stored.typed::<PersistentVolumeClaim>().ok().map(|claim| {
             vec![
-                placement::claims::bound_volume(&claim)
+                placement::claims::bound_or_lost_volume(&claim)
                     .map_or(Relation::Unbound, |name| Relation::BoundTo(name.to_owned())),
             ]
         }),

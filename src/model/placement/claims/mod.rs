@@ -93,6 +93,12 @@ pub fn bound_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|name| bound && !name.is_empty())
 }
 
+/// The volume that has a claim's data: the one that it is bound to, or was until it became `Lost`.
+pub fn bound_or_lost_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let was_bound = matches!(claim.status.as_ref()?.phase.as_deref()?, "Bound" | "Lost");
+    claim.spec.as_ref()?.volume_name.as_deref().filter(|name| was_bound && !name.is_empty())
+}
+
 fn storage(list: Option<&std::collections::BTreeMap<String, Quantity>>) -> i64 {
     let amount = list.and_then(|list| list.get("storage")).and_then(|amount| amount.0.parse().ok());
     amount.unwrap_or(objects::quantity::Quantity::ZERO).to_bytes()
