@@ -248,13 +248,14 @@ fn keep_all_but(old: &Value, new: &mut Value, outer: &str, inner: &str) {
     set_or_remove(ensure_map(new, outer), inner, given[outer][inner].clone());
 }
 
-/// Resets `new` to `old`, except for the managed fields, and returns what it was.
+/// Resets `new` to `old`, except for the managed fields and, as upstream, `generateName`. Returns what it was.
 fn keep_all(old: &Value, new: &mut Value) -> Value {
     let given = std::mem::replace(new, old.clone());
     let managers = given["metadata"]["managedFields"].clone();
     if !managers.is_null() {
         metadata_of(new).insert("managedFields".into(), managers);
     }
+    copy_or_remove(metadata_of(new), "generateName", &given["metadata"]["generateName"]);
     given
 }
 

@@ -21,6 +21,17 @@ fn a_nameless_object_is_not_created() {
 }
 
 #[test]
+fn pod_subresources_ignore_labels_but_take_the_name_prefix() {
+    let old = json!({"metadata": {"name": "a", "uid": "u"}, "spec": {"containers": [{"name": "c"}]}});
+    for subresource in ["resize", "ephemeralcontainers"] {
+        let mut new = old.clone();
+        new["metadata"] = json!({"name": "a", "generateName": "x", "labels": {"b": "c"}});
+        prepare_update(of("Pod"), &old, &mut new, Some(subresource)).unwrap();
+        assert_eq!(new["metadata"], json!({"name": "a", "generateName": "x", "uid": "u"}), "{subresource}");
+    }
+}
+
+#[test]
 fn create_overwrites_server_owned_metadata_and_status() {
     let meta = |mut extra: Value| {
         extra["uid"] = json!("u");
