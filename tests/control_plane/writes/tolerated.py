@@ -148,6 +148,10 @@ def avoided_applies(kind: Kind, request: Request, current: Json) -> Iterator[obj
     # (https://github.com/kubernetes-sigs/structured-merge-diff/issues/305). Barque accepts the apply.
     yield applies_emptied(request, current)
     own, part = last_applied(request, current), request.subresource or "spec"
+    if part == "status" and owned_in(own, part) and written(request, part) is None:
+        # Likewise if other managers keep the status, but none of its fields.
+        kept = [one["fieldsV1"].get("f:status") for one in entries(current) if one is not own and "fieldsV1" in one]
+        yield {} in kept and not any(kept)
     for field, content in owned_in(own, part).items():
         if content and written(request, f"{part}/{field[2:]}") is None:
             for other in (owned_in(one, part).get(field) for one in entries(current) if one is not own):
@@ -259,8 +263,11 @@ def is_tolerated_outcome(kind: Kind, request: Request, current: Json, kubernetes
     # Kubernetes finds this one only when it stores the object: after validation, and not in a dry run.
     if request.method == "POST" and request.body["metadata"].get("resourceVersion", "") not in ("", "0"):
         return kubernetes["code"] in (422, 500) or "dryRun" in request.query
-    # An applied configuration with an unknown field, a wrong type or a duplicate key; or with invalid base64.
-    return kubernetes.get("error") in ("failed to create typed patch object", "failed to convert new object")
+    # An applied configuration with invalid base64.
+    if kubernetes.get("error") == "failed to convert new object":
+        return kind.kind in ("ConfigMap", "Secret")
+    # One with an unknown field, a wrong type or a duplicate key.
+    return kubernetes.get("error") == "failed to create typed patch object"
 
 
 def expected_outcome(kind: Kind, kubernetes: Json) -> Json:
@@ -275,6 +282,9 @@ def without_tolerated(kind: Kind, value: Json, diverging: list[str]) -> Json:
     text = json.dumps(value)
     has_nulls = kind is not WIDGET and "(null)" in text
     result: Json = json.loads(text, object_hook=without_nulls if has_nulls else None)
+    # Metadata that an apply has pruned to null stays so in the response, if that apply removes the last finalizer.
+    if kind is WIDGET and is_terminating(result) and not result["metadata"].get("finalizers"):
+        result["metadata"] = without_nulls(result["metadata"])
     # Whether Kubernetes sets the time of an apply without effect depends on the entries' order, and so on the clock.
     remove(result, ["metadata", "managedFields", "*/Apply/*", "time"])
     # Kubernetes stores the generation that a client sends for a kind that counts none, and a deletion increments it.
